@@ -1,4 +1,6 @@
-//! Saving and restoring users, memberships, ACLs and quotas.
+//! Saves a cluster's users, memberships, ACLs and quotas in a backup, and restores them into a
+//! target cluster. A membership puts a user into a group that ACLs can name. These groups are
+//! unrelated to consumer groups.
 //!
 //! A restore only adds. It keeps the target's own users and quotas, so that it never changes the
 //! password that it is logged in with.
@@ -20,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The entry in a manifest's `requires`.
+/// The name that a backup's manifest lists in `requires` if it holds any of these, so that a
+/// release that cannot restore them refuses the backup.
 pub(super) const EXTENSION: &str = "access";
 /// The entry in `requires` for memberships. If a restore skipped them, the Deny ACLs of their
 /// groups would match nobody.
@@ -195,7 +198,8 @@ impl Session<'_> {
         Ok(Access { credentials: credentials.collect(), acls, quotas, memberships })
     }
 
-    /// Checks that the target can take `saved`, and leaves out what it has already.
+    /// Checks that the target can take `saved`, and returns what the restore has to add. Quotas
+    /// that the target has already, and users that have another password there, are left out.
     pub(super) async fn plan_access<'a>(
         &self,
         saved: &'a Access,
@@ -217,7 +221,9 @@ impl Session<'_> {
             .iter()
             .map(|user| ((&*user.user, user.mechanism), user.stored.as_ref()))
             .collect_tree();
-        // An interrupted run may have stored only some of a user's mechanisms.
+        // A user counts as the target's own only if one of its stored credentials differs from the
+        // backup. A user that only lacks a mechanism may be from an interrupted restore, and is
+        // completed.
         let saved: BTreeMap<_, _> = additions
             .credentials
             .iter()
@@ -251,7 +257,8 @@ impl Session<'_> {
         Ok(additions)
     }
 
-    /// Warns if groups will have no effect on the target after the restore has set `configs`.
+    /// Warns if the saved ACLs for groups will match nobody on the target once the restore has set
+    /// `configs`, or if the target's own ACLs for groups will then apply to more users.
     pub(super) async fn plan_groups(
         &self,
         saved: &Access,
@@ -271,7 +278,8 @@ impl Session<'_> {
         let was_enforced = target.is_some_and(|target| target.is_enforced);
         let is_enforced = setting.unwrap_or(was_enforced);
         if is_enforced {
-            // A target without an authorizer has no ACLs.
+            // The error is ignored, because a target without an authorizer refuses the request and
+            // has no ACLs.
             let target_acls = self.admin.acls().list(&Default::default()).await.unwrap_or_default();
             let gains_members = |group: &str| {
                 !was_enforced
@@ -300,6 +308,7 @@ impl Session<'_> {
         self.retrying(Some(&[]), add).await.map_err(explain)
     }
 
+    /// Adds the users and the ACLs.
     pub(super) async fn restore_rights(&self, additions: &Additions<'_>) -> Result<(), Error> {
         let add = async || {
             self.admin.users().import(&additions.credentials).await?;

@@ -1,4 +1,5 @@
-//! Deciding what a snapshot holds: the metadata, then the group offsets, then the end offsets.
+//! The first step of a backup: decides what its snapshot holds, by reading the source cluster's
+//! metadata, then its group offsets, then its end offsets. The records are copied later.
 //!
 //! The order is the guarantee: a group commits only offsets that it has read, so every saved group
 //! offset lies within the saved records.
@@ -44,7 +45,8 @@ impl From<Described> for TopicConfigs {
         own.retain(|key, value| {
             !THROTTLE_KEYS.contains(&key.as_str()) && (key != RESTORE_CONFIG || !value.is_empty())
         });
-        // Brokers with other settings would delete restored records.
+        // Values that the topic inherits from the broker are saved too if they protect records,
+        // because a target with other defaults would delete restored records.
         let is_saved =
             |key: &str| purlin_settings::topic(key).is_some_and(Setting::protects_records);
         own.extend(of_broker.into_iter().filter(|(key, _)| is_saved(key)));
@@ -79,9 +81,10 @@ pub(super) async fn capture(
     }
 }
 
-/// Captures a snapshot while no redrive runs, waiting up to `REDRIVE_WAIT` for that. A batch that a
-/// redrive sends between the reads of the groups and of the end offsets would be sent again after a
-/// restore.
+/// Captures a snapshot while no redrive runs, waiting up to `REDRIVE_WAIT` for that. A redrive
+/// returns a share group's dead letters to it for another delivery. A batch that it sends between
+/// the reads of the groups and of the end offsets would be sent again after a restore. The flag is
+/// that of `try_capture`.
 async fn capture_between_redrives(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -131,7 +134,8 @@ async fn try_capture(
         .iter_mut()
         .filter_map(|(name, configs)| configs.own.remove(RESTORE_CONFIG).map(|_| name.clone()));
     let restoring = Vec::from_iter(restoring);
-    // One tenant's restore must not prevent the backup of the others.
+    // The backup is refused only if all its topics are being restored, so that one tenant's restore
+    // does not prevent the backup of the others.
     if let Some(name) = restoring.first().filter(|_| restoring.len() == topic_configs.len()) {
         return Err(Error::refused(
             format!("topic '{name}' is being restored"),
@@ -158,7 +162,7 @@ async fn try_capture(
             Kind::Queues => snapshot.share_groups = session.read_share_groups(&listed).await?,
             // The end offsets are read below, after the positions of all groups.
             Kind::Topics => {}
-            // No offset depends on these, so `take` reads them after the end offsets.
+            // No offset depends on these, so the `take` module reads them after the end offsets.
             Kind::Memberships | Kind::Rights | Kind::Quotas | Kind::Schemas => {}
         }
     }
@@ -174,7 +178,10 @@ async fn try_capture(
 struct TopicOffsets {
     /// The listed topics that still exist, with their offsets.
     topics: Vec<Topic>,
+    /// Whether the end offsets include each committed transaction in all of its partitions or in
+    /// none.
     atomic: bool,
+    /// Whether `topics` has every selected partition that existed after the offsets were read.
     has_all_partitions: bool,
 }
 
@@ -199,7 +206,8 @@ async fn read_bounds(
     let starts = session.offsets(partitions.iter().copied(), Bound::Start).await?;
     let read = async || session.offsets(partitions.iter().copied(), Bound::HighWatermark).await;
     let (ends, read_between_commits) = session.read_between_commits(read).await?;
-    // Configs and offsets were read by name, so they may be those of a recreated topic.
+    // The topics are listed again to drop those whose id has changed. Configs and offsets were read
+    // by name, so they may be those of a recreated topic.
     let current = session.all_topics().await?.topics;
     let mut topics = Vec::new();
     for info in infos.into_iter().filter(exists) {
@@ -212,7 +220,8 @@ async fn read_bounds(
     let has_all_partitions = current.values().all(|topic| {
         !is_wanted(topic, filter) || saved.get(&saved_id(topic)) == Some(&topic.partitions.len())
     });
-    // A transaction may have written to a partition that is not saved.
+    // If a partition is not saved, a transaction may have written to it, unless the cluster has
+    // never had transactions.
     let atomic =
         read_between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));
     Ok(TopicOffsets { topics, atomic, has_all_partitions })
@@ -228,7 +237,8 @@ fn topic(
         let end = offset_of(ends, &info.name, index)?;
         Ok(Partition::new(offset_of(starts, &info.name, index)?.min(end), end, now))
     });
-    // A partition that is being reassigned has extra replicas.
+    // The smallest replica count is the replication factor, because a partition that is being
+    // reassigned has extra replicas.
     let replicas = info.partitions.iter().map(|partition| partition.replicas.len()).min();
     Ok(Topic {
         name: info.name.clone(),

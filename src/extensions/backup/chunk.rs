@@ -1,4 +1,6 @@
-//! Writing and reading chunk files.
+//! Writes and reads the chunk files of a backup, in a directory or an object store's bucket. A
+//! chunk holds consecutive record batches of one partition. The backup's manifest lists it with its
+//! offsets, size and checksum.
 
 use super::format::Chunk;
 use super::store::Files;
@@ -21,7 +23,8 @@ use std::time::{Duration, Instant};
 const BUCKET_CHUNK_BYTES: u64 = 16 * 1024 * 1024;
 /// Bytes that are read from a chunk in a bucket at a time.
 const BUCKET_READ_BYTES: usize = 8 * 1024 * 1024;
-/// A chunk file is also closed at this age, so that a slow backup can resume.
+/// A chunk file is also closed at this age, because an interrupted backup resumes only after its
+/// last closed chunk.
 const CHUNK_MS: u64 = 10_000;
 
 /// Where a chunk is written to.
@@ -183,7 +186,8 @@ impl<'a> ChunkReader<'a> {
         Ok(Self { source, path, chunk, buffer, position: 0, crc32c: 0, next: chunk.first })
     }
 
-    /// The next batches, with valid checksums. Only `None` confirms the file's own checksum.
+    /// The next batches, each with a valid checksum. The checksum of the whole file is verified
+    /// only by the last call, which returns `None`.
     pub(super) async fn next_batches(&mut self) -> Result<Option<Bytes>, Error> {
         self.fill(BatchHeader::SIZE).await?;
         if self.buffer.is_empty() {

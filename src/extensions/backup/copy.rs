@@ -1,4 +1,11 @@
-//! Copying one partition into chunk files, from where an earlier run stopped.
+//! Copies one partition of the source cluster into the chunk files of a backup, from where an
+//! earlier run stopped.
+//!
+//! Compaction may run meanwhile, and leaves gaps in the fetched offsets. A gap may hide that a
+//! record was replaced beyond the copy's end, so the copy then reads on to a newer high watermark.
+//! It may also hide the tombstone or transaction marker of a saved record. Unless that can be
+//! excluded, the copy starts over. The compaction horizon is the offset below which the source may
+//! have removed tombstones and markers.
 
 use super::chunk::ChunkWriter;
 use super::format::{Partition, Topic};
@@ -13,9 +20,9 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_records::copying::select;
 
-/// How often one copy of a partition reads on to a newer high watermark.
+/// The most times that one copy of a partition reads on to a newer high watermark after a gap.
 const CATCH_UP_ROUNDS: u32 = 20;
-/// How often one pass copies a partition whose tombstones or markers expire meanwhile.
+/// The most attempts to copy a partition whose tombstones or markers expire during the copy.
 const COPY_ATTEMPTS: u32 = 5;
 /// Bytes that a partition may read ahead of the rate limit to outrun compaction.
 const READ_AHEAD_BYTES: usize = 64 * 1024 * 1024;
@@ -29,7 +36,8 @@ pub(super) struct CopyStats {
     pub(super) deleted: bool,
     /// The partition ends later than the end that the snapshot has recorded.
     pub(super) extended: bool,
-    /// Transactions may have ended between those two ends.
+    /// Transactions may have ended between the end that the snapshot has recorded and the later
+    /// one.
     pub(super) has_late_markers: bool,
     /// Transactions may have ended in what was copied.
     pub(super) has_markers: bool,
@@ -44,16 +52,18 @@ pub(super) struct Copier<'a> {
     source: Source<'a>,
     /// The partition's end when the snapshot was captured.
     snapshot_end: Offset,
-    /// The durable state.
+    /// The partition's entry in the manifest. It lists only chunks that are durable.
     partition: Partition,
     writer: Option<ChunkWriter>,
     /// The next offset to fetch.
     position: Offset,
+    /// The leader epoch of the last saved batch, and the offset after it.
     tail: Option<Tail>,
     /// Records in the chunks and the writer.
     saved_records: u64,
     gaps: Option<Gaps>,
-    /// The high watermark at the last gap, until the end has been moved beyond it.
+    /// The source's high watermark when the last gap was fetched. It is cleared once the copy's end
+    /// has been moved at least that far.
     high_watermark_at_gap: Option<Offset>,
     /// Bytes that were read ahead of the rate limit, while racing with compaction.
     read_ahead: Option<usize>,
@@ -85,8 +95,9 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Copies up to the end that was read at `taken_ms`, and beyond it if compaction requires that.
-    /// `publish` gets each new durable state.
+    /// Copies up to the end offset that was read at `taken_ms`, and beyond it if compaction
+    /// requires that. `publish` is called with the partition's manifest entry whenever a later run
+    /// could resume from it.
     pub(super) async fn run(
         mut self,
         taken_ms: TimestampMs,
@@ -114,8 +125,8 @@ impl<'a> Copier<'a> {
         ))
     }
 
-    /// Copies until the end is no older than the last gap, so that the copy has every record that
-    /// replaced a missing one. Returns the compaction horizon after that gap.
+    /// Copies up to a high watermark that was read after the last gap, so that the copy has every
+    /// record that replaced a missing one. Returns the compaction horizon after that gap.
     async fn catch_up(
         &mut self,
         end_ms: &mut TimestampMs,
@@ -175,7 +186,8 @@ impl<'a> Copier<'a> {
             }
             if self.writer.as_ref().is_some_and(ChunkWriter::is_full) {
                 self.close_chunk().await?;
-                // A resumed run does not know of the gaps so far.
+                // The progress is published only if the gaps so far are harmless, because a run
+                // that resumes from it would not know of them.
                 let latest = if self.gaps.is_some() { self.source.latest().await? } else { None };
                 if self.is_consistent(latest.and_then(|latest| latest.horizon)) {
                     publish(&self.partition).await?;

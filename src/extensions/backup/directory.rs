@@ -61,7 +61,7 @@ impl Directory {
         Ok(bytes.into())
     }
 
-    /// Replaces a file by a rename. A private one is readable by its owner only.
+    /// Replaces a file durably, by a rename. With `is_private`, only its owner can read it.
     pub(super) fn replace(&self, path: &Path, bytes: &[u8], is_private: bool) -> io::Result<()> {
         let temporary = self.root.join(TEMPORARY);
         if is_private {
@@ -84,12 +84,14 @@ impl Directory {
             self.disk.create_dir_all(&path).map_err(Error::io(&path))?;
         }
         self.disk.sync_dir(&records).map_err(Error::io(&records))?;
-        // The parent may be unreadable; file systems persist a new directory with its content.
+        // The error is ignored, because the parent directory may be unreadable, and file systems
+        // persist a new directory along with its content anyway.
         let _ = self.disk.sync_dir(&self.root.join(".."));
         self.disk.sync_dir(&self.root).map_err(Error::io(&self.root))
     }
 
-    /// Removes the checkpoint, and the manifests and chunks that are not needed.
+    /// Removes `pending`, the file from which an interrupted backup resumes, and the manifests and
+    /// record files (chunks) that are not in `needed`.
     pub(super) fn sweep(&self, needed: &HashSet<PathBuf>) -> Result<(), Error> {
         let pending = self.root.join(PENDING);
         self.remove(&pending).map_err(Error::io(&pending))?;

@@ -24,7 +24,7 @@ pub enum Error {
     /// Another command uses the directory.
     #[error("{} is in use by {holder}", path.display())]
     Locked { path: PathBuf, holder: String },
-    /// The directory or the cluster does not fit the command.
+    /// The command cannot run with this directory or cluster. `next` tells the operator what to do.
     #[error("{cause}")]
     Refused { cause: String, next: String },
 }

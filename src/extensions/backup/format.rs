@@ -1,5 +1,9 @@
 //! The manifests of a backup, and their checksummed encoding (docs/contributing/FORMAT.md#backups).
 //!
+//! A backup is a directory or bucket of snapshots. A snapshot's manifest describes the cluster, and
+//! lists the chunk files that hold its records. A restore from tiered storage (a tier) uses the
+//! same types, and reads the source's topics and groups from a catalog in the same encoding.
+//!
 //! Readers ignore unknown fields. Content that a restore must not skip is named in `requires`.
 
 use super::access::{self, Access};
@@ -15,15 +19,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Largest offset in a backup. It bounds the empty batches that fill a gap to 32 MB.
+/// The largest offset in a backup. A restore fills gaps in the offsets with empty batches, and this
+/// limits them to 32 MB.
 const OFFSET_MAX: i64 = 1 << 50;
 
 const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;
 const SHARE_GROUPS: &str = "share_groups";
+/// The names in `requires` that this release can restore.
 const EXTENSIONS: [&str; 4] =
     [access::EXTENSION, SHARE_GROUPS, schemas::EXTENSION, access::MEMBERSHIPS];
-/// The extension and the field of a catalog whose large fields are separate objects.
+/// The name, both in `requires` and of the field that lists the parts, for a tier's catalog whose
+/// large fields are stored as separate objects.
 pub(super) const PARTS: &str = "parts";
 
 /// The names of a backup's files.
@@ -44,7 +51,7 @@ pub(super) mod layout {
     }
 }
 
-/// The complete snapshots of a directory. Replacing it commits a snapshot.
+/// The list of a backup's complete snapshots. A snapshot is committed by replacing this file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Index {
     pub(super) cluster: String,
@@ -71,8 +78,8 @@ pub(super) struct Snapshot {
     pub(super) full: bool,
     /// No transaction committed while the end offsets were read.
     pub(super) atomic: bool,
-    /// Whether the run read beyond its end offsets where compaction had overtaken it. Release
-    /// 1691147 did not.
+    /// Whether the run was able to read beyond its end offsets where compaction had replaced
+    /// records during the copy. It is false in snapshots of the early release at commit 1691147.
     #[serde(default)]
     pub(super) caught_up: bool,
     /// The run's `--topic` patterns. Empty if it saved every topic.
@@ -81,9 +88,10 @@ pub(super) struct Snapshot {
     /// Extensions that a reader must know.
     pub(super) requires: Vec<String>,
     pub(super) configs: Vec<ResourceConfigs>,
-    /// The keys among the cluster's configs that an upgrade had stored.
+    /// The names of the cluster configs that no user had set, but that an upgrade had stored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) kept: Vec<String>,
+    /// How the source's Confluent-compatible HTTP routes turned keys into bytes.
     #[serde(default)]
     pub(super) key_bytes: KeyBytes,
     pub(super) topics: Vec<Topic>,
@@ -108,7 +116,8 @@ pub(super) struct Topic {
     pub(super) retention_ms: i64,
     /// The effective `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
-    /// Identifies what is copied from a tier. Only the same records can continue such a copy.
+    /// For a restore that copies from a tier: a hash that identifies the selected records. An
+    /// interrupted copy is resumed only if the hash is the same.
     #[serde(skip)]
     pub(super) content_hash: Option<u32>,
     pub(super) partitions: Vec<Partition>,
@@ -134,7 +143,9 @@ pub(super) struct Partition {
 pub(super) struct Chunk {
     /// Random, so that copying a range again never overwrites an earlier snapshot's file.
     pub(super) id: u32,
+    /// The base offset of the first batch.
     pub(super) first: Offset,
+    /// The offset after the last batch.
     pub(super) next: Offset,
     pub(super) bytes: u64,
     pub(super) crc32c: u32,
@@ -155,7 +166,7 @@ pub struct Summary {
     pub partitions: usize,
     pub groups: usize,
     pub share_groups: usize,
-    /// Versions of subjects.
+    /// The number of schema versions, over all subjects of the schema registry.
     pub schemas: usize,
     pub users: usize,
     pub memberships: usize,
@@ -235,7 +246,8 @@ impl Snapshot {
         self.share_groups.retain(|group| !group.partitions.is_empty());
     }
 
-    /// Names the content that a release without it must refuse to restore.
+    /// Sets `requires` to the optional kinds of content that this snapshot holds, so that a release
+    /// that does not know one of them refuses to restore it.
     pub(super) fn record_required_extensions(&mut self) {
         let is_unused = [
             self.access.is_empty(),

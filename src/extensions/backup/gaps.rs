@@ -1,4 +1,5 @@
-//! Decides whether compaction has made a copy inconsistent while the log was being read.
+//! Decides whether compaction has made a backup's copy of a partition inconsistent while the log
+//! was being read.
 //!
 //! A gap in the offsets is harmless only if the copy also gets what caused it:
 //! - The newer record of a key may lie beyond the copy's end. The copier therefore reads on to a
@@ -17,7 +18,8 @@ pub(super) struct Gaps {
     pub(super) last: Offset,
     /// The number of records that were saved before `last`.
     pub(super) records_before_last: u64,
-    /// The time from the partition's `read_ms` to the last gap.
+    /// The time from the partition's `read_ms`, when the saved batches were last known to be
+    /// consistent, to the last gap.
     pub(super) age_ms: i64,
     pub(super) origin: BatchOrigin,
 }
@@ -25,11 +27,13 @@ pub(super) struct Gaps {
 /// Where the batches before a gap came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BatchOrigin {
-    /// A complete copy. Every tombstone and marker that it lacks was written after it.
+    /// They are from an earlier, completed backup. Every tombstone and marker that it lacks was
+    /// written after it.
     EarlierCopy,
-    /// The replica that has the gap. It removes a record before the record's tombstone.
+    /// They are from the same leader that served the gap. A replica removes a record before it
+    /// removes the record's tombstone.
     SameLeader,
-    /// Another replica, which may have compacted less.
+    /// They are from an earlier leader, which may have compacted less.
     OtherLeader,
 }
 
@@ -41,8 +45,9 @@ impl Gaps {
         Self { first: self.first, origin, ..later }
     }
 
-    /// Whether the gaps held no tombstone or marker of a saved record. `horizon` is the partition's
-    /// compaction horizon after the last gap, if the cluster reports one.
+    /// Whether the gaps held no tombstone or marker of a saved record. `horizon` is the offset
+    /// below which compaction may have removed tombstones and markers, as read after the last gap,
+    /// if the cluster reports one.
     pub(super) fn are_harmless(&self, delete_retention_ms: i64, horizon: Option<Offset>) -> bool {
         let is_above_horizon = horizon.map(|horizon| horizon <= self.first);
         match self.origin {
@@ -51,8 +56,8 @@ impl Gaps {
             BatchOrigin::EarlierCopy => {
                 self.age_ms < delete_retention_ms && is_above_horizon != Some(false)
             }
-            // The retention counts from the start of a compaction round: half is left for that
-            // round.
+            // Only half of `delete.retention.ms` is relied on. It counts from the start of a
+            // compaction round, so the other half allows for the duration of that round.
             BatchOrigin::SameLeader => {
                 self.age_ms < delete_retention_ms / 2 || is_above_horizon == Some(true)
             }

@@ -24,8 +24,9 @@ impl Topic {
     }
 }
 
-/// Drops the chunks of `base` that may belong to an earlier topic of the same name as one in
-/// `plan`.
+/// `base` is the earlier snapshot whose record files (chunks) the new snapshot `plan` would reuse.
+/// For each topic without an id, this compares one saved batch of each partition with the source's,
+/// and drops the partition's chunks unless they match.
 pub(super) async fn drop_chunks_of_recreated_topics(
     session: &Session<'_>,
     store: &Store,
@@ -46,7 +47,8 @@ pub(super) async fn drop_chunks_of_recreated_topics(
                 .filter(|offset| *offset < current.end);
             let live_batch = match Source::new(session, topic, index).fetch(None, offset, 1).await {
                 Ok(FetchOutcome::Batches(batches)) => BatchHeader::parse(&batches.bytes).ok(),
-                // If the failure lasts, the copy reports it later.
+                // A failed fetch counts as a mismatch. If the failure lasts, copying the partition
+                // reports it.
                 _ => None,
             };
             if saved_batch
@@ -60,7 +62,8 @@ pub(super) async fn drop_chunks_of_recreated_topics(
     Ok(())
 }
 
-/// The first batch of the last chunk that retention has left in a log which begins at `start`.
+/// The first batch in the partition's last chunk that begins at or after `start`, the source's log
+/// start offset, and that the source should therefore still have.
 async fn last_chunk_first_batch(
     store: &Store,
     topic: TopicId,

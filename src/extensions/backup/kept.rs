@@ -1,8 +1,10 @@
-//! Preserves across a restore which cluster configs an upgrade has stored, and no user has chosen.
+//! A kept config is a cluster config that no user has chosen, but that an upgrade has stored. The
+//! config `KEPT_SETTINGS` lists their names. This module makes a restore preserve that list.
 //!
-//! Such a config yields to a node's own setting, outlasts an AlterConfigs that omits it, and is a
-//! default to mirrors. A snapshot lists them apart from its configs, because an older release would
-//! send the list to a target that refuses it.
+//! The distinction matters: a node's own setting overrides a kept config, an AlterConfigs that
+//! omits it does not remove it, and mirrors treat it as a default. A snapshot stores the list apart
+//! from its configs, because an older release would otherwise send the list to a target that
+//! refuses it.
 
 use super::format::Snapshot;
 use super::{Error, Session, key_bytes};
@@ -28,8 +30,8 @@ pub(super) async fn plan(
     Ok(())
 }
 
-/// Adds the list of kept configs to `change`. It replaces the target's `list`, so it repeats the
-/// keys of that list which the change leaves alone.
+/// Adds the new value of `KEPT_SETTINGS` to `change`. That value replaces the target's current
+/// `list`, so it repeats the names in `list` that the change does not set.
 fn add_list(change: &mut Change, snapshot: &Snapshot, mut list: Vec<String>) {
     let saved = snapshot.configs.iter().find(|saved| saved.resource == Resource::Cluster);
     let was_chosen = |key: &String| {

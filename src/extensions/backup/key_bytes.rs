@@ -1,7 +1,9 @@
-//! Keeps the keys of Confluent's HTTP routes in their partitions after a restore.
+//! Records in a backup how the HTTP routes that are compatible with Confluent's REST Proxy turn a
+//! record's key into bytes. The bytes choose the partition, so a restored cluster needs the same
+//! mode for a key to stay in its partition.
 //!
-//! The default of `purlin.http.confluent.bytes.enable` was not always `true`. So a snapshot has the
-//! value in force, besides the configs that are set.
+//! The mode is set by `purlin.http.confluent.bytes.enable`, whose default was not always `true`. So
+//! a snapshot stores the effective value, even if no config sets it.
 
 use super::{Error, Session};
 use purlin_base::protocol::ErrorCode;
@@ -20,6 +22,7 @@ pub(super) enum KeyBytes {
     /// no other mode.
     #[default]
     Native,
+    /// Keys are converted to the bytes that Confluent's REST Proxy would store.
     Confluent,
     /// The cluster has no such routes, or the user may not read its settings.
     Unknown,
@@ -30,6 +33,7 @@ impl KeyBytes {
         if is_enabled { Self::Confluent } else { Self::Native }
     }
 
+    /// The mode that this value of `SETTING` selects.
     pub(super) fn named(value: &str) -> Self {
         Self::of(value.trim().eq_ignore_ascii_case("true"))
     }
@@ -45,8 +49,8 @@ impl KeyBytes {
     }
 }
 
-/// What one broker says about the setting, and about what an upgrade has stored. It is empty if the
-/// user may not read that.
+/// One broker's values of `SETTING` and of `KEPT_SETTINGS`, which lists the configs that an upgrade
+/// has stored. The result is empty if the user may not read them.
 pub(super) async fn broker_configs(session: &Session<'_>) -> Result<Described, Error> {
     let describe = async || {
         let brokers = session.admin.describe_cluster().await?.brokers;
@@ -54,8 +58,8 @@ pub(super) async fn broker_configs(session: &Session<'_>) -> Result<Described, E
         else {
             return Ok(Default::default());
         };
-        // Every release with these routes has `HTTP_IDEMPOTENCY_MS`, so an empty response means
-        // that the routes are missing or the configs are hidden.
+        // `HTTP_IDEMPOTENCY_MS` is requested too, because every release with these routes has it.
+        // An empty response then means that the routes are missing or the configs are hidden.
         let keys = [SETTING, HTTP_IDEMPOTENCY_MS.name, KEPT_SETTINGS.name];
         let request = Resource::Cluster.request(&[&node.to_string()], Some(&keys));
         described(Resource::Cluster, session.call(node, &request).await?)

@@ -1,4 +1,6 @@
-//! Decides whether a restore gives the target the source's setting for the bytes of HTTP keys.
+//! Decides whether a restore gives the target cluster the source's value of
+//! `purlin.http.confluent.bytes.enable`. That setting says how the Confluent-compatible HTTP routes
+//! turn a record's key into bytes, and so decides the key's partition.
 
 use super::format::Snapshot;
 use super::key_bytes::{KeyBytes, SETTING, broker_configs};
@@ -11,7 +13,7 @@ fn of_source(snapshot: &Snapshot) -> (KeyBytes, bool) {
     (saved.map_or(snapshot.key_bytes, |value| KeyBytes::named(value)), saved.is_some())
 }
 
-/// Whether a user has set the cluster's value, and not an upgrade.
+/// Whether the cluster's value was set by a user, rather than stored by an upgrade.
 fn is_chosen(configs: &Described) -> bool {
     configs.own.contains_key(SETTING) && !kept::listed(configs).iter().any(|name| name == SETTING)
 }
@@ -40,7 +42,8 @@ pub(super) async fn plan(
     let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let is_restored = |name: &str| snapshot.topics.iter().any(|topic| topic.name == name);
     let is_new = target.topics.values().all(|topic| topic.internal || is_restored(&topic.name));
-    // The user may lack the right, or the target the setting.
+    // The change is validated first, because the user may not be allowed to make it, or the target
+    // may not know the setting.
     if is_new
         && !is_chosen(&configs)
         && session.alter(std::slice::from_ref(&change), true).await.is_ok()

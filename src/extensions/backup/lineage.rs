@@ -1,6 +1,10 @@
-//! Records which topic a restored one continues. Topic ids change with a restore, and connectors
-//! store their offsets by id. The retries of HTTP writes need its earlier partition counts, and
-//! keyed sinks where its partitions ended then.
+//! Saves and restores a topic's history, which Purlin keeps in hidden topic configs that
+//! DescribeConfigs returns only by name.
+//!
+//! The lineage says which topic a restored one continues, because a restore changes topic ids, and
+//! connectors store their offsets by id. The earlier partition counts let the retry of an HTTP
+//! write find its original partition. The former ends are the partitions' end offsets each time
+//! that partitions were added, which sinks that write by key need.
 
 use super::format::Topic;
 use super::{Error, Session};
@@ -14,9 +18,9 @@ use purlin_base::types::restore::{
 use purlin_client_core::bulk::{Change, Resource};
 
 impl Session<'_> {
-    /// Adds the topics' hidden configs to their saved ones. A topic whose replication factor still
-    /// grows is saved with the factor that it grows to, and a mirror's copy with the outage of its
-    /// source.
+    /// Adds the topics' hidden configs to their saved ones. A topic that is still gaining replicas
+    /// is saved with its intended replication factor. For a mirrored topic, the time from when it
+    /// last had all of its source's records until `taken` is excluded from retention.
     pub(super) async fn save_lineage(
         &self,
         topics: &mut [Topic],
@@ -40,7 +44,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Gives the loaded topics their former ends.
+    /// Sets the former ends of the restored topics, limited to the offsets that the snapshot holds.
     pub(super) async fn restore_former_ends(&self, topics: &[&Topic]) -> Result<(), Error> {
         let change = |topic: &&Topic| {
             let mut ends =
@@ -53,7 +57,8 @@ impl Session<'_> {
         Ok(self.alter(&changes, false).await?)
     }
 
-    /// Marks the loaded topics as continuations of the saved ones.
+    /// Marks the restored topics as continuations of the saved ones, and sets their earlier
+    /// partition counts.
     pub(super) async fn restore_lineage(&self, topics: &[&Topic]) -> Result<(), Error> {
         let change = |topic: &&Topic| {
             let ends = topic.partitions.iter().map(|partition| partition.end).collect();

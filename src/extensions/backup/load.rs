@@ -1,4 +1,6 @@
-//! Loading one partition into the target, from where its log ends.
+//! The step of a restore that produces one partition's saved batches to the target cluster, at
+//! their original offsets. It continues from where the target's log ends, so an interrupted restore
+//! resumes.
 
 use super::chunk::ChunkReader;
 use super::format::{Partition, Topic};
@@ -23,18 +25,21 @@ pub(super) struct LoadStats {
 /// One partition of the target.
 pub(super) struct Loader<'a> {
     pub(super) session: &'a Session<'a>,
-    /// The value of the topic's `purlin.restore`.
+    /// The value of the topic's config `purlin.restore`, which names the restore that is loading
+    /// it. Each produce request carries it.
     pub(super) marker: &'a str,
     pub(super) topic: &'a Topic,
     /// The topic's id in the target.
     pub(super) target_id: TopicId,
     pub(super) index: i32,
-    /// Whether the target supports idempotency keys.
+    /// Whether the target supports the idempotency keys of HTTP writes, so that batches may keep
+    /// them.
     pub(super) keeps_keys: bool,
 }
 
 impl Loader<'_> {
-    /// Sends what follows `restored`, then sets the log start offset.
+    /// Sends the saved batches from `restored`, the target's log end offset, on. Then sets the log
+    /// start offset.
     pub(super) async fn run(
         self,
         store: &Store,
@@ -43,7 +48,8 @@ impl Loader<'_> {
     ) -> Result<LoadStats, Error> {
         let mut loaded = LoadStats::default();
         let mut rewriter = Rewriter::new(partition.start, restored).keeping_keys(self.keeps_keys);
-        // Restored chunks are read too, to find the transactions that they leave open.
+        // The backup's record files (chunks) are read even if the target has their batches already,
+        // to find the transactions that they leave open.
         for chunk in &partition.chunks {
             let mut reader = ChunkReader::open(store, self.topic.id, self.index, chunk).await?;
             while let Some(batches) = reader.next_batches().await? {
@@ -97,7 +103,8 @@ impl Loader<'_> {
         let mut parts = vec![Bytes::from(batches)];
         while let Some(mut part) = parts.pop().filter(|part| !part.is_empty()) {
             let Err(error) = self.produce(part.clone(), None).await else { continue };
-            // The broker bounds the segments that one request creates.
+            // A request that the broker refuses as too large is split in half, because the broker
+            // limits how many segments one request may create.
             let sizes: Vec<usize> =
                 BatchIter::new(&part).flatten().map(|(_, batch)| batch.len()).collect();
             if error.code() != Some(ErrorCode::RecordListTooLarge) || sizes.len() < 2 {
@@ -110,7 +117,9 @@ impl Loader<'_> {
         Ok(bytes as u64)
     }
 
-    /// Has the leader serve the offsets below the attachment's end from the source's objects.
+    /// For a restore from tiered storage: asks the partition's leader to serve the offsets below
+    /// the attachment's end from the objects that the source cluster uploaded, instead of copying
+    /// them.
     pub(super) async fn attach(
         &self,
         attachment: &Attachment,

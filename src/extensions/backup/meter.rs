@@ -1,4 +1,4 @@
-//! Progress and warnings of one command.
+//! Collects the progress and warnings of one backup, verification or restore command.
 
 use std::cell::{Cell, RefCell};
 
@@ -9,8 +9,9 @@ const WARNINGS_MAX: usize = 100;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
     pub phase: &'static str,
-    /// Work in the phase's own unit. The total is 0 if it is unknown.
+    /// The work that is completed, in the phase's own unit, such as offsets or bytes.
     pub done: u64,
+    /// The phase's whole work in the same unit, or 0 if that is unknown.
     pub total: u64,
     pub bytes: u64,
 }
@@ -20,6 +21,7 @@ pub struct Meter<'a> {
     observer: &'a dyn Fn(Progress),
     progress: Cell<Progress>,
     warnings: RefCell<Vec<String>>,
+    /// The number of warnings that were dropped beyond `WARNINGS_MAX`.
     omitted: Cell<usize>,
 }
 

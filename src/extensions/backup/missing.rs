@@ -1,4 +1,5 @@
-//! Describes the records that cannot be restored, for errors and for the report.
+//! Describes the records that a restore from the bucket of tiered storage cannot find there, for
+//! errors and for the restore's report.
 
 use purlin_base::types::Offset;
 use serde::Serialize;

@@ -1,4 +1,6 @@
-//! The choices for a restore, from a backup or from a tier.
+//! The options of a restore. Its source is a backup, or a tier: the bucket to which a cluster's
+//! tiered storage has uploaded. A tier's restore point is the latest consistent state that it has
+//! recorded for the cluster. Partitions may have uploaded records after it.
 
 use super::TopicFilter;
 use purlin_base::types::TimestampMs;
@@ -10,9 +12,10 @@ pub struct RestoreOptions {
     pub snapshot: Option<u32>,
     /// For a tier: copy the records that its topics had at this time.
     pub at: Option<TimestampMs>,
-    /// Accept that the tier lacks records.
+    /// Restore even if some of the requested records are missing from the tier.
     pub allow_missing: bool,
-    /// Accept a target that counts the age of the backup towards retention.
+    /// Restore even if the target would count the time that records spent in the backup towards
+    /// their retention, and so delete some of them at once.
     pub allow_expired: bool,
     /// For a tier: which records from after its restore point to take.
     pub later: Later,

@@ -1,4 +1,5 @@
-//! Where a restore gets its records: the chunks of a backup, or the bucket of a tier.
+//! Where a restore gets its records: from the record files (chunks) of a backup, or from the bucket
+//! to which a cluster's tiered storage has uploaded.
 //!
 //! All other steps of a restore are the same for both.
 
@@ -9,7 +10,8 @@ use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
 
 /// The records of a snapshot.
 pub(super) trait Origin {
-    /// The first offset and the latest timestamp of each saved piece of a partition.
+    /// The first offset and the largest timestamp of each stored range of a partition's records,
+    /// such as a chunk.
     fn pieces(&self, topic: &Topic, index: PartitionIndex) -> Vec<(Offset, TimestampMs)>;
 
     /// Begins the phase in which the partitions are loaded.

@@ -1,4 +1,10 @@
-//! Comparing a snapshot with the target cluster, without changing it.
+//! Plans a restore: compares a backup's snapshot with the target cluster, without changing the
+//! cluster.
+//!
+//! A restore creates each topic with a marker, the config `purlin.restore`, which keeps producers
+//! out. It loads the records, and then releases the topic by removing the marker. The source may
+//! also be a tier, which is the bucket of a cluster's tiered storage. Its records are either
+//! copied, or attached, which means that the target serves them from the source's objects.
 
 use super::error::listed;
 use super::format::{Snapshot, Topic};
@@ -37,7 +43,7 @@ const LOADING_WITHOUT_UPLOADS: [(&str, &str); 2] =
 /// deleted, and then needs those objects again.
 const LOADING_ATTACHED: (&str, &str) = (topic::REMOTE_DELETE_ATTACHED.name, "false");
 
-/// The next step for a target without an object store.
+/// The advice in the error for a target that has no object store.
 pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purlin.remote.url=URL";
 
 /// The prefix of the marker of a topic that is copied from a tier.
@@ -56,18 +62,20 @@ pub(super) struct RestoreJob<'a> {
     pub(super) session: &'a Session<'a>,
     pub(super) snapshot: &'a Snapshot,
     pub(super) options: &'a RestoreOptions,
-    /// For [`topic_marker`]: the snapshot's number and id, and the id of a renamed topic; or the
-    /// cluster of a tier.
+    /// Identifies this restore, as the common part of each [`topic_marker`]. For a backup it has
+    /// the snapshot's number and id, and also the topic's id if that is renamed. For a tier it
+    /// names the source cluster.
     pub(super) marker: String,
     /// The defaults that the snapshot's topics had in their cluster.
     pub(super) source_defaults: Configs,
-    /// The topics that keep their markers, because they lack records.
+    /// The topics that are not released, because some of their records could not be restored.
     pub(super) incomplete_topics: Vec<TopicId>,
 }
 
 /// The snapshot's topics, by their state in the target.
 #[derive(Debug, Default)]
 pub(super) struct TargetTopics<'a> {
+    /// The topics that the target does not have yet.
     pub(super) missing: Vec<&'a Topic>,
     /// The topics that this restore has marked, with their ids in the target.
     pub(super) loading: Vec<(&'a Topic, TopicId)>,
@@ -195,7 +203,8 @@ impl<'a> RestoreJob<'a> {
         if let Some(change) =
             key_setting::plan(self.session, self.snapshot, &target.id, &mut warnings).await?
         {
-            // A request may name a resource only once.
+            // The change is merged into any other change of the cluster's configs, because a
+            // request may name a resource only once.
             match configs.iter_mut().find(|other| other.resource == change.resource) {
                 Some(other) => other.values.extend(change.values),
                 None => configs.push(change),
@@ -255,7 +264,9 @@ impl<'a> RestoreJob<'a> {
                 _ => unmarked.push(topic.name.as_str()),
             }
         }
-        // Markers are removed last, in several requests. A restore may have stopped between two.
+        // Topics without a marker are accepted if all records are loaded. Markers are removed last,
+        // in several requests, so an earlier run of this restore may have stopped between two of
+        // them.
         let may_be_releasing =
             target_topics.missing.is_empty() && !target_topics.loading.is_empty() && !resized;
         if unmarked.is_empty() || (may_be_releasing && self.is_loaded().await?) {
@@ -372,6 +383,8 @@ impl<'a> RestoreJob<'a> {
         self.options.replication_factor.is_none() && brokers.count < topic.replication_factor
     }
 
+    /// The configs that the topic has after the restore: the saved ones without Purlin's hidden
+    /// ones, overridden by those of the restore's options.
     pub(super) fn final_configs(&self, topic: &Topic) -> Configs {
         let mut configs = topic.configs.clone();
         configs.retain(|name, _| !HIDDEN_CONFIGS.contains(&name.as_str()));

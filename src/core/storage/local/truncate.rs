@@ -3,6 +3,9 @@
 //! A truncation is durable on return, and a crash at any point leaves a prefix of the log: whole
 //! segments go newest first, each removal durable before the next; then the file that remains is
 //! truncated and synced. Nothing is ever appended over bytes whose truncation is not durable.
+//!
+//! A hole is a corrupt range of a segment. `durable-offsets` is the file from which recovery learns
+//! where each log starts and how far it was flushed.
 
 use super::log::Log;
 use super::txn_index;
@@ -24,8 +27,8 @@ impl Log {
     /// the end only trims the epochs; one below the log start resets the log to it. The change is
     /// durable on return.
     ///
-    /// If the recovery point checkpoint on disk says more than `recovery_point` does now, write it
-    /// again before the next append.
+    /// If the recovery point checkpoint on disk is now above `recovery_point`, the caller must
+    /// write it again before the next append.
     ///
     /// # Errors
     /// I/O errors, which fail the log.
@@ -92,7 +95,8 @@ impl Log {
         self.restart_at(offset, &[])
     }
 
-    /// As [`Self::reset_to`], with the producers of a snapshot, unless that is empty.
+    /// As [`Self::reset_to`], and restores the producer state from `snapshot`, unless that is
+    /// empty.
     pub fn restart_at(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.check_failure()?;
         self.editor().begin_rewrite()?;
@@ -101,7 +105,8 @@ impl Log {
             self.drop_all(offset, snapshot).and_then(|()| self.editor().prune_corruption_ledger());
         self.dir.fail_on_error(reset)?;
         self.durability().record_flushed();
-        // Without its entry in `durable-offsets`, recovery would take the offsets below for lost.
+        // The log's new entry in `durable-offsets` is synced, or recovery would take the offsets
+        // below `offset` for lost.
         let recorded = self.dir.shared.durable.sync_if_dirty();
         self.dir.fail_on_error(recorded)?;
         Ok(())
@@ -133,7 +138,8 @@ impl Log {
             self.segments.active().truncate(0, offset)?;
             self.segments.truncate_txn_index(offset)?;
         } else {
-            // An empty last segment may have the name of the fresh one.
+            // Segments that begin at or above `offset` are deleted first, because an empty last
+            // segment may have the name of the new one.
             let below = self.segments.iter().take_while(|segment| segment.base() < offset).count();
             if below > 0 {
                 self.segments.delete_back_to(below, &mut self.unsynced)?;
@@ -163,7 +169,8 @@ impl Log {
         Ok(())
     }
 
-    /// Quarantines the batches that truncating to `offset` would remove.
+    /// Copies the batches that truncating to `offset` would remove to the quarantine directory,
+    /// where an operator can inspect them.
     pub fn quarantine_from(&self, offset: Offset, reason: Reason) -> Result<(), Error> {
         let offset = offset.max(self.segments.start());
         if offset >= self.segments.end() {
@@ -204,8 +211,9 @@ impl Segments {
     ) -> Result<(u64, Offset), Error> {
         let segment = &self[segment_index];
         Ok(match self.item_at(segment_index, offset, ledger)? {
-            // Compaction leaves gaps. Above the compacted offset, the log must end with its last
-            // remaining batch, or the follower would skip records.
+            // `offset` lies in a gap before this batch. The log may end inside the gap only up to
+            // `compacted`. Above that it must end with its last remaining batch, or the follower
+            // would skip records.
             Some(Item::Batch { position, header }) if header.base_offset > offset => {
                 (position, end_before(segment, position)?.max(compacted).min(offset))
             }
@@ -223,8 +231,9 @@ impl Segments {
         if before == segment_index {
             return Ok(segment_index);
         }
-        // Only the next segment shows that this one has lost its end, so that one stays, empty. An
-        // append after the loss would make it look like a gap from compaction.
+        // If the earlier segment ends in a hole that has no placeholder header yet, the later one
+        // stays, empty, because only its base offset shows that records are lost. An append to the
+        // earlier segment would make the loss look like a gap from compaction.
         Ok(match self.item_at(before, offset.plus(-1), ledger)? {
             Some(Item::Hole(hole)) if !hole.has_placeholder => segment_index,
             _ => before,

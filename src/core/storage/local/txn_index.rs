@@ -5,10 +5,10 @@
 //! ```
 //!
 //! Kafka's format has no checksum, and a lost entry turns aborted records into committed ones. So
-//! an open segment keeps the CRC-32C of the entries that it wrote, and every read is checked.
-//! `txnindex-checksums` carries it over a restart, in a row of base offset, segment size and CRC.
-//! An index without a matching row is rebuilt, so a row with an impossible size records that a
-//! rebuild is pending.
+//! an open segment keeps the CRC-32C of the entries that it wrote, and every read is checked. The
+//! file `txnindex-checksums` keeps these CRCs over a restart, with one row of base offset, segment
+//! size and CRC for each index. An index without a matching row is rebuilt, so a row with an
+//! impossible size records that a rebuild is pending.
 
 use super::rebuild::DerivedState;
 use crate::checkpoint::{encode_rows, parse_rows};
@@ -106,8 +106,8 @@ pub(crate) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransa
     Ok(entries)
 }
 
-/// Adds an entry. Returns the file, which has to be synced: unlike the others, this index cannot be
-/// checked against the batch it points at.
+/// Adds an entry. Returns the file, which has to be synced: unlike the offset and time indexes,
+/// this one is no mere hint that a read could check against the batches.
 pub(crate) fn append(
     segment: &mut Segment,
     entry: &AbortedTransaction,
@@ -139,7 +139,8 @@ pub(crate) fn checksum_of(entries: &[AbortedTransaction]) -> u32 {
     entries.iter().fold(0, |crc, entry| crc32c::crc32c_append(crc, &encode(entry)))
 }
 
-/// Size and checksum by base offset; `None` when the file is malformed.
+/// Parses `txnindex-checksums` into the segment size and index checksum by base offset. `None` when
+/// the file is malformed.
 pub(crate) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
     let parse = |row: &str| {
         let mut fields = row.split(' ');
@@ -152,7 +153,7 @@ pub(crate) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32
 /// What a log's producer state and transaction indexes were derived from.
 #[derive(Debug, Default)]
 pub(crate) struct TxnProvenance {
-    /// Checksum of the checksums' file on disk, if there is one.
+    /// The checksum of the content of `txnindex-checksums`, if that file exists.
     checksums_crc: Option<u32>,
     /// The lowest offset from which producer state was rebuilt from the segments. It only falls.
     replayed_from: Option<Offset>,
@@ -179,8 +180,8 @@ impl TxnProvenance {
 }
 
 impl DerivedState<'_> {
-    /// Must be called before a snapshot, which has to show that transaction indexes exist even
-    /// after their producers have expired.
+    /// Sets `Producers::had_markers`, and must be called before a producer snapshot is written. The
+    /// snapshot has to show that transaction indexes exist even after their producers have expired.
     pub(crate) fn note_txn_indexes(&mut self) {
         let is_needed =
             self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);
@@ -220,7 +221,7 @@ impl DerivedState<'_> {
         replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))
     }
 
-    /// Records the checksums if they have changed, as a compaction does.
+    /// Writes `txnindex-checksums` if its content has changed, as it does after a compaction.
     pub(crate) fn update_txn_checksums(&mut self) {
         if self.txn_provenance.checksums_crc
             != Some(crc32c::crc32c(self.segments.txn_checksums_text().as_bytes()))
@@ -254,7 +255,8 @@ impl DerivedState<'_> {
                 self.unsynced.note_files([file]);
                 self.txn_provenance.checksums_crc = crc;
             }
-            // A full disk must not fail a start or a stop for this.
+            // The error is only logged, because a full disk must not fail a start or a stop. The
+            // dummy checksum makes the next update try again.
             Err(error) => {
                 purlin_base::warn!(%error, path = %path.display(), "no checksums were written");
                 self.txn_provenance.checksums_crc = Some(0);

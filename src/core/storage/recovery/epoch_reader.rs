@@ -2,6 +2,10 @@
 //!
 //! A wrong start of an epoch makes two different logs look equal. So a replica with peers never
 //! guesses: a batch whose epoch is unverified counts as corrupt, and is fetched again.
+//!
+//! The evidence is the neighbouring batches, `leader-epoch-checkpoint`, and two checksummed files:
+//! `epoch-starts` records the first batch of each recent epoch, and `durable-offsets` records the
+//! last flushed offset with its epoch. A hole is a corrupt range of a segment.
 
 use crate::directory::walk::{Hole, Item};
 use crate::durability::epoch_starts::EpochsByOffset;
@@ -9,7 +13,7 @@ use crate::durability::offsets::DurableOffsets;
 use crate::state::epochs::Epochs;
 use purlin_base::types::{LeaderEpoch, Offset};
 
-/// A batch that is to be treated as a hole.
+/// A batch whose epoch could not be verified, and which is therefore treated as a hole.
 pub(crate) struct UnverifiedBatch {
     pub(crate) segment: Offset,
     pub(crate) hole: Hole,
@@ -17,7 +21,8 @@ pub(crate) struct UnverifiedBatch {
     pub(crate) is_torn: bool,
 }
 
-/// An epoch checkpoint that the batches contradict, although it has the right checksum.
+/// The content of a `leader-epoch-checkpoint` that recovery has discarded, because the batches
+/// contradict it.
 #[derive(Clone, Default)]
 pub(crate) struct ContradictedEpochs {
     pub(crate) epochs: Epochs,
@@ -41,16 +46,20 @@ enum InferredEpoch {
     Certain(LeaderEpoch),
     /// The evidence conflicts. This is the best guess.
     Contradicted(LeaderEpoch),
-    /// The only batch of an epoch that `epoch-starts` lacks.
+    /// The batch is the only one of its epoch, and `epoch-starts` has no entry for that epoch.
     Unrecorded,
 }
 
-/// Continues the epochs from batches, which are shown to it in order.
+/// Extends the epochs of the checkpoint file with those of the batches, which are passed to
+/// `observe` in log order.
 pub(crate) struct EpochReader {
+    /// The epochs as they were loaded from the checkpoint file.
     in_file: Epochs,
     epochs: Epochs,
+    /// The offset below which `in_file` is known to be right.
     verified_upto: Offset,
     durable: Option<DurableOffsets>,
+    /// The log's entries in `epoch-starts`.
     starts: EpochsByOffset,
     contradicted: ContradictedEpochs,
     /// The offset from which peers can supply batches, or `None` without peers.
@@ -72,7 +81,8 @@ impl EpochReader {
         has_peers: bool,
     ) -> Self {
         let mut epochs = in_file.clone();
-        // Rows below the log start may be from before the log was replaced.
+        // The file's epochs are kept only below `verified_upto`. If that is not above the log
+        // start, none is kept, because they may be from before the log was replaced.
         epochs.truncate_from_end(if verified_upto > log_start {
             verified_upto
         } else {
@@ -117,7 +127,8 @@ impl EpochReader {
                 self.pending = Some(PendingBatch { segment, span, base, epoch, previous });
             }
             Item::Hole(hole) if hole.offsets.is_empty() => {}
-            // Only the file knows which epochs began in a hole.
+            // The epochs that began inside a hole are taken from the checkpoint file, because no
+            // batch shows them.
             Item::Hole(hole) => {
                 self.resolve_pending(None);
                 for (epoch, start) in self.in_file.between(hole.offsets.start, hole.offsets.end) {
@@ -129,7 +140,7 @@ impl EpochReader {
         }
     }
 
-    /// Decides on the last batch, given the epoch field of the one `after` it.
+    /// Decides the epoch of the pending batch, given the epoch field of the batch `after` it.
     pub(crate) fn resolve_pending(&mut self, after: Option<LeaderEpoch>) {
         let Some(batch) = self.pending.take() else { return };
         let end = batch.span.offsets.end;
@@ -158,9 +169,10 @@ impl EpochReader {
         }
     }
 
-    /// Whether another epoch is recorded for this batch, as in an older copy of its segment, whose
-    /// truncated batches confirm each other. A leader detects such divergence only at the end of
-    /// the log, so the last segment is exempt.
+    /// Whether the files record another epoch than `epoch` for this batch. That happens if its
+    /// segment was replaced by an older copy, whose batches agree with each other but were
+    /// truncated since. The last segment is exempt, because the leader detects a divergence at the
+    /// end of the log.
     fn is_superseded(&self, batch: &PendingBatch, epoch: LeaderEpoch) -> bool {
         // `epoch-starts` may lack entries, so an older epoch there proves nothing.
         let has_newer = self

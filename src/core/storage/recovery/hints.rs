@@ -7,13 +7,15 @@ use std::sync::Arc;
 /// Whether other copies of a log exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Redundancy {
-    /// Nothing is known about the log's owner. Recovery leaves no hole above the flushed offset.
+    /// It is not known whether the log has other replicas. Recovery truncates at the first corrupt
+    /// range above the flushed offset.
     #[default]
     Unknown,
     /// A partition's only replica. Recovery keeps every intact batch that may have been
     /// acknowledged.
     Sole,
-    /// A replica with peers, which hold every acknowledged record that it truncates.
+    /// The partition has other replicas, which hold every acknowledged record that recovery
+    /// truncates.
     Replicated,
 }
 
@@ -28,7 +30,8 @@ pub struct OpenHints {
     pub log_start_checkpoint: Option<Offset>,
     /// Whether the node shut down cleanly, with every log closed.
     pub clean_shutdown: bool,
-    /// What the logs of a data directory share; a private one with the basic layout when missing.
+    /// What the logs of a data directory share. If it is `None`, the log gets resources of its own,
+    /// with the basic layout, which writes no `durable-offsets` entry and no gap indexes.
     pub shared: Option<Arc<SharedResources>>,
     /// Whether other replicas hold what recovery truncates.
     pub redundancy: Redundancy,

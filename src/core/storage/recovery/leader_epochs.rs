@@ -1,6 +1,10 @@
 //! Recovers the leader epochs when a log opens. Neither their checkpoint file nor a batch's epoch
 //! field has a checksum, so both are checked against `durable-offsets` and `epoch-starts`, and
 //! against each other.
+//!
+//! `durable-offsets` has each log's flushed offset and the checksum that its checkpoint file should
+//! have. `epoch-starts` has the first offset of each recent epoch. A hole is a corrupt range of a
+//! segment. An epoch is proven if no hole can hide the start of another epoch within it.
 
 use super::epoch_reader::{ContradictedEpochs, EpochReader};
 use super::open::Recovery;
@@ -47,7 +51,8 @@ impl Recovery {
         if !agrees {
             verified_upto = None;
             purlin_base::warn!(dir = %self.log.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
-            // Either side may be the older copy, so a batch that differs is fetched again.
+            // The discarded epochs are remembered. Either the checkpoint or the segment may be the
+            // outdated one, so a batch that differs from them is fetched again from a peer.
             let saved_upto =
                 matching_durable.map_or(Offset::ZERO, |durable| durable.recovery_point);
             self.contradicted = ContradictedEpochs {
@@ -70,7 +75,8 @@ impl Recovery {
             if is_complete || segment.base() >= known_from {
                 break;
             }
-            // Only the next segment shows which offsets an unreadable end has held.
+            // The walker gets the next segment's base offset, because nothing else shows which
+            // offsets an unreadable end of this segment has held.
             let next = self.log.segments.get(segment_index + 1).map(Segment::base);
             let file = segment.files.log().map_err(segment.io())?;
             let mut walker =
@@ -85,7 +91,8 @@ impl Recovery {
                 reader.observe(segment.base(), &item);
                 match item {
                     Item::Batch { .. } => {}
-                    // A hole may hide the start of an epoch, so an election has to know of it.
+                    // The hole is recorded as corruption, because it may hide the start of an
+                    // epoch, and an election has to know that.
                     Item::Hole(hole) => {
                         let from = hole.offsets.start.max(self.log.segments.start());
                         if self.log.dir.partition_id.is_none()
@@ -96,8 +103,9 @@ impl Recovery {
                         if !self.log.corruption.knows(from) {
                             self.log.corruption.report(from);
                         } else if next.is_some() && self.log.corruption.hole_at(from).is_none() {
-                            // The report ends with the first hole, but the epochs must stay
-                            // unverified until this one is repaired too.
+                            // An earlier offset is reported as corrupt already, but that report is
+                            // cleared with the first hole. This hole is recorded separately, so
+                            // that the epochs stay unverified until it is repaired too.
                             self.log.corruption.add_hole(hole.offsets.start, hole.offsets.end);
                         }
                     }
@@ -120,8 +128,9 @@ impl Recovery {
         Ok(upto)
     }
 
-    /// Whether `epoch-starts` has an epoch before `upto` that the file lacks. An older copy of the
-    /// file agrees with the batches if their segments are as old.
+    /// Whether `epoch-starts` has an epoch before `upto` that the checkpoint `file` lacks. This
+    /// detects an outdated checkpoint even if the segments are equally outdated, and so agree with
+    /// it.
     fn lacks_recorded_epoch(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
         let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.partition_id)?;
         let is_lacking = |(start, epoch): (&Offset, &LeaderEpoch)| {
@@ -132,8 +141,9 @@ impl Recovery {
     }
 
     /// Decides how far the epochs are proven, once all holes are known. Beyond the checkpoint, an
-    /// epoch is proven by the recorded start of the very next one. After a skipped number it is
-    /// not, because that epoch may have lost both its batches and its entry.
+    /// epoch is proven if `epoch-starts` records that the epoch with the next number begins at its
+    /// end. If a number is skipped, it is not, because the skipped epoch may have lost both its
+    /// batches and its entry.
     pub(crate) fn prove_epochs(&mut self, starts: &EpochsByOffset) {
         let log = &mut self.log;
         let mut upto = log.corruption.epochs_proven_upto().max(log.segments.start());
@@ -161,8 +171,9 @@ impl Recovery {
         Ok(reader.with_contradicted(self.contradicted.clone()))
     }
 
-    /// The offset from which the log may hold other records than were flushed, as an older copy
-    /// does.
+    /// The offset from which the log may hold other records than those that were flushed, as it
+    /// does if its files were replaced by an older copy. `None` if its epochs agree with the
+    /// recorded ones.
     pub(crate) fn divergence_offset(
         &self,
         durable: DurableOffsets,

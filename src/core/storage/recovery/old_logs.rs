@@ -1,4 +1,5 @@
-//! What the logs of a migrated data directory lack.
+//! Handles logs that an older release wrote, and that therefore lack files of newer versions of the
+//! data directory. The oldest of them get a marker file, the mark.
 //!
 //! Such a log is first opened after its directory has the new version, perhaps long after, and
 //! perhaps as a crash left it. Most missing files only cost evidence or time:
@@ -13,13 +14,14 @@
 //! | 9 | record of tails that earlier starts discarded | elections weigh only the later ones |
 //! | 10 | row in `clean-stop` | its first election waits as after a crash |
 //!
-//! The entry in `durable-offsets` is different. Without it, a first segment that retention deleted
-//! after the last checkpoint looks lost, and a directory without a topic id looks like another
-//! topic's. The metadata of that time has no record of elections that lost records, either.
+//! A missing entry in `durable-offsets`, which records where each log starts and how far it was
+//! flushed, would cause wrong decisions. A first segment that retention deleted after the last
+//! checkpoint would look lost, and a directory without a topic id would look like another topic's.
+//! The metadata of that time has no record of elections that lost records, either.
 //!
-//! Invariant: a log from below version 3 has the mark from before its directory leaves that version
-//! until its entry is durable. A mark lies in the log's directory, so it outlasts any crash or
-//! delay.
+//! Invariant: a log from below version 3 gets the mark before its data directory is upgraded, and
+//! keeps it until its entry in `durable-offsets` is durable. The mark lies in the log's directory,
+//! so it outlasts any crash or delay.
 
 use crate::checkpoint::MetaProperties;
 use crate::directory::log_dir::LogDir;
@@ -60,12 +62,14 @@ pub fn is_old_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     disk.exists(&dir.join(MARK))
 }
 
-/// Removes the mark of a log that has been recovered. It stays if the entry could not be written.
+/// Removes the mark of a log that has been recovered. The mark stays if the log's entry in
+/// `durable-offsets` could not be written.
 pub(crate) fn remove_mark(dir: &LogDir) -> Result<(), Error> {
     if dir.shared.durable.get(dir.partition_id)?.is_none() {
         return Ok(());
     }
-    // An earlier process may have written the entry, and been killed before it synced it.
+    // The file is synced even if this process has not changed it, because an earlier one may have
+    // written the entry and been killed before the sync.
     dir.shared.durable.open()?;
     dir.shared.durable.sync()?;
     remove(&*dir.disk, &dir.join(MARK))?;

@@ -1,6 +1,8 @@
 //! Opening a log: its identity, its list of segments and its start. [`super::run`] finds its end.
 //!
 //! A corrupt index, snapshot or checkpoint never keeps a log from opening.
+//!
+//! `durable-offsets` is the checksummed file that records each log's start and flushed offset.
 
 use super::epoch_reader::ContradictedEpochs;
 use super::hints::{OpenHints, RecoveryReport, Redundancy};
@@ -38,8 +40,8 @@ const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
 
 impl Listing {
     /// The base offset of the first segment, if it is gone and retention cannot have removed it.
-    /// With `has_peers`, an uncertain case counts as a loss, because a leader imposes its log start
-    /// on intact replicas.
+    /// With `has_peers`, an uncertain case counts as a loss, because this replica could otherwise
+    /// become leader and make intact replicas delete up to its log start.
     pub(crate) fn missing_first(
         &self,
         hints: &OpenHints,
@@ -52,9 +54,12 @@ impl Listing {
         let base = match durable {
             _ if first <= start => None,
             Some(durable) => (has_peers || durable.flushed > start).then_some(durable.first_base),
-            // A power loss can take back a new entry.
+            // The log has no entry in `durable-offsets`, but a power loss may have undone a new
+            // one. So the recorded start or a leftover index file counts as evidence of a lost
+            // segment.
             None if has_peers => Some(self.offsets_of(FileKind::Index).fold(start, Ord::min)),
-            // The checkpoint lags behind retention, except after a clean stop.
+            // A leftover index file shows a loss only after a clean stop. Otherwise the log start
+            // checkpoint may lag behind retention.
             None => self.offsets_of(FileKind::Index).next().filter(|_| hints.clean_shutdown),
         };
         base.filter(|base| *base < first).map(|base| base.max(first.plus(-i64::from(i32::MAX))))
@@ -188,8 +193,8 @@ impl Recovery {
             checkpoint::write_topic_id(&*log.dir.disk, &log.dir, id)?;
         }
         log.flushing().flush_now()?;
-        // An existing directory's name may not be durable yet, if an earlier attempt ended
-        // half-way.
+        // The parent directory is synced for an existing empty log too, because an earlier attempt
+        // to create it may have ended before that sync.
         if is_new || (log.segments.end() == Offset::ZERO && !hints.clean_shutdown) {
             log.dir.disk.sync_dir(parent).map_err(Error::io(parent))?;
         }
@@ -197,8 +202,8 @@ impl Recovery {
         for swap_marker in swap_markers {
             log.dir.disk.remove_file(&swap_marker).map_err(Error::io(&swap_marker))?;
         }
-        // Without a checkpoint now, the recovery point would go back, and what lies above it could
-        // be lost unnoticed.
+        // A checkpoint is written now. Otherwise the recovery point would move back, and records
+        // above it could be lost unnoticed.
         ignore_disk_full(log.checkpointer().checkpoint())?;
         log.editor().prune_corruption_ledger()?;
         log.durability().record_flushed();
@@ -299,7 +304,8 @@ impl Recovery {
         self.log.dir.disk.remove_file(&path).map_err(Error::io(&path))
     }
 
-    /// Earlier stops left snapshots in the middle of segments; only the newest of them is of use.
+    /// Removes the producer snapshots that earlier stops wrote in the middle of segments. The
+    /// newest snapshot and those at segment starts stay.
     fn remove_stray_snapshots(&self) -> Result<(), Error> {
         let newest = self.log.dir.snapshot_offsets()?.last().copied();
         let bases: BTreeSet<Offset> = self.log.segments.iter().map(Segment::base).collect_tree();

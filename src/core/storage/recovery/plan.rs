@@ -1,7 +1,8 @@
-//! The read-only half of recovery: finds the holes of a log, and decides what becomes of each.
+//! The read-only half of recovery: finds the holes of a log, which are ranges of a segment without
+//! intact batches, and decides what becomes of each.
 //!
-//! A power loss leaves unsynced sectors as zeros or beyond the end of the file, in any order. It
-//! never touches bytes below the flushed offset, and it does not flip bits.
+//! The decisions assume that a power loss leaves unsynced sectors as zeros or beyond the end of the
+//! file, in any order. It never touches bytes below the flushed offset, and it does not flip bits.
 
 use super::epoch_reader::UnverifiedBatch;
 use super::hints::{OpenHints, Redundancy};
@@ -27,6 +28,7 @@ pub(crate) struct Evidence {
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
     is_current: bool,
     pub(crate) redundancy: Redundancy,
+    /// Whether compaction may have left gaps between the batches' offsets.
     offset_gaps: OffsetGaps,
 }
 
@@ -62,9 +64,10 @@ pub(crate) struct SegmentHole {
 enum HoleKind {
     /// An interrupted write explains it.
     Torn,
-    /// A batch that was written completely, and spanned about so many offsets.
+    /// A batch was written completely, and was corrupted later. The value estimates how many
+    /// offsets it spanned.
     Altered(i64),
-    /// Nothing like a batch.
+    /// The bytes look neither like a batch nor like an interrupted write.
     Garbage,
 }
 
@@ -73,7 +76,8 @@ enum HoleKind {
 pub(crate) enum Action {
     /// Bytes after the last batch of a complete segment: remove them.
     Trim,
-    /// Durable records are corrupt: a placeholder keeps their offsets until they are repaired.
+    /// Durable records are corrupt. A placeholder header is written over them, which keeps their
+    /// offsets until they are repaired.
     Isolate,
     /// The records may never have been durable, and no peer can supply them: let readers skip them.
     Skip(CorruptionKind),
@@ -219,7 +223,8 @@ fn classify_hole(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Re
         return Ok(HoleKind::Altered(hole.offsets.end.since(hole.offsets.start)));
     }
     if walker.is_unindexed(hole) {
-        // A power loss can keep a batch and lose its row in the gap index.
+        // The batch follows an offset gap, but the gap index, which confirms such base offsets, has
+        // no row for it. A power loss can keep a batch and lose its row.
         return Ok(HoleKind::Torn);
     }
     let start = hole.bytes.start;
@@ -233,7 +238,8 @@ fn classify_hole(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Re
     }
     let end = claimed_end.min(hole.bytes.end);
     let has_offset = raw.starts_with(&hole.offsets.start.0.to_be_bytes());
-    // Uncompressed records normally end in one zero, their header count.
+    // Zeros at the end indicate a torn write. An uncompressed batch needs two of them, because its
+    // last record normally ends in one zero, the header count.
     let is_plain = header.as_ref().is_some_and(|h| h.compression() == Ok(Compression::None));
     let trailing_zeros = 1 + u64::from(is_plain);
     let mut is_zero = |from: u64, upto: u64| {
@@ -247,7 +253,8 @@ fn classify_hole(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Re
     let mut at = start;
     while at < end - trailing_zeros {
         let upto = (at + 1).next_multiple_of(SECTOR_BYTES).min(end);
-        // The leading bytes of a correct base offset are zeros too.
+        // A sector of zeros indicates a torn write, unless it holds only the leading bytes of a
+        // correct base offset, which are zeros too.
         if !(has_offset && upto <= start + 8) && is_zero(at, upto)? {
             return Ok(HoleKind::Torn);
         }

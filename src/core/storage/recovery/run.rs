@@ -4,6 +4,9 @@
 //! its bytes are quarantined, before anything is removed. Indexes, epochs, producers and aborted
 //! transactions are rebuilt from the intact batches. After a clean stop only the end of the log is
 //! read, and after a crash only what follows the recovery checkpoint.
+//!
+//! A hole is a range of a segment without intact batches. To quarantine bytes is to save a copy for
+//! the operator. The recovery checkpoint (`resume`) holds the state at an offset inside a segment.
 
 use super::epoch_reader::EpochReader;
 use super::hints::Redundancy;
@@ -45,13 +48,14 @@ impl Recovery {
         };
         let base = self.log.segments[first].base();
         if let Some(before) = first.checked_sub(1) {
-            // The previous segment was durable, except for the release of its preallocated space at
-            // the roll.
+            // The segment before the scan's first is trimmed. Its batches were durable, but the
+            // removal of its preallocated zeros at the roll may not have been.
             if let Err(error) = self.log.segments[before].trim_sealed(base) {
                 purlin_base::warn!(%error, "the end of a segment cannot be read");
             }
         }
-        // The checkpoint has a checksum of its own for the aborted transactions before it.
+        // Recovery may resume at the checkpoint even if this segment's transaction index failed its
+        // check, because the checkpoint has its own checksum of the aborted transactions before it.
         let may_resume = self.hints.flushed_checkpoint.is_some() && unclean == Some(first);
         let resume = if may_resume { self.read_resume(first)? } else { None };
         let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
@@ -85,8 +89,9 @@ impl Recovery {
         }
     }
 
-    /// A read error may be temporary, so only a replica with peers removes what it cannot read,
-    /// and only if another file shows that the disk reads at all.
+    /// Fails if the plan would remove bytes that the disk could not read, because a read error may
+    /// be temporary. Only a replica with peers may remove them, and only if another file shows that
+    /// the disk can be read at all.
     fn check_readable(&self, plan: &Plan) -> Result<(), Error> {
         let can_read = || matches!(read_topic_id(&self.log.dir.disk, &self.log.dir), Ok(Some(_)));
         let has_bad_blocks =
@@ -95,7 +100,8 @@ impl Recovery {
             return Ok(());
         }
         if self.log.dir.partition_id.is_none() {
-            // The metadata log has no scrub that would notice when the error has gone.
+            // Any read error fails the metadata log, because no background scan would notice when
+            // the error has gone.
             let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
             return self.log.segments.iter().try_for_each(check);
         }
@@ -168,7 +174,8 @@ impl Recovery {
         Ok((scan, leftovers))
     }
 
-    /// Works from the end, because skipping a hole moves the bytes after it.
+    /// Carries out the plan's actions, last first, because skipping a hole moves the bytes after
+    /// it.
     fn apply_plan(&mut self, plan: &Plan) -> Result<(), Error> {
         for (segment_hole, action) in plan.actions.iter().rev() {
             let SegmentHole { base, hole, .. } = segment_hole;
@@ -232,7 +239,8 @@ impl Recovery {
             let from = segment.scan_start(flushed).map_err(segment.io())?;
             budget = budget.saturating_sub(segment.size - from);
             let file = segment.files.log_for_writing().map_err(segment.io())?;
-            // The failed sync may have been that of a truncation.
+            // The length is set again too, because the failed sync may have been that of a
+            // truncation.
             file.set_len(segment.size).map_err(segment.io())?;
             if segment.files.bad_blocks.overlaps(&(from..segment.size)) {
                 // The repair of the bad blocks rewrites the file anyway.

@@ -17,8 +17,9 @@ impl Recovery {
         let bytes = self.log.dir.read_optional_file(&self.log.dir.join(CHECKSUMS_FILE))?;
         self.log.txn_provenance.note_checksums(bytes.as_deref());
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
-            // The file is replaced and not overwritten, because a bad block may not be writable
-            // either.
+            // The checksums are unreadable, so a row is written that marks all indexes for a
+            // rebuild. The file is replaced and not overwritten, because a bad disk block may not
+            // be writable either.
             let path = self.log.dir.join(CHECKSUMS_FILE);
             let pending_row = encode_rows(
                 [format!("{} {REBUILD_PENDING_SIZE} 0", self.log.segments[0].base())].into_iter(),

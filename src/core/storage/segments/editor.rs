@@ -72,16 +72,18 @@ impl Editor<'_> {
         self.dir.require_order(self.segments.insert(segment_index, segment))
     }
 
-    /// Forgets corruption outside the log, and a missing tail that is durable again.
+    /// Forgets the recorded corrupt ranges that now lie outside the log, and the record of a lost
+    /// end of the log once those offsets are flushed again.
     pub(crate) fn prune_corruption_ledger(&mut self) -> Result<(), Error> {
         self.corruption.prune_and_save(self.segments, self.dir)
     }
 }
 
-/// Old segments whose files may still be there.
+/// Segments that compaction has replaced, and whose files may not be deleted yet.
 #[derive(Debug)]
 pub(crate) struct ReplacedSegments {
     /// The base offset of the segment that replaced them.
     pub(crate) by: Offset,
+    /// The base offsets of the replaced segments.
     pub(crate) covered: Vec<Offset>,
 }

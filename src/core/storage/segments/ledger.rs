@@ -1,7 +1,12 @@
 //! `damaged-from`: a log's record of its corrupt ranges.
 //!
-//! The first row is the lowest corrupt offset, and all that the first release reads. Further rows
-//! name the ranges whose bounds are known, and say how far the leader epochs are proven.
+//! A hole is a corrupt range whose bounds are known. A placeholder header is written over it until
+//! it is repaired. A reported offset is corruption that a scrub, the scan that verifies segments,
+//! has yet to locate. The missing tail is a range that the log has lost at its end. Leader epochs
+//! are proven as far as no corrupt range can hide the start of one.
+//!
+//! The file's first row is the lowest corrupt offset, which is all that Purlin's first release
+//! reads. Further rows name the ranges, and say how far the leader epochs are proven.
 //!
 //! Invariant: after a successful [`CorruptionLedger::save`], the file says what the ledger does,
 //! unless the disk is full.
@@ -112,8 +117,9 @@ impl CorruptionLedger {
         self.epochs_proven_upto = self.epochs_proven_upto.min(from);
     }
 
-    /// Notes a hole that has its placeholder. If the ledger lacks that hole, its file was lost, and
-    /// with it the record of which epochs an earlier start guessed.
+    /// Notes a placeholder that was found in a segment. If the ledger lacks that hole, the ledger's
+    /// file was lost, and with it the record of which epochs an earlier start guessed. The epochs
+    /// from the hole on then count as unproven.
     pub(crate) fn note_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
             self.mark_epochs_unverified_from(hole.start);
@@ -154,7 +160,8 @@ impl CorruptionLedger {
         self.current.reported.get_or_insert(offset);
     }
 
-    /// Drops the report that a scrub began with, and keeps a newer one.
+    /// Clears the reported offset if it is still `reported`, the value with which a scrub began. A
+    /// newer report stays.
     pub(crate) fn clear_report(&mut self, reported: Option<Offset>) {
         self.current.reported.take_if(|from| Some(*from) == reported);
     }

@@ -4,8 +4,9 @@
 //! - Base offsets ascend strictly. Compaction and repair leave gaps between the batches.
 //! - The first base offset is at most `start`, and neither `start` nor `flushed` is above `end`.
 //!
-//! The second does not hold during recovery, or between a truncation below `start` and the restart
-//! that follows it. The last base offset may be above `end`: a roll precedes a jump in offsets.
+//! The second does not hold during recovery, or between a truncation below `start` and the
+//! `restart` call that follows it. The last base offset may be above `end`, because a segment is
+//! rolled before a batch that follows a large offset gap is appended.
 
 use super::segment::Segment;
 use crate::directory::quarantine::SegmentRange;
@@ -20,7 +21,8 @@ use std::io;
 use std::ops::{Deref, Index, IndexMut, Range};
 use std::path::PathBuf;
 
-/// The segments by base offset. Empty only while a recovery or a restart is in progress.
+/// The segments by base offset, with the log start, log end and flushed offsets. The list is empty
+/// only during recovery, or while the log is being reset.
 #[derive(Debug)]
 pub struct Segments {
     list: VecDeque<Segment>,
@@ -95,8 +97,8 @@ impl Segments {
         self[segment_index].extent(next.map_or(End::Active(self.end), End::Sealed))
     }
 
-    /// The epochs for `Walker::with_required_epochs`. A sole replica has no other history, and
-    /// keeps all.
+    /// The leader epochs that the batches must have, for `Walker::with_required_epochs`. It is
+    /// empty without peers, because a sole replica's batches cannot come from a diverged history.
     pub(crate) fn required_epochs(
         &self,
         epochs: &Epochs,

@@ -33,7 +33,8 @@ pub(crate) fn preallocated_bytes_max(size: u64) -> u64 {
 
 impl Segment {
     /// Writes bytes after the last batch. The caller then reports them to [`Self::note_batch`].
-    /// Preallocation is useless where a write-ahead log takes the small syncs.
+    /// `should_preallocate` allows zeros to be written after them. It is false for a log whose
+    /// small flushes sync the write-ahead log instead of this file.
     pub(crate) fn write(&mut self, bytes: &[u8], should_preallocate: bool) -> io::Result<()> {
         let file = self.files.log_for_writing()?;
         self.preallocate_blocks(&*file, bytes.len() as u64);
@@ -100,7 +101,8 @@ impl Segment {
     /// Removes the zeros that a crash left in a sealed segment that ends at `next`. Reads detect
     /// any other trailing bytes, and missing batches.
     pub(crate) fn trim_sealed(&mut self, next: Offset) -> Result<(), Error> {
-        // The last process may have removed the zeros without syncing the file.
+        // The next flush syncs the file in any case, because the last process may have removed the
+        // zeros without a sync.
         self.dirty = true;
         let file = self.files.log().map_err(self.io())?;
         let start = self.scan_start(Offset(i64::MAX)).map_err(self.io())?;

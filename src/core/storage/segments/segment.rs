@@ -46,11 +46,15 @@ pub struct Segment {
     first_timestamp: OnceLock<TimestampMs>,
     /// Largest timestamp, and the last offset of its batch.
     max: OnceLock<TimeEntry>,
-    /// From a recovery checkpoint: a position with its offset, and the maximum before it.
+    /// If recovery resumed from a checkpoint in this segment: its position and offset, and the
+    /// largest timestamp before it.
     resumed_max: Option<((u64, Offset), TimeEntry)>,
+    /// The offset index.
     pub(crate) positions: SegmentIndex<PositionEntry>,
     pub(crate) times: SegmentIndex<TimeEntry>,
+    /// The bytes that were appended since the last entry of the offset index.
     bytes_since_entry: u64,
+    /// Finds the appended batches that lie next to an offset gap, for the gap index.
     pub(crate) gaps: GapTracker,
 }
 
@@ -61,6 +65,7 @@ pub(crate) struct IndexEntries {
     pub(crate) times: Vec<TimeEntry>,
     pub(crate) max: Option<TimeEntry>,
     pub(crate) first_timestamp: Option<TimestampMs>,
+    /// The bytes that were scanned since the last entry of `positions`.
     since_entry: u64,
 }
 
@@ -358,7 +363,8 @@ impl Segment {
         }
         let file = self.files.log().map_err(self.io())?;
         let mut walker = self.walk(&*file, start)?;
-        // Where timestamps do not grow, the time index ends long before the segment.
+        // The scan skips ahead to the recovery checkpoint if it can. If timestamps do not grow, the
+        // time index's last entry lies far before the segment's end.
         if let Some((cursor, resumed)) = self.resumed_max
             && start < cursor.0
             && cursor.1 <= upto
@@ -420,8 +426,10 @@ impl Segment {
         Ok(())
     }
 
-    /// Queues `bytes` in the write stage, and first reserves disk space if it has run out: as much
-    /// again as the segment has. Returns whether they were queued.
+    /// Queues `bytes` in the write stage, a buffer in memory that is written to the file later. If
+    /// the file's reserved disk space has run out, it first reserves as much again as the segment
+    /// has. `is_cached` asks for the later write to go through the page cache. Returns whether the
+    /// bytes were queued.
     pub(crate) fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
         let Some(file) = self.files.pinned() else { return false };
         let end = self.size + bytes.len() as u64;
@@ -433,7 +441,8 @@ impl Segment {
                 // The end is noted even if the reservation fails, because that may leave some
                 // blocks allocated.
                 self.preallocated_end = self.preallocated_end.max(reserved.end);
-                // Without a reservation the caller writes, and reports a full disk.
+                // The error is ignored. Without reserved space the bytes are not queued, so the
+                // caller writes them itself, and reports a full disk.
                 let _ = spawn::in_place(|| file.reserve(reserved));
             }
         }

@@ -9,7 +9,9 @@ use purlin_base::types::{Offset, TimestampMs};
 #[derive(Debug, Clone, Copy)]
 pub struct SegmentPosition {
     pub offset: Offset,
+    /// The base offset of the segment.
     segment: Offset,
+    /// The byte position in that segment.
     bytes: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Tracks what a log's own checkpoint files hold: the leader epochs, and the recovery checkpoint.
+//! Tracks what a log's two checkpoint files hold. One has the leader epochs. The other, the
+//! recovery checkpoint, lets recovery resume at a position inside a segment.
 //!
 //! Invariants:
 //! - At most one job writes them at a time.
@@ -59,8 +60,11 @@ impl Checkpoints {
 pub(crate) struct RecoveryCheckpoint {
     /// Position and offset of the first batch to read.
     pub(crate) cursor: (u64, Offset),
+    /// The segment's largest timestamp before `cursor`.
     pub(crate) max: TimeEntry,
+    /// The numbers of entries that the offset index and the time index had at `cursor`.
     pub(crate) index_entries: [u64; 2],
+    /// The segment's aborted transactions that end before `cursor`.
     pub(crate) aborted: Vec<AbortedTransaction>,
     pub(crate) producers: Producers,
 }

@@ -1,7 +1,7 @@
-//! How far a log is compacted.
+//! How far a log is compacted. A round is one run of compaction over the log.
 //!
-//! Invariant: the offset is at most the log's end, and one that is restored from a checkpoint is
-//! only a hint until a round has finished.
+//! Invariant: the compacted offset is at most the log's end. If it was restored from a checkpoint,
+//! it is only a hint until a round has finished.
 
 use super::delete_horizons::DeleteHorizons;
 use purlin_base::types::{Offset, TimestampMs};
@@ -9,11 +9,12 @@ use purlin_base::types::{Offset, TimestampMs};
 #[derive(Debug, Default)]
 pub struct CompactionProgress {
     upto: Offset,
-    /// Whether `upto` comes from a checkpoint, which may be newer than restored segments.
+    /// Whether `upto` comes from a checkpoint. It may then be too high, if the segments were
+    /// replaced by an older copy.
     is_hint: bool,
     /// The tombstones and markers that the last round kept until their delete horizon.
     delete_horizons: DeleteHorizons,
-    /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.
+    /// The number of segments from which compaction has removed an expired tombstone or marker.
     expiries: i64,
     /// The offset after the last expired tombstone that was removed since the log was opened.
     tombstones_removed_below: Offset,
@@ -34,10 +35,12 @@ impl CompactionProgress {
         self.expiries
     }
 
+    /// The offset after the last compacted batch whose delete horizon has passed, if there is one.
     pub(crate) fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
         self.delete_horizons.due(now).map(|due| due.min(self.upto))
     }
 
+    /// Takes `offset` from a checkpoint, unless it lies beyond the log's `end`.
     pub(crate) fn restore(&mut self, offset: Offset, end: Offset) {
         (self.upto, self.is_hint) = (if offset <= end { offset } else { Offset::ZERO }, true);
     }
@@ -57,7 +60,8 @@ impl CompactionProgress {
         self.tombstones_removed_below
     }
 
-    /// The offset after the last tombstone that a compaction horizon at `horizon` lets expire.
+    /// An offset, at most `horizon`, that is above every tombstone that could expire if compaction
+    /// may remove the tombstones below the offset `horizon`.
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
         self.delete_horizons.tombstones_below(horizon)
     }

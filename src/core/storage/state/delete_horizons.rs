@@ -18,16 +18,18 @@ pub(crate) struct DeleteHorizons {
 }
 
 impl DeleteHorizons {
+    /// Notes that the batch that ends before `upto` has the delete horizon `at`.
     pub(crate) fn note(&mut self, at: TimestampMs, upto: Offset) {
         let known = self.times.entry(at).or_insert(upto);
         *known = upto.max(*known);
         if self.times.len() > EXPIRY_TIMES_MAX {
-            // Each round finds the later ones again.
+            // The latest time is dropped, because the next compaction finds it again.
             self.times.pop_last();
         }
     }
 
-    /// Notes a kept tombstone, whose batch had the delete horizon `at` before this round.
+    /// Notes a tombstone that the running compaction keeps, and whose batch had the delete horizon
+    /// `at` before that compaction.
     pub(crate) fn note_tombstone(&mut self, at: TimestampMs, offset: Offset) {
         let is_full = self.tombstones.len() >= EXPIRY_TIMES_MAX;
         match self.tombstones.last_mut() {

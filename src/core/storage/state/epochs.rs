@@ -115,7 +115,8 @@ impl Epochs {
         self.entries.first().map(|(_, start)| *start)
     }
 
-    /// Adds the entries of `later`, which follow those that are here.
+    /// Appends the entries of `later`, which were read from the file and so do not count as
+    /// unsaved.
     pub(crate) fn continue_with(&mut self, later: &Self) {
         let dirty = self.dirty;
         let unsaved_from = self.unsaved_from;
@@ -215,9 +216,9 @@ impl Epochs {
         }
     }
 
-    /// Forgets the epochs that ended before `start`, and makes the first remaining one begin there.
-    /// That also applies if it began later: compaction keeps a batch of each epoch, so the records
-    /// that it removed at the log start were of this one.
+    /// Forgets the epochs that ended before `start`, and makes the first remaining one begin there,
+    /// even if it began later. That is right because compaction keeps a batch of each epoch, so any
+    /// records that it removed at the log start belonged to the first remaining epoch.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let later = self.entries.partition_point(|entry| entry.1 <= start);
         if later > 1 {
@@ -241,8 +242,9 @@ impl Epochs {
         }
     }
 
-    /// Assigns the records of impossible epochs, those newer than `newest`, to the epoch before. It
-    /// is meant for a leader that has no follower from which to learn the right epochs.
+    /// Forgets the epochs that are newer than `newest`, which can only come from corruption, so
+    /// that their records count as part of the epoch before. It is meant for a leader that has no
+    /// follower from which to learn the right epochs.
     pub fn forget_after(&mut self, newest: LeaderEpoch) {
         if let Some(from) = self.first_after(newest) {
             self.entries.retain(|entry| entry.0 <= newest);

@@ -1,4 +1,5 @@
-//! Corrects the times that a log noted while the node's clock was wrong (decision 051).
+//! Gives retention usable times for segments whose creation time or `LogAppendTime` timestamps were
+//! taken while a node's clock was wrong (decision 051).
 
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
@@ -10,12 +11,12 @@ use std::sync::OnceLock;
 #[derive(Debug, Default)]
 pub(crate) struct ObservedTimes {
     started: OnceLock<TimestampMs>,
-    /// The high watermark reached this offset before this elapsed time.
+    /// A high watermark, and the clock's `elapsed_ms` by which the log had reached it.
     reached: Mutex<Option<(Offset, i64)>>,
 }
 
 impl ObservedTimes {
-    /// When the process started: a lower bound for the times that it has noted.
+    /// When the process started. No segment can have been created or loaded by it earlier.
     pub(crate) fn process_start(&self, clock: &dyn Clock) -> TimestampMs {
         let start = || TimestampMs(clock.now().0.saturating_sub(clock.monotonic_ms()));
         if clock.is_trusted() {
@@ -25,9 +26,10 @@ impl ObservedTimes {
         }
     }
 
-    /// An upper bound for the append time of a segment, which the committed offsets `later` follow.
-    /// A timestamp after `now` would delay retention, so the segment's age then counts from when it
-    /// was first seen. That age is elapsed time, which is right whichever clock is wrong.
+    /// An upper bound for the time at which a segment was last appended to. `stamp` is its largest
+    /// timestamp, and `later` spans from its end to the high watermark. A `stamp` after `now` would
+    /// delay retention, so the segment's age then counts from when this method first saw it
+    /// committed. That age is elapsed time, which is right whichever clock is wrong.
     pub(crate) fn appended(
         &self,
         clock: &dyn Clock,

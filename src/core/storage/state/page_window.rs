@@ -1,11 +1,12 @@
 //! Bounds how much of the system's page cache recent batches take.
 //!
-//! The window is off unless `purlin.page.cache.bytes` is set.
+//! The window is the queue of the pieces of log files that were written or read last. It is off
+//! unless `purlin.page.cache.bytes` sets its size.
 //!
-//! Left alone, the system keeps every page of a log until memory is full. A new page then costs
-//! more than writing it does: in a virtual machine, the host has to find it first. So only the
-//! bytes that were written or read last stay cached. Older pages are released, and the next batches
-//! reuse their memory.
+//! Left alone, the system keeps every page of a log until memory is full, so each write takes a
+//! page that was not in use. In a virtual machine the host has to provide that page first, which
+//! costs more than the write. So only the pieces in the window stay cached. Older pages are
+//! released, and the next batches reuse their memory.
 //!
 //! Invariants:
 //! - Written pages are not released while a reader uses the log's files, or has done so recently,
@@ -61,21 +62,24 @@ pub(crate) struct Span<F> {
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     reads: Mutex<Reads>,
-    /// Bytes that are yet to be written through the page cache for them.
+    /// How many more appended bytes are written through the page cache, because a recent reader may
+    /// ask for them.
     cached_bytes_left: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Reads {
-    /// Where the last piece ended.
+    /// The segment's base offset and the position at which the last read ended.
     next: (Offset, u64),
+    /// When the last read happened.
     last: Option<u64>,
     /// When a read last began somewhere other than at the end of the previous one.
     last_seek: Option<u64>,
 }
 
 impl Readers {
-    /// Notes that a reader was behind the tail cache.
+    /// Notes that a reader needed the files, because the in-memory cache of the newest batches did
+    /// not reach back far enough.
     pub(crate) fn note_read(&self) {
         self.cached_bytes_left.store(CACHED_AFTER_READ_BYTES, Ordering::Relaxed);
     }
@@ -88,7 +92,8 @@ impl Readers {
 
     fn note<F>(&self, piece: &Span<F>, now: u64) {
         let mut reads = self.reads.lock();
-        // Where a segment begins, the one before may have ended.
+        // A read at the start of a segment counts as sequential, because the reader may have just
+        // finished the segment before.
         let is_sequential = piece.bytes.start == 0 || reads.next == (piece.base, piece.bytes.start);
         if !is_sequential && reads.last.is_some() {
             reads.last_seek = Some(now);
@@ -114,8 +119,10 @@ struct PageAccess<F> {
     piece: Span<F>,
     access: Access,
     readers: Arc<Readers>,
+    /// The value of `passed_bytes` when the piece was queued.
     since: u64,
-    /// Whether its pages were released once. That is repeated, because dirty pages stay cached.
+    /// Whether its pages were released once. The piece is then queued for a second release, because
+    /// the first leaves dirty pages cached.
     is_released: bool,
 }
 

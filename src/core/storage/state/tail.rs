@@ -14,11 +14,14 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
+/// A read checks this many of the newest batches before it falls back to a binary search.
 const LINEAR_SEARCH_MAX: usize = 4;
 
-/// Most reads at the end of a log find one batch.
+/// The batches of one read. One is stored inline, because most reads at the end of a log find only
+/// one.
 pub(crate) type Batches = SmallVec<Bytes, 1>;
 
+/// One cached batch, with its first and last offset.
 #[derive(Debug)]
 struct Chunk {
     base: Offset,
@@ -172,7 +175,8 @@ impl TailBudget {
         self.enqueue(QueuedBatch { log: Arc::downgrade(log), last, bytes: cost });
     }
 
-    /// Counts memory that the latest batches hold beyond their own bytes, until they have left.
+    /// Charges the budget for memory that the latest batches keep allocated beyond their own bytes.
+    /// The charge is queued behind them, so it ends once they are evicted.
     pub(crate) fn charge(&self, bytes: usize) {
         self.enqueue(QueuedBatch {
             log: Weak::new(),
@@ -196,7 +200,7 @@ impl TailBudget {
         evicted.into_iter().for_each(QueuedBatch::evict);
     }
 
-    /// Drops the batches that were there at the previous call.
+    /// Evicts the batches that were already cached at the previous call.
     pub(crate) fn age(&self) {
         loop {
             // The lock is taken for one batch at a time, since every append needs it.

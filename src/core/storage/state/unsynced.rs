@@ -12,12 +12,14 @@ use std::sync::Arc;
 pub(crate) struct UnsyncedChanges {
     /// The bytes that were appended since the last flush began.
     bytes: u64,
+    /// Files that need a sync, such as indexes and producer snapshots.
     files: Vec<Arc<dyn DiskFile>>,
-    /// Whether `epoch-starts` has an unsynced entry of this log.
+    /// Whether this log has an unsynced entry in `epoch-starts`, the file that records where leader
+    /// epochs begin.
     epochs: bool,
     /// Whether files were created or removed.
     dir_changed: bool,
-    /// Whether the active segment has changes that are no appends.
+    /// Whether the active segment was changed other than by an append, such as by a truncation.
     rewrite: bool,
     /// The highest flushed offset that the flush in flight may report.
     in_flight: Option<Offset>,
@@ -99,10 +101,12 @@ impl UnsyncedChanges {
         self.in_flight
     }
 
+    /// Notes that the log was truncated to `end`, which limits what the flush in flight may report.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.in_flight = self.in_flight.map(|offset| offset.min(end));
     }
 
+    /// Ends the flush in flight, and returns the highest offset that it may report as flushed.
     pub(crate) fn end_flush(&mut self) -> Option<Offset> {
         self.in_flight.take()
     }

@@ -9,8 +9,9 @@ use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampM
 const AWAITED_PRODUCERS_MAX: usize = 1024;
 
 impl Producers {
-    /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
-    /// another cluster.
+    /// Forgets the idempotent producers that last wrote below `fork`, the offset from which this
+    /// log no longer follows another cluster's. They may have continued their sequences in that
+    /// cluster.
     pub fn forget_below(&mut self, fork: Offset) {
         self.by_id.retain(|producer| {
             producer.transaction_start.is_some()
@@ -72,8 +73,9 @@ impl Producers {
         self.marker_end
     }
 
-    /// Remembers a batch that awaits verification, so that a later one cannot overtake it. A known
-    /// producer needs no entry, because its sequence check prevents that.
+    /// Remembers a batch that waits for the transaction coordinator to verify its transaction, so
+    /// that a later batch cannot overtake it. A known producer needs no entry, because its sequence
+    /// check prevents that.
     pub fn await_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, first: Sequence) {
         if self.knows(id) {
             return;
@@ -104,7 +106,8 @@ impl Producers {
         Ok(())
     }
 
-    /// Fails if the first batch of a producer that is new here is not its first one.
+    /// Fails if a producer that is new here sends `sequence` although a lower one has to come
+    /// first: 0 if `starts_at_zero`, and otherwise the sequence that `await_batch` has remembered.
     pub fn check_first_sequence(
         &self,
         id: ProducerId,
@@ -124,8 +127,8 @@ impl Producers {
         }
     }
 
-    /// Fails for a marker that should have bumped the epoch but carries that of the open
-    /// transaction: it belongs to the one before (KIP-1228).
+    /// Fails for a marker that should have bumped the epoch but carries the epoch of the open
+    /// transaction. Such a marker is a late one of the previous transaction (KIP-1228).
     pub fn check_marker_bumps_epoch(
         &self,
         id: ProducerId,
@@ -139,7 +142,8 @@ impl Producers {
         Ok(())
     }
 
-    /// Records a marker that left the epoch alone, and so fences no write by itself.
+    /// Records the offset of a marker that did not bump the producer's epoch. The epoch cannot
+    /// fence late writes of that transaction, so `check_transaction` compares this offset instead.
     pub fn note_unbumped_marker(&mut self, id: ProducerId, offset: Offset) {
         if let Some(producer) = self.by_id.get_mut(&id) {
             producer.ended_at = offset;

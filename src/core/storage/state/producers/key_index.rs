@@ -1,4 +1,6 @@
-//! Which of a node's replicas know an idempotency key, without asking each log under its lock.
+//! Tells which of a node's replicas know an idempotency key, without asking each log under its
+//! lock. Such a key identifies an HTTP write, so that its retry is recognised. It is stored as a
+//! producer id that is derived from the key and the topic.
 //!
 //! Its answers are only hints: a follower's batch may never be committed, and only a part of each
 //! id is kept.
@@ -10,14 +12,16 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
+/// The low bits of a row's key, which hold the number of its group of partitions.
 const GROUP_BITS: u32 = 24;
 const GROUP_MASK: u64 = (1 << GROUP_BITS) - 1;
 
 /// The number of partitions that share a row, since a request often writes to many.
 const GROUP_SIZE: u32 = u32::BITS;
 
-/// The index of one node. Each row's key is the low bits of an id, and then a group of partitions.
-/// Its value has a bit for each of those. The id depends on the topic.
+/// The index of one node. A row is an entry of the map. Its key is the low bits of a producer id,
+/// followed by the number of a group of `GROUP_SIZE` partitions. Its value has a bit for each
+/// partition of that group.
 #[derive(Debug, Default)]
 pub struct KeyIndex(Mutex<BTreeMap<u64, u32>>);
 
@@ -50,11 +54,12 @@ impl KeyIndex {
     }
 }
 
-/// A key table's link to the index, if it has one.
+/// The link from one log's `Keys` to the node's index, if it has one.
 #[derive(Debug, Default)]
 pub(super) struct KeyIndexLink(Option<(Arc<KeyIndex>, PartitionIndex)>);
 
-/// A copy of a table, such as compaction's, must not remove the rows of the original.
+/// A clone is unlinked, because dropping a copy of the keys, such as compaction's, must not remove
+/// the original's rows.
 impl Clone for KeyIndexLink {
     fn clone(&self) -> Self {
         Self(None)

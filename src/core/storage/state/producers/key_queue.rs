@@ -1,8 +1,11 @@
-//! A log's idempotency keys in about 30 bytes each: a queue that is also searched by id.
+//! Stores a log's idempotency keys, by which retries of HTTP writes are recognised, in about 30
+//! bytes each. Each key has the form of a producer id. The queue is in log order, and can also be
+//! searched by id.
 //!
 //! A request leaves a key in every partition that it writes to, so their size decides how many
-//! requests a node can remember. Each entry links to the previous one with the same hash. A chain
-//! ends where it leaves the queue, so removing the oldest entry needs no change to the chains.
+//! requests a node can remember. Each entry links to the previous one with the same hash, which
+//! forms a chain. A search stops at a link to an entry that has left the queue, so removing the
+//! oldest entry needs no change to the chains.
 
 use super::packed::{put_delta, take_delta};
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
@@ -14,6 +17,7 @@ const BLOCK_ENTRIES: usize = u64::BITS as usize;
 /// The average length of a chain stays between 1 and this.
 const CHAIN_LENGTH_MAX: usize = 4;
 
+/// One key, with the batch that carried it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) id: ProducerId,
@@ -21,7 +25,7 @@ pub(super) struct Entry {
     pub(super) sequence: Sequence,
     pub(super) first_offset: Offset,
     pub(super) last_offset_delta: i32,
-    /// When a node wrote it, unless compaction has hidden that.
+    /// When a node wrote the batch, unless compaction has replaced that time by a delete horizon.
     pub(super) timestamp: TimestampMs,
     /// When this replica saw the key, by its own clock. After a replay or a late copy, that is much
     /// later than the write.
@@ -30,7 +34,7 @@ pub(super) struct Entry {
     pub(super) is_leader_append: bool,
 }
 
-/// The fields of an entry that are random, and its link.
+/// The fields of an entry that are random, and so cannot be packed, with the link of its chain.
 #[derive(Debug, Clone, Copy)]
 struct Slot {
     id: ProducerId,
@@ -42,6 +46,7 @@ struct Slot {
 /// The other fields of an entry, which are packed as differences from those of the previous one.
 type Row = [i64; 5];
 
+/// Up to `BLOCK_ENTRIES` consecutive entries.
 #[derive(Debug, Clone, Default)]
 struct Block {
     slots: Vec<Slot>,
@@ -93,6 +98,7 @@ pub(super) struct KeyQueue {
     blocks: VecDeque<Block>,
     start: usize,
     end: usize,
+    /// The row of the newest entry, against which the next one is packed.
     newest_row: Row,
     /// For each hash, the position after its newest entry.
     chains: Vec<usize>,

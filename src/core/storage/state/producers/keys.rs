@@ -1,5 +1,6 @@
-//! The idempotency keys of HTTP writes: producers that send one batch, with a digest of the request
-//! as their epoch and sequence.
+//! The idempotency keys of HTTP writes, by which their retries are recognised. In the log, a key
+//! looks like a producer that sends one batch, with a digest of the request as its epoch and
+//! sequence.
 //!
 //! They are many and short-lived, so they have a table, a lifetime and a budget of their own.
 //!
@@ -23,7 +24,8 @@ const KEYS_PER_LOG_MAX: usize = 250_000;
 pub enum KeyError {
     /// The key is new, and the table is full until a key of this age has expired.
     TooMany { age_ms: u32 },
-    /// The key is new, and its sender does not know of the topic's added partitions.
+    /// The key is new, and the node that sent the batch does not know yet of partitions that were
+    /// added to the topic.
     SenderLags,
     /// The key is new, and this node does not know of the topic's added partitions.
     LeaderLags,
@@ -61,7 +63,8 @@ impl Keys {
     /// About the memory of one key in one log.
     pub const BYTES_EACH: usize = 32;
 
-    /// The most that a key adds to the node's index. Neighbouring partitions share that.
+    /// The most memory that a key adds to the node's `KeyIndex`. Neighbouring partitions that have
+    /// the same key share it.
     pub const INDEX_BYTES_EACH: usize = 24;
 
     /// Whether a client's batch only asks about its key. It has no records, and is never appended.
@@ -88,9 +91,9 @@ impl Keys {
 
     /// When the lifetime of the `index`th entry began, once those before it are gone.
     ///
-    /// A restart or a new replica sees old keys again, which must not crowd out new ones. So a
-    /// table that is more than half full dates those by the time in their batches, if that is
-    /// earlier.
+    /// After a restart or on a new replica, old keys have a recent `last_seen`, and must not crowd
+    /// out new ones. So while the table is more than half full, a key that this replica did not
+    /// append as leader is dated by its batch's timestamp, if that is earlier.
     fn created_at(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
         let remaining = self.count() - index;
         let is_half_full = remaining > count_max.min(KEYS_PER_LOG_MAX) / 2;
@@ -104,7 +107,8 @@ impl Keys {
         self.entries.find(id).is_some()
     }
 
-    /// Shows these keys in the node's index, for as long as they are known. Repeating it is free.
+    /// Adds these keys to the node's index of which partitions know a key, and keeps that up to
+    /// date from now on. Later calls do nothing.
     pub(crate) fn link_index(&mut self, index: &Arc<KeyIndex>, partition: PartitionIndex) {
         if !self.index_link.is_linked() {
             self.index_link = KeyIndexLink::new(index, partition);
@@ -112,9 +116,9 @@ impl Keys {
         }
     }
 
-    /// The earlier batch with this key. Fails if that was another request's. The batch's length is
-    /// not compared, since a retry divides its records by the limits and the schema of its own
-    /// time.
+    /// The earlier batch with this key. Fails if the key was used for another request. The number
+    /// of records is not compared, because a retry may divide its records into batches differently
+    /// if limits or the schema have changed.
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<BatchMetadata>, AppendError> {
         let index = self.entries.find(header.producer_id);
         let Some(entry) = index.and_then(|index| self.entries.iter_from(index).next()) else {
@@ -137,7 +141,8 @@ impl Keys {
         if self.count() >= KEYS_PER_LOG_MAX {
             self.remove_oldest();
         }
-        // Compaction replaces the time by a delete horizon. Such a key is no younger than the next.
+        // The batch's timestamp is unusable if compaction has replaced it by a delete horizon. Such
+        // a key later takes the timestamp of the next key that has one, which is at least as new.
         let is_dated = (0..=now.0.saturating_add(CLOCK_SLACK_MS)).contains(&batch.timestamp.0);
         if !is_dated {
             self.undated_count += 1;

@@ -7,8 +7,8 @@
 //! - Producers are forgotten by the local time of their last batch, never by the timestamps that
 //!   they send.
 //!
-//! Idempotency keys have rules of their own, in `keys`. Only files and compaction see them as
-//! producers.
+//! The idempotency keys of HTTP writes are stored in batches as producer ids, but have rules of
+//! their own, in `keys`. Only files and compaction see them as producers.
 
 mod fencing;
 mod key_index;
@@ -107,8 +107,9 @@ impl Producer {
         }
     }
 
-    /// A marker says nothing about sequences. If it is all that the log has, the producer's batches
-    /// may have expired, or lie below the offset at which this replica began.
+    /// Whether the producer's next sequence is known. It is not if the log has only a marker,
+    /// because the producer's batches may have expired, or lie below the offset at which this
+    /// replica began.
     fn has_known_sequence(&self) -> bool {
         self.saw_epoch_begin || !self.batches.is_empty()
     }
@@ -117,8 +118,9 @@ impl Producer {
         self.batches.back().map_or(Sequence::NONE, |batch| batch.last_sequence)
     }
 
-    /// The offset below which a batch counts as aborted. If the last marker's kind is unknown, a
-    /// transactional client has no retry left for anything before its open transaction.
+    /// The offset below which a batch counts as aborted. If it is unknown whether the last marker
+    /// was an abort, all of a transactional producer's batches before its open transaction count,
+    /// because the client retries none of them any more.
     fn aborted_below(&self, is_transactional: bool) -> Offset {
         match self.aborted_upto {
             Offset::NONE if is_transactional => self.transaction_start.unwrap_or(Offset(i64::MAX)),
@@ -155,7 +157,8 @@ pub struct Producers {
     pub(crate) keys: Keys,
     /// Open transactions by first offset.
     open: BTreeMap<Offset, ProducerId>,
-    /// Ended transactions, first offset by marker, until the high watermark has passed the marker.
+    /// The first offset of each ended transaction, by the offset of its marker. An entry stays
+    /// until the high watermark has passed the marker.
     ended: BTreeMap<Offset, Offset>,
     /// First offset of a transaction whose marker may lie in a corrupt range, and the end of the
     /// last such range. A repair replays the log, which clears it.
@@ -164,7 +167,8 @@ pub struct Producers {
     skipped_upto: Option<Offset>,
     /// The lowest sequence that each new producer has sent for verification, with its epoch.
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
-    /// The log has markers of producers that have expired. Stored as a row without a producer id.
+    /// Whether the log has markers of producers that have expired. A snapshot stores this as a row
+    /// without a producer id.
     pub(crate) had_markers: bool,
     /// The offset after the last marker that was appended or replayed.
     marker_end: Option<Offset>,
@@ -335,8 +339,9 @@ impl Producers {
     /// Notes that the records below `start` are deleted.
     pub(crate) fn note_start(&mut self, start: Offset) {
         self.undecided.take_if(|(_, end)| *end <= start);
-        // No repair will show which producers wrote in that range, so their sequences are unknown,
-        // and so is whether their transactions ended there.
+        // A corrupt range that a replay skipped is now deleted, so no repair will show what was
+        // written there. The producers whose last batch is older are forgotten, because their
+        // sequences and the state of their transactions are unknown.
         if let Some(end) = self.skipped_upto.take_if(|end| *end <= start) {
             self.by_id.retain(|producer| {
                 producer.batches.back().is_none_or(|batch| batch.last_offset >= end)
@@ -362,8 +367,9 @@ impl Producers {
         }
     }
 
-    /// Puts an older batch in front of a producer's window, of which a snapshot keeps only one.
-    /// Batches must come newest first. Returns false when the window takes no more.
+    /// Puts an older batch in front of a producer's remembered batches, of which a snapshot keeps
+    /// only the last. Batches must come newest first. Returns false if there is no room, or if the
+    /// batch does not directly precede them.
     pub(crate) fn prepend_batch(&mut self, header: &BatchHeader, timestamp: TimestampMs) -> bool {
         let Some(producer) = self.by_id.get_mut(&header.producer_id) else {
             return false;
@@ -474,7 +480,8 @@ impl Producers {
         if row.coordinator_epoch >= 0 {
             producer.aborted_upto = Offset::NONE;
         }
-        // A leader's snapshot for a new replica has a row for each batch of the window.
+        // Batches from this producer's earlier rows are kept, because a leader's snapshot for a new
+        // replica has one row for each remembered batch.
         producer.batches =
             self.by_id.remove(&row.id).map(|known| known.batches).unwrap_or_default();
         producer.batches.truncate(limits::PRODUCER_BATCHES_KEPT - 1);

@@ -1,5 +1,6 @@
-//! A producer in few bytes, for memory only. Each field is a zigzag varint of its difference from a
-//! value that is usually near.
+//! Encodes the state of one idempotent or transactional producer in few bytes, to save memory. The
+//! encoding is never written to disk. Each field is a zigzag varint of its difference from a
+//! reference value that is usually close to it.
 
 use super::{BatchMetadata, Producer};
 use purlin_base::types::{Offset, ProducerEpoch, Sequence, TimestampMs};

@@ -49,9 +49,9 @@ impl Producers {
         producers
     }
 
-    /// A snapshot for a replica that copies from `start` on: the latest remembered batches below
-    /// that offset, one to a row. `None` if there are none. It has no transactions: their later
-    /// batches open them again.
+    /// A snapshot for a new replica that copies the log from `start` on. It has one row for each of
+    /// the latest remembered batches below that offset, and is `None` if there are none. It shows
+    /// no transaction as open, because the batches that the replica copies open them again.
     pub fn snapshot_below(&self, start: Offset) -> Option<Vec<u8>> {
         let rows = self.iter_with_keys().flat_map(|(id, producer)| {
             let wanted = producer.aborted_below(true)..start;

@@ -1,5 +1,6 @@
-//! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps each producer's recent
-//! batches and last abort, and the ended transactions.
+//! The producer state as it is stored in `recovery-checkpoint`, the file that lets recovery resume
+//! inside a segment. Unlike Kafka's snapshot, it keeps each producer's recent batches and last
+//! abort, and the ended transactions.
 
 use super::{BatchMetadata, Producer, Producers};
 use purlin_base::ordered::CollectTree as _;
@@ -21,6 +22,7 @@ struct Row {
     coordinator_epoch: i32,
     timestamp: TimestampMs,
     transaction_start: Option<Offset>,
+    /// The producer's batches below this offset were aborted.
     aborted_upto: Offset,
     /// First and last sequence, first and last offset, and timestamp.
     batches: Vec<(Sequence, Sequence, Offset, Offset, TimestampMs)>,

@@ -1,5 +1,6 @@
-//! The producers of one log, by id. Most belong to jobs that have ended, so all are packed as new
-//! ones arrive, and a write unpacks its producer again.
+//! The producers of one log, by id. Most belong to clients that have stopped, so from time to time,
+//! as new ones arrive, all are packed: encoded compactly into one buffer. A write unpacks its
+//! producer again, which makes it active.
 //!
 //! Invariant: a producer is either active or packed, and callers cannot tell which.
 
@@ -11,16 +12,16 @@ use std::collections::BTreeMap;
 /// The estimated memory of an unpacked producer.
 const ACTIVE_BYTES: usize = 400;
 
-/// Fewer producers are not worth packing.
+/// The smallest number of new, unpacked or removed producers for which packing is worthwhile.
 const PACKED_MIN: usize = 16;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
     active: BTreeMap<ProducerId, Producer>,
-    /// The packed producers, ordered by id.
+    /// The location of each packed producer in `packed`, ordered by id.
     slots: Vec<Slot>,
     packed: Vec<u8>,
-    /// Slots whose producer was unpacked or removed.
+    /// The number of slots whose producer was unpacked or removed.
     vacant: usize,
     /// New producers since the last packing.
     added: usize,
@@ -144,6 +145,7 @@ impl Table {
         }
     }
 
+    /// Packs all producers into a new buffer, and drops the vacant slots.
     fn rebuild(&mut self) {
         let mut slots = Vec::with_capacity(self.len());
         let mut packed = Vec::new();
