@@ -1,7 +1,9 @@
 //! Keeps the cluster's catalog and restore point in the bucket.
 //!
-//! A node does so while it is the *keeper*:
-//! the controller, unless that is cut off from the bucket.
+//! The *catalog* has all that a restore from tiered storage needs besides records: topics, configs,
+//! groups, users and schemas. Its *restore point* has the offsets of all groups and saved
+//! partitions as of one moment. One node writes both, the *keeper*. That is the controller, unless
+//! the controller cannot reach the bucket.
 //!
 //! Invariants:
 //! - Without a change, it sends no request to the bucket.

@@ -1,4 +1,4 @@
-//! Time limits for the updates of the catalog.
+//! Time limits for the updates of the catalog, the description of the cluster in its bucket.
 
 /// Time between two updates of the catalog, unless the upload interval is shorter.
 pub(crate) const CATALOG_UPDATE_INTERVAL_MS: u64 = 5_000;

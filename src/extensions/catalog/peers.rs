@@ -1,4 +1,8 @@
 //! Calls between nodes about restore points and the bucket.
+//!
+//! A *restore point* (or *point*) saves the offsets of all groups and partitions in the bucket, as
+//! of one moment. The *keeper* is the node that takes points and writes the *catalog*, which stores
+//! them. A `u64` in a call is a point's id. A *shard* is a partition of `__transaction_state`.
 
 use super::ends::RequiredOffsets;
 use super::service::{CatalogService, flush_locally};
@@ -30,10 +34,13 @@ pub(super) type Reply<T = ()> = purlin_rpc::Reply<Result<T, String>>;
 pub(super) enum Call {
     /// No node sends this. It keeps the indexes of the later calls.
     PauseCommits(u64, Vec<(PartitionIndex, LeaderEpoch)>, Reply),
+    /// Ends the pause of `PauseBeside`. Fails if the pause has already timed out.
     ResumeCommits(u64, Reply),
+    /// Asks a leader for the offsets of its partitions.
     PollOffsets(Option<u64>, Vec<LedPartition>, Reply<Vec<PolledOffsets>>),
     /// No node sends this. It keeps the indexes of the later calls.
     Save(u64, Vec<UploadOrder>, Reply<Option<Vec<Saved>>>),
+    /// Tells a leader that the point is given up, so that it can resume compaction.
     Abandon(u64, Reply),
     /// Asks the keeper for a restore point now.
     Flush(Reply),
@@ -44,11 +51,15 @@ pub(super) enum Call {
     /// Asks a leader to upload records before their deletion. The number says for how many
     /// milliseconds the partitions of a topic that is being deleted refuse writes.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<SaveProgress>>),
+    /// Asks the keeper where these partitions end in the stored point. It first takes a new point
+    /// if one of them ends below its required offset.
     SavedEnds(RequiredOffsets, Reply<Vec<Offset>>),
-    /// Pauses transaction commits, except that it does not wait for commits to the given lagging
-    /// topics. Returns each shard's end offset, or `None` if a commit is stuck.
+    /// Pauses transaction commits in these shards, and waits for those under way, except commits to
+    /// the named topics, which the point leaves out. Returns each shard's end offset, or `None` if
+    /// a commit is stuck.
     PauseBeside(u64, Vec<LedPartition>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
-    /// Reads which topics and group shards were committed together at these offsets of a shard.
+    /// Reads the commits at these offsets of a shard. Returns, for each, the topics and the
+    /// partitions of `__consumer_offsets` that it wrote to.
     Ties(LedPartition, Range<Offset>, Reply<ties::Page>),
     /// Asks a leader to upload its part of a point. Returns `None` while that goes on.
     Copy(u64, Vec<UploadOrder>, Reply<Option<Vec<UploadResult>>>),

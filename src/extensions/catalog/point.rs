@@ -1,5 +1,11 @@
 //! Takes restore points: decides when, reads a consistent cut of the offsets, and waits until the
 //! leaders have uploaded its records.
+//!
+//! A *cut* is the offsets of all groups and partitions as of one moment, read while transaction
+//! commits are paused. A *restore point* (or *point*) is a cut whose records are in the bucket. The
+//! *keeper*, the one node that takes points, stores it there in the *catalog*. A topic that a point
+//! leaves out *lags*: it keeps its offsets from an earlier point. Another *copy of the cluster* is
+//! one with the same id that has written to the same bucket.
 
 use super::consistent_cut::{CutOffsets, Leaders, OffsetPoll, saved_topics};
 use super::failure::Failure;
@@ -26,19 +32,21 @@ use tokio::time::Instant;
 /// If commits were paused for longer than `COMMIT_PAUSE_FREE_MS`, they must then run for this many
 /// times the excess.
 const COMMIT_PAUSE_FACTOR: u32 = 20;
+/// A pause of commits up to this length does not delay the next point.
 const COMMIT_PAUSE_FREE_MS: u64 = 100;
 /// The most cuts in a row that are abandoned because a group's next records were deleted before
 /// their upload.
 const OVERTAKEN_CUTS_MAX: u32 = 2;
 
-/// The delay that past commit pauses require is divided by this for each attempt, so that one slow
-/// cut does not stop the points for long.
+/// The next attempt waits only for the delay that past commit pauses require divided by this
+/// number, so that one slow cut does not stop the points for long.
 const COMMIT_PAUSE_INSTALMENTS: u32 = 4;
 
 /// What a new version of the catalog is based on.
 #[derive(Clone, Copy)]
 pub(super) struct CatalogInputs<'a> {
     pub(super) image: &'a Image,
+    /// Whether the offsets of all groups could be read.
     pub(super) has_all_groups: bool,
     /// Whether a point was explicitly requested, by a stopping node or a deletion for example.
     pub(super) is_requested: bool,
@@ -66,6 +74,7 @@ pub(super) struct PointScheduler {
     pauses_compensated_at: Option<Instant>,
     /// Why the last attempt failed.
     failure: Option<Failure>,
+    /// The number of cuts in a row that count towards `OVERTAKEN_CUTS_MAX`.
     overtaken_cuts: u32,
     /// Whether a point was begun, and none has been completed since.
     has_unfinished_point: bool,
@@ -81,8 +90,9 @@ pub(super) struct PointScheduler {
     lag: Option<Lag>,
 }
 
-/// A point's id is committed before the point is written, so the bucket can be behind the metadata.
-/// The upper half of an id therefore repeats the lower half of the stored point that it continues.
+/// Returns a random id for the point that follows `last`. An id is committed to the metadata before
+/// its point is written, so the bucket can be behind. To link the two, the id's upper half repeats
+/// the lower half of the id of the last point that is known to be in the bucket.
 fn new_id(last: Option<&Point>, stored: u64) -> u64 {
     let random = u128::from_be_bytes(rng::id_bytes()) as u64;
     let link =
@@ -114,6 +124,7 @@ struct PointInputs<'a> {
 }
 
 impl PointInputs<'_> {
+    /// Builds a point from these offsets, without any uploads, and sets lagging topics back.
     fn draft(&self, id: u64, catalog: &Catalog, poll: &OffsetPoll, ties: &BTreeSet<Tie>) -> Point {
         let cuts = poll.iter().map(|(led, (_, row))| (led.topic, row.cut));
         let mut point = Point::new(id, catalog, cuts, |id| {
@@ -157,7 +168,8 @@ impl PointInputs<'_> {
         last.iter().for_each(|last| point.inherit_gaps(last));
         let mut orders = Orders::new();
         for (led, (node, row)) in &poll {
-            // A node without orders is called too, so that it compacts again.
+            // Every leader gets an entry, even without uploads, because the call for its uploads
+            // also lets it resume compaction.
             let orders = orders.entry(*node).or_default();
             let uploaded = self.slow.uploaded(*led).map(|copied| copied.saved);
             let previous = uploaded.or_else(|| last.as_ref()?.saved(led.topic, led.index));
@@ -269,7 +281,7 @@ impl PointScheduler {
             return false;
         }
         let query = |node: &NodeId| call(service, *node, |reply| Call::Uploading(point.id, reply));
-        // The next step notices a leader that fails.
+        // An error is ignored here, because the next `step` calls the same leaders and reports it.
         let Ok(running) = try_join_all(orders.keys().map(query)).await else { return false };
         let running = running.into_iter().flatten().collect_tree();
         if !self.slow.defer(point.id, orders, &running, *begun..Instant::now(), interval) {
@@ -323,6 +335,7 @@ impl PointScheduler {
         self.delay_next_attempt(total_delay / COMMIT_PAUSE_INSTALMENTS);
     }
 
+    /// Reads a cut and makes it the pending point, if a point is due.
     async fn begin(
         &mut self,
         service: &Arc<CatalogService>,
@@ -382,7 +395,8 @@ impl PointScheduler {
                 || is_late
                 || draft.is_urgent(last, catalog)
                 || (needs_no_upload && !draft.has_same_topics(last));
-            // Without this limit, a group that reads old records would cause a point at every
+            // A point that needs no upload may be taken before it is due, but only once per
+            // interval. Otherwise a group that reads old records would cause a point at every
             // update.
             let is_early = needs_no_upload
                 && self.last_early_point_at.is_none_or(|at| at.elapsed() >= interval);
@@ -414,6 +428,8 @@ impl PointScheduler {
         Ok(())
     }
 
+    /// Asks the leaders for the pending point's uploads, and returns `None` while those go on. Once
+    /// they are done, commits the point's id to the metadata, and returns the point.
     async fn complete(
         &mut self,
         service: &Arc<CatalogService>,
@@ -436,7 +452,9 @@ impl PointScheduler {
                 point.note_gaps(order.led.topic);
             }
         }
-        // A group that retention keeps overtaking must not prevent all points.
+        // The cut is given up if records that a group has yet to read were deleted before their
+        // upload. This happens only a few times in a row, so that one such group cannot prevent all
+        // points.
         if point.overtaken_groups() > pending.point.overtaken_groups()
             && self.overtaken_cuts < OVERTAKEN_CUTS_MAX
         {

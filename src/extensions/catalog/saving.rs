@@ -1,4 +1,8 @@
 //! Puts what a deletion or retention removes into the bucket first, so that it can be undone.
+//!
+//! Leaders upload tiered records themselves. Other records are saved by a *restore point*, which
+//! one node, the *keeper*, takes for the whole cluster. A *receipt* is a metadata record of a
+//! deletion, which says whether the deleted records were saved first.
 
 use super::peers::{prepare_removals, saved_ends};
 use super::service::CatalogService;
@@ -14,11 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// The pause between two rounds starts at this value, and doubles up to `PAUSE_MAX`.
+/// The pause between two rounds of asking the leaders for their progress starts at this value, and
+/// doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// How long partitions refuse writes beyond the wait, while their deletion is committed.
+/// How long a deleted topic's partitions go on refusing writes after the deadline for their
+/// uploads, so that the deletion can be committed.
 const COMMIT_TIME: Duration = Duration::from_secs(2);
 
 /// Where partitions end in the stored restore point.
@@ -50,7 +56,8 @@ impl Saver for CatalogService {
                 ends: SavedEnds::new(),
             };
             if timeout_at(deadline, job.run()).await.is_err() {
-                // Uploads may have finished during the wait for the keeper.
+                // The leaders are asked once more, because uploads may have finished during the
+                // wait for the keeper.
                 let _ = timeout(PAUSE_MAX, job.query_leaders()).await;
             }
             job.receipts(&deleted)
@@ -58,8 +65,9 @@ impl Saver for CatalogService {
     }
 }
 
-/// The topics to be deleted whose name a restore may find in the bucket. Snapshots that were turned
-/// off leave no trace here, so a restore trusts those only with a receipt.
+/// The topics to be deleted whose name a restore may find in the bucket. They get a receipt. A
+/// topic whose snapshots were turned off cannot be recognised here, so a restore treats snapshots
+/// of a deleted topic as complete only if it has a receipt.
 fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
     let names =
         BTreeSet::of(image.state().receipts().values().map(|receipt| receipt.name.as_str()));
@@ -82,7 +90,8 @@ struct SaveJob {
 }
 
 impl SaveJob {
-    /// Each round asks about all partitions, because a new leader accepts writes again.
+    /// Polls until each removal is saved or has failed for good. Each round asks about all
+    /// partitions, even saved ones, because a new leader accepts writes again.
     async fn run(&mut self) {
         let mut pause = PAUSE_MIN;
         loop {
@@ -170,8 +179,8 @@ impl SaveJob {
 }
 
 /// Returns these partitions' end offsets in the stored point. The keeper first takes a new point if
-/// one is too low. The result is empty if the keeper cannot respond, which health reports
-/// separately.
+/// an end is below its required offset. The result is empty if the keeper cannot respond, which the
+/// health check reports separately.
 async fn ends_in_point(
     service: &Arc<CatalogService>,
     required: Vec<(TopicId, PartitionIndex, Offset)>,

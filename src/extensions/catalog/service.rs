@@ -1,4 +1,8 @@
-//! The state that the keeper's task shares with the calls of other nodes and with the health check.
+//! The state that the catalog's task shares with the calls of other nodes and with the health
+//! check.
+//!
+//! The *catalog* describes the cluster in its bucket, and holds its *restore point*: the offsets of
+//! all groups and partitions as of one moment. The *keeper* is the one node that writes it.
 
 use super::ends::StoredPoint;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -48,6 +52,7 @@ impl Deref for CatalogService {
 pub struct Shared {
     /// Whether the next update has to check the stored catalog.
     pub(super) needs_verification: AtomicBool,
+    /// The last restore point that this node knew to be in the bucket.
     pub(super) stored: StoredPoint,
     /// Why updates of the catalog fail.
     pub updates: OngoingProblem,
@@ -61,7 +66,7 @@ pub struct Shared {
     pub reach: OngoingProblem,
     /// How many updates were requested.
     pub(super) requested: watch::Sender<u64>,
-    /// How many of those have ended, and whether the last succeeded.
+    /// How many requested updates have ended, and whether the last one succeeded.
     pub(super) done: watch::Sender<(u64, bool)>,
 }
 
@@ -83,14 +88,19 @@ impl OngoingProblem {
         self.since.lock()
     }
 
+    /// The problem's age and cause, if there is one.
     pub fn get(&self) -> Option<(Duration, String)> {
         self.lock().as_ref().map(|(since, cause)| (since.elapsed(), cause.clone()))
     }
 
+    /// Notes that an attempt begins. It counts as a problem until `end`, so that a hang is
+    /// reported.
     pub(super) fn begin(&self) {
         self.lock().get_or_insert_with(|| (Instant::now(), "an update hangs".to_owned()));
     }
 
+    /// Records an attempt's failure, or clears the problem with `None`. A problem that continues
+    /// keeps its age.
     pub(super) fn end(&self, problem: Option<String>) {
         let mut current = self.lock();
         let since = current.take().map_or_else(Instant::now, |(since, _)| since);

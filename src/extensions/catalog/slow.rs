@@ -1,5 +1,8 @@
-//! Decides which topics upload for too long to be waited for, and keeps what they upload until a
-//! later point includes them. It does no I/O.
+//! Keeps topics with slow uploads from delaying restore points. It does no I/O.
+//!
+//! A *restore point* (or *point*) is complete once the leaders have uploaded the records up to its
+//! offsets. A topic that takes too long is *deferred*: points leave it out while its uploads (one
+//! *job* per leader) go on.
 //!
 //! Invariant: no upload is wasted. A topic that is deferred finishes its uploads, and the next
 //! point that has the topic continues from them.
@@ -14,11 +17,12 @@ use tokio::time::Instant;
 /// How long a point waits for a topic, beyond the upload interval.
 const EXTRA_WAIT: Duration = Duration::from_secs(20);
 
-/// A topic whose last uploads took at most this many usual waits gets twice that duration for the
-/// next. A topic that is always a little slow thus gets into points, while a long backlog does not
-/// lengthen the wait.
+/// If a topic's last uploads took at most this many times `min_wait`, the next point waits twice as
+/// long as they took. A topic that is always a little slow thus gets into points, while a long
+/// backlog does not lengthen the wait.
 const WAIT_FACTOR_MAX: u32 = 4;
 
+/// The uploads that a point asks of each leader.
 pub(super) type Orders = BTreeMap<NodeId, Vec<UploadOrder>>;
 
 /// One leader's uploads of a topic, for a point that has been given up.
@@ -125,7 +129,8 @@ impl SlowTopics {
         self.uploaded.get(&PartitionId::new(led.topic, led.index))
     }
 
-    /// Copies the gaps and losses that earlier uploads found into the result of the next upload.
+    /// Adds two flags of the partition's deferred uploads to `copied`, the result of its next
+    /// upload: whether compaction had left gaps, and whether the log had lost records.
     pub(super) fn carry_over(&self, led: LedPartition, copied: &mut UploadResult) {
         if let Some(earlier) = self.uploaded(led) {
             copied.has_gaps |= earlier.has_gaps;

@@ -1,4 +1,9 @@
-//! Deletes the snapshots and parts that neither the catalog nor a kept restore point references.
+//! Deletes from the bucket the snapshots and catalog parts that nothing references any more.
+//!
+//! The *catalog* describes the cluster, and lists its current and earlier (*kept*) restore points.
+//! A *snapshot* has the records that were uploaded for a restore point. A *part* is a separate
+//! object with a kept point or a large field of the catalog. The *keeper* is the node that writes
+//! the catalog, and the *grace period* is how long deleted data stays in the bucket.
 
 use super::service::{CatalogService, current_image};
 use crate::limits::CATALOG_STALE_MS;
@@ -31,14 +36,16 @@ pub(super) struct Sweeper {
     /// All ids in `roots` and `snapshots_by_point`, which must not be deleted.
     referenced: BTreeSet<ClusterId>,
     /// For each unused id, when it was found unused, and the longest wait in ms before its
-    /// deletion. A restore or a copy of the bucket may still read it. An unknown id waits for the
-    /// whole grace period, because a lost catalog may reference it.
+    /// deletion. The wait protects a restore or a copy of the bucket that is still reading it. An
+    /// id that only a listing has found waits for the whole grace period, because a lost catalog
+    /// may reference it.
     unused: BTreeMap<ClusterId, (Instant, u64)>,
     /// Whether a failed point or an earlier keeper may have left snapshots that only a listing
     /// finds.
     may_have_orphans: bool,
     /// Whether that listing is put off, because uploads for a later point would look like orphans.
     is_orphan_scan_postponed: bool,
+    /// When the last sweep failed, or `None` if it succeeded.
     failed: Option<Instant>,
 }
 
@@ -81,7 +88,8 @@ impl Sweeper {
                 Ok(()) => self.remove(service, point.id, grace_ms).await,
                 failed => failed,
             };
-            // The catalog versions until the next attempt are skipped, and may leave orphans.
+            // After a failure, the next attempt lists the bucket. The sweeper does not see the
+            // catalog versions until then, and so would miss snapshots that only they reference.
             self.may_have_orphans |= removed.is_err();
             self.failed = removed.is_err().then(Instant::now);
 
@@ -108,8 +116,8 @@ impl Sweeper {
             }
         });
         let read = concurrently(reads).await.map_err(|error| error.to_string())?;
-        // The download may be at fault, so what an unreadable point may reference waits for the
-        // grace period.
+        // If a point is unreadable, unused ids wait for the whole grace period. The point may be
+        // intact and reference them, and only its download may have failed.
         let all_readable = read.iter().all(|(_, snapshots)| snapshots.is_some());
         self.snapshots_by_point.extend(
             read.into_iter().map(|(part, snapshots)| (part, snapshots.unwrap_or_default())),
@@ -152,8 +160,9 @@ impl Sweeper {
         if due.is_empty() {
             return Ok(());
         }
-        // This check follows the listing, which therefore has no snapshot of a later keeper's
-        // point.
+        // Nothing is deleted unless this node is still the keeper, and `point` is still the latest.
+        // The check comes after the listing, so the listing cannot include a later keeper's
+        // snapshots.
         let image = current_image(service).await?;
         if point != image.state().bucket().point() || image.bucket_keeper() != Some(service.node) {
             return Ok(());

@@ -1,6 +1,9 @@
-//! Reads *ties* from the transaction coordinators' logs: the topics and group shards that one
-//! transaction committed to together. The logs are replicated, so they can be read after the loss
-//! of the node that makes a topic lag.
+//! Reads *ties* from the partitions (*shards*) of `__transaction_state`. A tie lists the topics and
+//! the partitions of `__consumer_offsets` that one transaction committed to.
+//!
+//! A *restore point* saves the offsets of all topics and groups in the bucket. If it has to keep
+//! one topic at an earlier state (*hold it back*), it does the same with everything tied to it. The
+//! shards are replicated, so they can be read even after the loss of that topic's node.
 
 use super::service::CatalogService;
 use purlin_backup::tier::lag::Tie;
@@ -38,7 +41,8 @@ pub(super) fn end(service: &CatalogService, shard: LedPartition) -> Result<Offse
     cut.map(|(cut, _)| cut.end).map_err(|error| format!("a transaction coordinator: {error}"))
 }
 
-/// The first commits among these offsets of a shard that this node leads. May wait for the disk.
+/// Reads the ties of the first commits among these offsets of a shard that this node leads. May
+/// wait for the disk.
 pub(super) fn page(
     service: &CatalogService,
     shard: LedPartition,

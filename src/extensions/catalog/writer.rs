@@ -1,4 +1,9 @@
-//! Writes new versions of the catalog, and removes old ones, during one node's term as keeper.
+//! Writes new versions of the catalog, and removes old ones.
+//!
+//! The *catalog* describes the cluster in its bucket, and holds its *restore point*: the offsets of
+//! all groups and partitions as of one moment. Each *version* is a new object, whose name begins
+//! with a position in the metadata log. The *keeper* is the one node that writes them. A bucket is
+//! *adopted* if the cluster continues what another copy of it has written there.
 
 use super::describe::describe;
 use super::point::{CatalogInputs, PointScheduler};
@@ -20,11 +25,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Versions that stay in the bucket: a reader falls back if the newest is corrupt.
+/// The least number of versions that stay in the bucket, so that a reader can fall back to an older
+/// one if the newest is corrupt.
 const VERSIONS_KEPT: usize = 2;
 
-/// How long a replaced version stays, at most for the grace period. A job that copies the bucket
-/// may have listed it.
+/// How long a replaced version stays, unless the grace period for deleted data is shorter. A job
+/// that copies the bucket may have listed it, and not read it yet.
 const REPLACED_MS_MAX: u64 = 600_000;
 
 /// The state of one node's term as keeper of the catalog.
@@ -36,6 +42,7 @@ pub(super) struct Writer {
     /// Whether `known` is in the bucket. It starts false, so that a new version supersedes whatever
     /// the previous keeper still writes.
     is_stored: bool,
+    /// Counts this writer's versions, to order those with the same position.
     sequence: u64,
     /// The stored versions; `None` when only a listing can tell.
     versions: Option<BTreeSet<String>>,
@@ -69,7 +76,9 @@ impl Writer {
         let known = Catalog::newest(&bucket, cluster, skipped).await;
         let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
         if let Some(name) = corrupt.get() {
-            // The download may be at fault, and an older state would give up the restore point.
+            // A corrupt version is skipped only after updates have failed for a while, and if the
+            // bucket works. The download may be at fault, and an older version would lose the
+            // restore point.
             let is_lasting = service
                 .shared
                 .updates
@@ -90,7 +99,8 @@ impl Writer {
         };
         let mut point_scheduler = PointScheduler::default();
         point_scheduler.record_stored(&known);
-        // The barrier advances the log position, so new names sort after every earlier keeper's.
+        // This call commits a metadata entry, and so advances the log position. The names of new
+        // versions then sort after those of every earlier keeper.
         current_image(service).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
         Ok(Self {
@@ -154,7 +164,8 @@ impl Writer {
             schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
         next.partial_since_ms = unavailable.map(|_| known.partial_since_ms.unwrap_or(now));
-        // An adopted catalog can list a topic that only another copy of the cluster has deleted.
+        // Topics that exist here are dropped from the deleted ones. An adopted catalog can list a
+        // topic that only another copy of the cluster has deleted.
         next.deleted = known
             .deleted
             .iter()
@@ -169,7 +180,8 @@ impl Writer {
             CatalogInputs { image: &image, has_all_groups: groups.is_complete(), is_requested };
         self.update_points(service, inputs, &mut next, grace_ms, busy).await;
         next.taken_ms = self.known.taken_ms;
-        // Offsets wait for the next point, unless points fail.
+        // Chooses the smallest change that is worth a new version. A change of group offsets alone
+        // waits for the next restore point, unless an update was requested or points are failing.
         let is_late = now.0.abs_diff(self.known.taken_ms.0) >= upload_interval_ms;
         let min_difference = match (is_requested, is_late, self.point_scheduler.has_failed()) {
             (true, ..) | (_, true, true) => Difference::Offsets,
@@ -180,7 +192,8 @@ impl Writer {
         let checks = is_requested
             || needs_verification
             || self.checked_at.elapsed() >= Duration::from_millis(sweep_interval_ms);
-        // The check also precedes a new version, which would name the same lost parts.
+        // The stored catalog is checked even if a new version is due anyway, because that version
+        // would reuse the separately stored fields (parts) that may be lost.
         let is_catalog_lost =
             if checks && self.is_stored { self.is_catalog_lost().await } else { Ok(false) };
         let is_due =
@@ -261,7 +274,8 @@ impl Writer {
         Ok(is_catalog_lost)
     }
 
-    /// Updates the deleted topics of `next`. Each stays listed until its heads are gone.
+    /// Updates the deleted topics of `next`. Each stays listed until its heads are gone, the
+    /// objects from which a restore would otherwise bring it back.
     async fn update_deleted_topics(&self, next: &mut Catalog) {
         if !next.deleted.is_empty()
             && let Ok(left) = self.bucket.directories(&format!("{}/heads", self.cluster)).await
@@ -294,7 +308,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the versions that are left.
+    /// Removes the versions before `newest` that need not stay, and returns those that are left.
     async fn remove_older(
         &self,
         versions: Option<BTreeSet<String>>,

@@ -1,4 +1,4 @@
-//! The page and its files, compiled into the binary.
+//! Serves the web console's HTML page, scripts and styles, which are compiled into the binary.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

@@ -17,8 +17,8 @@ impl<T> Cached<T> {
         *self.0.lock().await = None;
     }
 
-    /// The value, from `load` unless it is younger than `age_ms`. Callers wait for a load in
-    /// flight.
+    /// Returns the cached value if it is younger than `age_ms`, and otherwise replaces it with the
+    /// result of `load`. Other callers wait for a load that is under way.
     pub(super) async fn get<E>(
         &self,
         age_ms: u64,

@@ -1,4 +1,5 @@
-//! Failed API requests: a status, a stable code, the cause and the next step.
+//! The errors of the web console's API. Each response has an HTTP status, a stable code, the cause
+//! and the user's next step.
 
 use crate::limits::console::{REQUEST_MS_MAX, SEARCHES_MAX};
 use axum::http::StatusCode;

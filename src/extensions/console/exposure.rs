@@ -1,4 +1,5 @@
-//! Who may see record contents on an admin port without a login.
+//! Decides whether a web console request comes from this machine. On an admin port without logins,
+//! only such requests may see record contents by default.
 //!
 //! Earlier releases served only metrics on that port, so it is often open to a whole network.
 
@@ -17,7 +18,8 @@ pub(super) fn non_local_reason(peer: IpAddr, headers: &HeaderMap) -> Option<&'st
     if FORWARDED.iter().any(|name| headers.contains_key(*name)) {
         return Some("this request came through a proxy");
     }
-    // A page of another site can point its own name at 127.0.0.1 (DNS rebinding).
+    // The Host header must name loopback too, because a page of another site can point its own name
+    // at 127.0.0.1 (DNS rebinding).
     let mut hosts = headers.get_all(header::HOST).iter();
     match (hosts.next().and_then(|host| host.to_str().ok()), hosts.next()) {
         (Some(host), None) if is_loopback_host(host) => None,

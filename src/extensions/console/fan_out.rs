@@ -103,8 +103,8 @@ pub(super) async fn disks(cluster: &Cluster) -> DiskUsage {
     disks
 }
 
-/// The log start offset and high watermark of a partition. A read-only replica withholds the
-/// latter.
+/// The log start offset and high watermark of a partition. `end` is `None` for a read-only
+/// partition, which reports no high watermark.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Bounds {
     pub(super) start: Option<i64>,
@@ -116,6 +116,7 @@ impl Bounds {
         Some((self.end? - self.start?).max(0))
     }
 
+    /// The lag and related figures of a group that has committed this offset.
     pub(super) fn position(self, committed: Offset, detail: Option<Detail>) -> GroupPosition {
         GroupPosition::new(committed, self.start.map(Offset).zip(self.end.map(Offset)), detail)
     }

@@ -1,4 +1,4 @@
-//! The JSON body of a POST request.
+//! Reads and validates the JSON body of a POST request to the web console.
 
 use super::error::Error;
 use crate::limits::console::{BODY_BYTES_MAX, NAME_BYTES_MAX};

@@ -13,13 +13,16 @@ use std::sync::Arc;
 
 /// The node that serves the console.
 pub trait Host: Send + Sync {
-    /// The node's current state, or the stage of its start while it has none.
+    /// The node's current state. While the node is still starting, the error names the stage that
+    /// it has reached.
     fn local(&self) -> Result<Local, &'static str>;
 
-    /// The node's own findings, for when the cluster cannot be asked.
+    /// The health problems that the node reports about itself. They are shown when the rest of the
+    /// cluster cannot be reached.
     fn findings(&self) -> BoxFuture<'_, Vec<Finding>>;
 
-    /// The figures of all share groups, from their partitions' leaders. No ACLs are applied.
+    /// The backlog and delivery counts of all share groups, from their partitions' leaders. No ACLs
+    /// are applied.
     fn queues(&self) -> BoxFuture<'_, ClusterQueues>;
     /// All mirrors, as the nodes that respond see them, in the JSON of `purlin mirror describe`.
     fn mirrors(&self) -> BoxFuture<'_, Vec<serde_json::Value>>;
@@ -33,7 +36,7 @@ pub type Connect = dyn Fn(
     + Send
     + Sync;
 
-/// What the console uses of its node.
+/// The metadata, config and listeners of the node that serves the console.
 #[derive(Clone)]
 pub struct Local {
     pub node: NodeId,

@@ -1,4 +1,5 @@
-//! The caller's identity: its Kafka client, and what the ACLs allow it.
+//! The identity of a web console user: the Kafka client that acts as that user, and what the ACLs
+//! allow the user.
 
 use super::error::Error;
 use super::{Host, Local};
@@ -24,6 +25,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Permissions {
     policy: Policy,
     image: Arc<Image>,
+    /// Whether ACLs for groups of users are in force.
     applies_groups: bool,
     session: Session,
 }
@@ -92,7 +94,8 @@ impl Permissions {
     }
 }
 
-/// Resolves when the caller's user, who exists in `since`, has been deleted.
+/// Resolves when the caller's user has been deleted. `since` is the node's state when the request
+/// began.
 pub(super) async fn user_deleted(host: &dyn Host, since: &Local, caller: &AdminCaller) -> Error {
     let Some(AdminLogin { user, .. }) = &caller.login else { return std::future::pending().await };
     let earlier = since.image.state().access();
@@ -121,7 +124,8 @@ pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
     } else {
         &[Protocol::Plaintext, Protocol::Ssl]
     };
-    // A listener for the host of a container advertises loopback, where the other nodes are not.
+    // Listeners that advertise a loopback address are chosen last. Such a listener may be meant for
+    // the host of a container, and the other nodes cannot be reached at that address.
     let is_loopback = |endpoint: &&Endpoint| {
         endpoint.host == "localhost"
             || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

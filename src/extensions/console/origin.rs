@@ -1,7 +1,7 @@
-//! Keeps pages of other sites from sending POST requests.
+//! Protects the web console's POST requests against cross-site request forgery.
 //!
-//! A browser adds its login to such a request, and a node without logins may be reachable only from
-//! that browser's network.
+//! A browser adds the user's login to a request that another site's page sends. Even without
+//! logins, such a page could reach a node that only the browser's network can reach.
 
 use axum::http::HeaderMap;
 
@@ -12,7 +12,8 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 /// Why a request may come from another site, if it may. Programs send neither `Sec-Fetch-Site` nor
 /// `Origin`, and browsers send the former only to HTTPS and localhost.
 pub(super) fn cross_site_reason(headers: &HeaderMap) -> Option<&'static str> {
-    // A form cannot send this type, and a script needs a CORS preflight, which is never granted.
+    // The body must be declared as JSON. An HTML form cannot send that type, and another site's
+    // script needs a CORS preflight for it, which is never granted.
     let media_type = text(headers, "content-type").and_then(|value| value.split(';').next());
     if !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
         return Some("its Content-Type is not application/json");

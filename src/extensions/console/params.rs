@@ -1,4 +1,4 @@
-//! Query parameters, and the paging of lists.
+//! Parses the query parameters of the web console's API, and splits lists into pages.
 
 use super::error::Error;
 use crate::limits::console::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
@@ -49,7 +49,8 @@ impl QueryParams {
         Ok(self.number("limit", 1..=PAGE_ROWS_MAX)?.unwrap_or(PAGE_ROWS_DEFAULT))
     }
 
-    /// Whether a name contains `search`, in any case.
+    /// Returns a test of whether a name contains the `search` parameter, in any case. Without that
+    /// parameter, every name passes.
     pub(super) fn search(&self) -> impl Fn(&str) -> bool + use<> {
         let wanted = self.text("search").map(|text| text.trim().to_lowercase());
         move |name| wanted.as_ref().is_none_or(|wanted| name.to_lowercase().contains(wanted))

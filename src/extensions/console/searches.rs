@@ -1,4 +1,5 @@
-//! The thread that runs searches, at a low priority. The first search starts it.
+//! The thread that runs the web console's record searches, at a low priority. The first search
+//! starts it.
 //!
 //! A single thread limits searches to one core. The thread stays alive, because the allocator would
 //! keep the freed fetch buffers of each new thread.
@@ -18,6 +19,8 @@ use tokio::sync::mpsc;
 const SEARCH_NICENESS: i32 = 10;
 
 pub(super) struct Searches {
+    /// Limits the searches that run at once, in all and per user. Each holds one permit, its
+    /// *turn*.
     turns: FairSemaphore,
     jobs: Mutex<Option<mpsc::Sender<spawn::LocalWork>>>,
     shutdown: Shutdown,
@@ -32,8 +35,8 @@ impl Searches {
         }
     }
 
-    /// Waits for the right to run one search. A search that was cancelled, or has to yield, needs a
-    /// moment to end.
+    /// Takes a permit to run one search. It waits briefly before it refuses, because a search that
+    /// was cancelled, or must make room for this user, needs a moment to end.
     pub(super) async fn turn(&self, user: &str) -> Result<FairPermit, Error> {
         tokio::time::timeout(Duration::from_millis(NODE_WAIT_MS), self.turns.take(user))
             .await
@@ -43,7 +46,8 @@ impl Searches {
     /// Starts a search that holds a turn.
     pub(super) fn start(&self, search: spawn::LocalWork) -> Result<(), Error> {
         let mut jobs = self.jobs.lock();
-        // A thread that could not start is tried again.
+        // A closed channel means that the thread could not start. It is dropped, so that the thread
+        // is started again.
         jobs.take_if(|sender| sender.is_closed());
         let jobs = jobs.get_or_insert_with(|| {
             let (sender, jobs) = mpsc::channel(SEARCHES_MAX);

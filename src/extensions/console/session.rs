@@ -1,4 +1,4 @@
-//! One Kafka client per user and address, kept between requests.
+//! The web console's *sessions*: one Kafka client per user and address, kept between requests.
 
 use super::cached::Cached;
 use super::error::Error;
@@ -50,6 +50,7 @@ impl Session {
         self.topics_and_moves.clear().await;
     }
 
+    /// The metadata, quorum state and node reports from which the cluster's health is judged.
     pub(super) async fn facts(&self) -> Result<Arc<Facts>, Error> {
         Ok(self.facts.get(METADATA_AGE_MS, self.admin.health().facts()).await?)
     }
@@ -100,7 +101,7 @@ impl Sessions {
         caller: &AdminCaller,
     ) -> Result<Arc<Session>, Error> {
         let key = Key { login: caller.login.clone(), address: caller.address.ip() };
-        // This cache refuses no caller, because any session may be evicted.
+        // An error is not expected here, because a full cache evicts a session instead of refusing.
         let slot = self.0.slot(key, Instant::now()).map_err(|_| Error::Internal)?;
         let connect = || async {
             let cluster = login::connect(local, caller).await?;

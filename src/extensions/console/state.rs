@@ -1,4 +1,4 @@
-//! The sessions, concurrency limits and caches that all API requests of a node share.
+//! The sessions, concurrency limits and caches that all web console requests on a node share.
 
 use super::Host;
 use super::cached::Cached;
@@ -11,7 +11,7 @@ use purlin_base::env::shutdown::Shutdown;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// The most record requests served at once. One user may have all but one.
+/// The most requests that read or encode records at once. One user may run all but one of them.
 const RECORD_READS_MAX: usize = 4;
 
 /// The state that requests share.
@@ -34,8 +34,8 @@ impl Console {
         }
     }
 
-    /// The figures of all share groups. They are cached for all users, so each request must apply
-    /// the ACLs.
+    /// The backlog and delivery counts of all share groups. They are cached for all users, so each
+    /// request must apply the ACLs.
     pub(super) async fn queues(&self) -> Arc<ClusterQueues> {
         let load = async { Ok::<_, Infallible>(self.host.queues().await) };
         let Ok(queues) = self.queues.get(METADATA_AGE_MS, load).await;

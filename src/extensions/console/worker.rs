@@ -1,4 +1,4 @@
-//! The thread that serves API requests. The first request starts it.
+//! The thread that serves the web console's API requests. The first request starts it.
 
 use super::error::Error;
 use super::state::Console;
@@ -50,7 +50,8 @@ impl Worker {
 
     fn jobs(&self) -> mpsc::Sender<Job> {
         let mut jobs = self.jobs.lock();
-        // A thread that could not start is tried again.
+        // A closed channel means that the thread could not start. It is dropped, so that the thread
+        // is started again.
         jobs.take_if(|sender| sender.is_closed());
         jobs.get_or_insert_with(|| self.start()).clone()
     }

@@ -20,7 +20,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// The most bytes in one body, after decompression.
 pub const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// How many times a body is in memory: a handler makes record batches of it, and holds both.
+/// The memory reserved for a body, as a multiple of its size. A handler builds record batches from
+/// the body, and holds both at once.
 const BODY_COPIES: usize = 2;
 
 /// The time limit for a whole body, and between two chunks of a stream.
@@ -39,8 +40,8 @@ pub struct BodyStream {
     gzip: Option<Box<Gunzip>>,
     memory: Arc<Memory>,
     metrics: Arc<Metrics>,
-    /// When the wait for a chunk began, or compressed bytes last arrived. Those may yield no chunk
-    /// yet.
+    /// When the wait for a chunk began, or when compressed bytes last arrived. Such bytes count as
+    /// progress even if they yield no chunk yet.
     last_progress: Instant,
 }
 
@@ -80,7 +81,8 @@ struct Gunzip {
 }
 
 impl Gunzip {
-    /// Decompresses no more than the decoder's buffer holds, whatever the ratio.
+    /// Decompresses the next piece of the input. The output is bounded by the decoder's buffer,
+    /// however high the compression ratio is.
     fn step(&mut self) -> io::Result<Bytes> {
         match self.decoder.write(&self.input)? {
             0 => return Err(io::ErrorKind::InvalidData.into()),

@@ -129,13 +129,15 @@ impl Call {
         self.transport.is_forwarded
     }
 
-    /// Has `node` handle this request with `body` as the same caller, even if its port is off.
+    /// Forwards this request with `body` to `node`, which handles it as the same caller. That works
+    /// even if `node` has its HTTP port turned off.
     pub async fn forward(&self, node: NodeId, body: Bytes) -> Result<Response, Error> {
         if self.is_forwarded() {
             return Err(Error::unavailable("the nodes disagree about which one serves this"));
         }
         let is_tls = self.transport.is_tls;
-        // The other node takes the login on trust, so this one goes on checking it.
+        // The other node does not check the login, so this node keeps checking that it is still
+        // valid, while it waits and when the response arrives.
         let response = tokio::select! {
             biased;
             response = Box::pin(forward::send(&self.caller, &self.head, is_tls, node, body)) => response?,

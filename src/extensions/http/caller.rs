@@ -1,4 +1,4 @@
-//! The sender of a request, and whether its login and rights still hold.
+//! The sender of an HTTP request, and whether its login and rights still hold.
 
 use crate::{Error, Port, Session, network};
 use purlin_http_server::Login;
@@ -42,16 +42,18 @@ impl Caller {
         &self.login.session
     }
 
+    /// The Kafka client that acts as this caller.
     pub async fn session(&self) -> Result<Arc<Session>, Error> {
         self.port.sessions().open(self.port.host(), self.identity()).await
     }
 
-    /// A session for reading `topic`, which thousands of browsers may share. Brokers see only the
-    /// address of the browsers' network, so the reader must go on checking its own right with
-    /// [`Self::ended`].
+    /// A Kafka client for reading `topic`, which thousands of browsers may share. Brokers see only
+    /// the address of the browsers' network, so the reader must go on checking its own right with
+    /// [`Self::ended`]. `decodes` says that records will be decoded with their schemas.
     pub async fn reading_session(&self, topic: &str, decodes: bool) -> Result<Arc<Session>, Error> {
         self.require(Operation::Read, Resource::topic(topic))?;
-        // Only brokers check the rights to schemas.
+        // A caller that decodes records and is subject to ACLs does not share a client, because
+        // only the brokers check the rights to schemas, and so must see its own address.
         let may_share = !(decodes && self.port.policy().restricts(self.principal()));
         let rules = self.port.host().rules().filter(|_| may_share);
         let shared = rules.map(|rules| network::representative(&rules, self.identity(), topic));

@@ -1,4 +1,4 @@
-//! Users, ACLs and quotas, and the caller's own rights.
+//! The web console's API for listing users, ACLs and quotas, and the caller's own rights.
 
 use super::call::{Call, to_json};
 use crate::error::Error;
@@ -54,7 +54,8 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     to_json(&json!({ "users": page }))
 }
 
-/// An ACL as `purlin acl list -o json` shows it, and as the actions take it.
+/// An ACL in the JSON form that `purlin acl list -o json` prints, and that the requests `add-acls`
+/// and `remove-acls` accept.
 fn acl_row(acl: &Acl) -> Value {
     json!({
         "permission": acl.permission.name(),

@@ -1,4 +1,5 @@
-//! What every handler of the API gets: the request, its caller and the node that serves it.
+//! What every handler of the web console's API gets: the request, its caller and the node that
+//! serves it.
 
 use crate::error::Error;
 use crate::login::Permissions;
@@ -17,6 +18,7 @@ pub(super) struct Call<'a> {
     pub(super) console: &'a Console,
     pub(super) caller: &'a AdminCaller,
     pub(super) head: &'a Parts,
+    /// The metadata and config of the node that serves the request.
     pub(super) local: Local,
     pub(super) permissions: Permissions,
 }
@@ -27,6 +29,7 @@ impl Call<'_> {
         self.caller.login.as_ref().map_or("", |login| &login.user)
     }
 
+    /// The Kafka client that acts as the caller, with its cached metadata.
     pub(super) async fn session(&self) -> Result<Arc<Session>, Error> {
         self.console.sessions.open(&self.local, self.caller).await
     }
@@ -41,7 +44,8 @@ impl Call<'_> {
             .map_or(Ok(()), |why| Err(Error::CrossSite(why)))
     }
 
-    /// Fails unless record contents may leave the node by this request.
+    /// Fails unless the response may include record contents. That needs a login, a request from
+    /// this machine, or `purlin.console.remote.records.enable`.
     pub(super) fn check_exposure(&self) -> Result<(), Error> {
         if self.caller.login.is_some() || CONSOLE_REMOTE_RECORDS_ENABLE.get(&self.local.config) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Connector pipelines, from the topic in which they keep their state.
+//! Lists the connector pipelines for the web console, by reading the topic that holds their state.
 
 use super::call::{Call, to_json};
 use crate::error::Error;
@@ -14,7 +14,8 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let mut all = listed.map_err(|error| Error::Unavailable(error.to_string()))?;
     let matches = params.search();
     all.retain(|connector| matches(&connector.name));
-    // An error may quote the record that caused it.
+    // Errors are hidden from a caller who may not see record contents, because an error may quote
+    // the record that caused it.
     if call.check_exposure().is_err() {
         for error in all.iter_mut().filter_map(|connector| connector.last_error.as_mut()) {
             "hidden, as record contents are".clone_into(error);

@@ -1,5 +1,6 @@
-//! Lists a share group's dead letters that were not redriven. Their contents are served by the
-//! resource for records.
+//! Lists a share group's dead letters for the web console, except those that were *redriven* (sent
+//! back to their queue). The list has no keys or values: the browser reads those from the
+//! dead-letter topic through `topics/NAME/records`.
 
 use super::call::{Call, to_json};
 use crate::error::Error;
@@ -36,6 +37,7 @@ pub(super) async fn open(call: &Call<'_>, group: &str) -> Result<Option<DeadLett
     Ok(letters)
 }
 
+/// Converts the reason why a redrive stopped to a client error.
 pub(super) fn cause(error: Stopped) -> purlin_client_core::Error {
     match error {
         Stopped::Client(error) => error,

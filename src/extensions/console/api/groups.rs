@@ -1,4 +1,4 @@
-//! Consumer groups and their lag.
+//! The web console's API for consumer groups and their lag.
 
 use super::call::{Call, to_json};
 use super::topics;
@@ -25,7 +25,8 @@ const LAG_SORT_GROUPS_MAX: usize = 2_000;
 
 type Offsets = BTreeMap<TopicPartition, (Offset, Option<Detail>)>;
 
-/// The share groups or other groups that the caller may see, by name, and the coordinators that did
+/// Lists the groups that the caller may see, sorted by name: the share groups if
+/// `lists_share_groups` is set, and otherwise all others. Also returns the coordinators that did
 /// not respond.
 pub(super) async fn listing(
     call: &Call<'_>,
@@ -110,7 +111,7 @@ async fn committed(
     offsets_by_group
 }
 
-/// Committed offsets, and the bounds of their partitions.
+/// The committed offsets of some groups, and the log start and end of their partitions.
 struct Progress {
     committed: BTreeMap<String, Offsets>,
     bounds: ByPartition<Bounds>,
@@ -136,6 +137,7 @@ impl Progress {
         self.bounds.get(topic, *number).copied().unwrap_or_default()
     }
 
+    /// The group's lag, its age and its deleted unread records, over all of its partitions.
     fn total(&self, group: &str) -> GroupPosition {
         let offsets = self.committed.get(group).into_iter().flatten();
         GroupPosition::total(offsets.map(|(topic_partition, (at, detail))| {

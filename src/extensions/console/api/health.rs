@@ -1,4 +1,5 @@
-//! The cluster's health, with a next step for each reason.
+//! The web console's API for the cluster's health. It lists the *reasons* for the status, each with
+//! the operator's next step. A *finding* is a problem that one node reports about itself.
 
 use super::call::{Call, to_json};
 use crate::error::Error;

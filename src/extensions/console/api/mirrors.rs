@@ -1,4 +1,5 @@
-//! Mirrors, with the lag of their topics.
+//! Lists the mirrors, which copy topics from other clusters, for the web console. Each mirrored
+//! topic is shown with its lag.
 
 use super::call::{Call, to_json};
 use crate::error::Error;

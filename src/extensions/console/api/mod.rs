@@ -1,5 +1,5 @@
-//! The resources under `/api/v1`. docs/reference/CONSOLE_API.md describes their parameters and
-//! fields.
+//! Routes the web console's requests under `/api/v1`. docs/reference/CONSOLE_API.md describes their
+//! parameters and fields.
 
 mod access;
 mod actions;
@@ -40,7 +40,8 @@ pub(super) async fn respond(
     let caller = head.extensions.get::<AdminCaller>().ok_or(Error::Internal)?;
     let local = console.host.local().map_err(|stage| Error::Unavailable(stage.to_owned()))?;
     let call = Call { console, caller, head, permissions: Permissions::of(&local, caller), local };
-    // Topic names need no percent-encoding. Other names can be anything, and are parameters.
+    // The path is not percent-decoded, because the only names in it are those of topics, which need
+    // no escapes. Other names can have any character, and are passed as query parameters.
     let path = head.uri.path().strip_prefix("/api/v1/").unwrap_or_default();
     let path: Vec<&str> = path.trim_end_matches('/').split('/').collect();
     check_transfer_coding(&head.headers).map_err(|cause| Error::BadRequest(cause.to_owned()))?;

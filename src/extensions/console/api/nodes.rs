@@ -1,4 +1,4 @@
-//! Nodes, the metadata quorum, and where the replicas are.
+//! The web console's API for nodes, the metadata quorum, and the placement of replicas.
 
 use super::call::{Call, to_json};
 use super::topics;
@@ -32,6 +32,8 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     to_json(&json!({ "nodes": nodes, "quorum": quorum(&facts) }))
 }
 
+/// A node's configs. The list is empty if the node does not respond, or the caller may not see
+/// them.
 async fn configs(
     call: &Call<'_>,
     session: &Session,

@@ -1,4 +1,4 @@
-//! The record browser: a page of records from one or several partitions.
+//! The web console's record browser, which reads a page of records from one or several partitions.
 //!
 //! A page is read forward from a position or backward from one. Its two cursors give the position
 //! of each partition before and after it, so paging neither skips nor repeats a record.
@@ -115,7 +115,7 @@ fn respond(
     records: &[shown::Record],
     failed: &BTreeMap<i32, String>,
 ) -> Result<String, Error> {
-    // A partition that failed keeps its position.
+    // In both cursors, a partition that could not be read keeps its position from the request.
     let cursor = |position: fn(&PartitionRecords) -> i64| {
         let mut cursor = seek.cursor().cloned().unwrap_or_default();
         cursor.retain(|partition, _| failed.contains_key(partition));

@@ -1,4 +1,5 @@
-//! Subjects, their versions, and the differences between those.
+//! The web console's API for the schema registry: subjects, their versions, and the differences
+//! between two versions.
 
 use super::call::{Call, to_json};
 use crate::error::Error;

@@ -1,4 +1,5 @@
-//! Share groups: their backlog, records in flight, oldest record and redeliveries.
+//! The web console's API for share groups: their backlog, records in flight, oldest record and
+//! redeliveries.
 //!
 //! No Kafka API has these figures, so they come from the leaders over the rpc port.
 

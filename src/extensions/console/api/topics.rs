@@ -1,4 +1,4 @@
-//! Topics, their partitions and their configs.
+//! The web console's API for topics, their partitions and their configs.
 
 use super::call::{Call, to_json};
 use crate::error::Error;
@@ -50,6 +50,7 @@ struct Summary<'a> {
     bytes: Option<i64>,
     /// The bytes in the remote tier, or `None` unless the topic is tiered.
     remote_bytes: Option<u64>,
+    /// The bytes of a tiered topic that are not uploaded yet.
     pending_bytes: Option<u64>,
     records: Option<i64>,
     end_offset_sum: Option<i64>,
@@ -100,7 +101,7 @@ impl<'a> Summary<'a> {
     }
 }
 
-/// Replica sizes and moves need Describe on the cluster.
+/// Whether the caller may see replica sizes and reassignments, which needs Describe on the cluster.
 fn may_see_replicas(call: &Call<'_>) -> bool {
     call.permissions.allows(Operation::Describe, Resource::CLUSTER)
 }
@@ -212,8 +213,8 @@ pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error
     config_list(&session.admin.describe_configs(&resource, true).await?)
 }
 
-/// What deleting the topic would destroy or, if the request names a `config`, what changing that
-/// would.
+/// Reports what deleting the topic would destroy. If the request names a `config`, reports what
+/// changing that config would destroy instead.
 pub(super) async fn risk(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let params = call.params(&["config", "value"])?;
     let (session, ..) = find(call, name).await?;

@@ -1,4 +1,5 @@
-//! Transactional ids, and transactions that no coordinator tracks.
+//! The web console's API for transactional ids, and for *hanging* transactions, which are open in a
+//! partition although no coordinator tracks them.
 
 use super::call::{Call, to_json};
 use crate::error::Error;
@@ -88,8 +89,8 @@ fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&Transaction
     })
 }
 
-/// Finds hanging transactions. It asks the leader of every partition, so the page calls it only on
-/// request.
+/// Finds hanging transactions. This asks the leader of every partition, so the web page calls it
+/// only when the user asks for it.
 pub(super) async fn hanging(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["skip", "limit"])?;
     let mut all = call.session().await?.admin.hanging_transactions(None).await?;

@@ -12,7 +12,7 @@ pub const REQUEST_MS_MAX: u64 = 20_000;
 /// API requests served at once. As many again may wait.
 pub(crate) const REQUESTS_MAX: usize = 32;
 
-/// Milliseconds for which a user's requests share metadata and health reports.
+/// Milliseconds for which cached metadata and health reports are reused for a user's requests.
 pub(crate) const METADATA_AGE_MS: u64 = 1_000;
 
 /// The most sessions whose Kafka clients stay connected. The least recently used one is closed
@@ -31,10 +31,10 @@ pub(crate) const PAGE_ROWS_MAX: usize = 500;
 /// Groups in one OffsetFetch.
 pub(crate) const GROUPS_PER_REQUEST: usize = 100;
 
-/// Partitions that one record request reads together.
+/// The most partitions that one request for a page of records reads together.
 pub(crate) const RECORD_PARTITIONS_MAX: usize = 128;
 
-/// Bytes of keys, values and headers that one record request holds.
+/// The most bytes of keys, values and headers that one request for records holds in memory.
 pub(crate) const RECORD_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Bytes shown of a key, a value or all headers, unless the request says otherwise.

@@ -1,4 +1,4 @@
-//! Confluent's error codes. Their first three digits are the HTTP status.
+//! The error codes of Confluent's REST Proxy API. Their first three digits are the HTTP status.
 
 use crate::Error;
 use axum::http::StatusCode;

@@ -1,7 +1,7 @@
 //! Confluent's embedded formats: how a key or value is represented in a JSON body.
 //!
-//! This is the one codec of v2 and v3. tests/interop/http/test_confluent_bytes.py has its table of
-//! bytes.
+//! Versions 2 and 3 of Confluent's REST Proxy API both use this code.
+//! tests/interop/http/test_confluent_bytes.py lists the bytes that it must produce.
 
 use super::error::{INVALID_SCHEMA, WRONG_FORMAT, confluent_error, schema_error};
 use crate::{Error, Host};
@@ -14,6 +14,8 @@ use purlin_records::typed::{Decoder, Part};
 use purlin_schema::{Dialect, Schema, SchemaId, Source, WorkBudget};
 use serde_json::value::RawValue;
 
+/// Whether the cluster converts JSON to the same bytes as Confluent's proxy, or in its own way
+/// (`purlin.http.confluent.bytes.enable`).
 pub(super) fn dialect(host: &dyn Host) -> Dialect {
     if host.has_confluent_bytes() { Dialect::Confluent } else { Dialect::Native }
 }
@@ -157,7 +159,8 @@ impl Encoder {
         Ok(Self::Schema { id, schema })
     }
 
-    /// Registers the schema, unless the subject has it: a look-up needs fewer rights.
+    /// Creates an encoder for the schema `text`, and registers it if the subject lacks it. The
+    /// schema is looked up first, because that needs fewer rights than registering.
     pub(crate) async fn by_text(
         registry: &Registry,
         format: purlin_schema::Format,

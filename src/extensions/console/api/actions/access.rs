@@ -1,4 +1,4 @@
-//! Manages users and ACLs.
+//! The web console's requests that create, change and delete users and ACLs.
 
 use super::audit::audited;
 use crate::api::call::Call;
@@ -24,6 +24,7 @@ fn user(fields: Fields<'_>) -> Result<&str, Error> {
     Ok(name)
 }
 
+/// The SCRAM mechanisms for which the user has a password. It is empty if there is no such user.
 async fn mechanisms(session: &Session, user: &str) -> Result<Vec<ScramMechanism>, Error> {
     let all = session.admin.users().list().await?;
     Ok(all
@@ -37,7 +38,8 @@ fn unknown(user: &str) -> Error {
     Error::NotFound(format!("user '{user}' does not exist"))
 }
 
-/// Creates a user, or changes its password. The response has the password only if it was generated.
+/// Creates a user if `creates` is set, and otherwise changes an existing user's password. The
+/// response has the password only if it was generated.
 pub(super) async fn set_password(
     call: &Call<'_>,
     body: &Value,
@@ -107,6 +109,7 @@ fn acl(value: &Value) -> Result<Acl, Error> {
     })
 }
 
+/// Creates the ACLs in `body` if `adds` is set, and otherwise deletes them.
 pub(super) async fn change_acls(call: &Call<'_>, body: &Value, adds: bool) -> Result<Value, Error> {
     let given = Fields::of(body, &["acls"])?.list("acls")?;
     if !(1..=PAGE_ROWS_MAX).contains(&given.len()) {

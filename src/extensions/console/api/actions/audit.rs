@@ -1,12 +1,13 @@
-//! Writes the audit lines of an action, and classifies its failure.
+//! Writes the audit lines of an *action*, a web console request that changes the cluster, and
+//! translates its errors. An action gets one line for each *subject*, a thing that it changes.
 
 use crate::api::call::Call;
 use crate::error::Error;
 use crate::login::Permissions;
 use purlin_base::protocol::ErrorCode;
 
-/// Audit lines with the browser's address, which the brokers do not see. They are written on drop,
-/// so that a caller cannot avoid them by disconnecting.
+/// The audit lines of one action. The console writes them itself, with the browser's address. They
+/// are written on drop, so that a caller cannot avoid them by disconnecting.
 struct AuditEntry<'a> {
     permissions: &'a Permissions,
     action: &'a str,

@@ -1,4 +1,5 @@
-//! Encodes a produced key or value: by default with the topic's subject, if that exists.
+//! Encodes the key and the value of a record that is produced from the web console. By default it
+//! uses the schema registry's subject `TOPIC-key` or `TOPIC-value`, if that exists.
 
 use crate::api::call::Call;
 use crate::error::Error;
@@ -13,6 +14,7 @@ use purlin_schema::{Input, WorkBudget};
 use purlin_security::access::{Operation, Resource};
 use std::time::Instant;
 
+/// The fields of a produce request that choose a number format or a schema.
 pub(super) const FIELDS: [&str; 8] = [
     "key_format",
     "key_subject",
@@ -66,6 +68,7 @@ impl<'a> PartEncoder<'a> {
         Ok(Some(encoded.bytes.into()))
     }
 
+    /// The encoder that the request chooses for the key or the value, or `None` if it needs none.
     async fn encoder(&mut self, part: Part) -> Result<Option<Encoder>, Error> {
         let fields = self.fields;
         let name = part.name();

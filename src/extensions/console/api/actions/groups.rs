@@ -1,4 +1,5 @@
-//! Deletes groups, and redrives dead letters.
+//! The web console's requests to delete a group, and to *redrive* a share group's dead letters,
+//! which sends them back to the topics that they came from.
 
 use super::audit::audited;
 use crate::api::call::Call;

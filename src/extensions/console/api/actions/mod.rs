@@ -1,4 +1,4 @@
-//! The requests that change the cluster.
+//! The web console's *actions*: the POST requests that change the cluster.
 //!
 //! Each action validates its fields, checks the ACLs for the browser's address, and then makes its
 //! change as the caller, within [`audit::audited`].
@@ -17,7 +17,8 @@ use crate::fields;
 use axum::body::Body;
 use purlin_settings::broker::CONSOLE_ACTIONS_ENABLE;
 
-/// Fails unless actions are enabled. By default, they are only for a caller with a login.
+/// Fails unless actions are enabled. By default, they are enabled only for a caller who has logged
+/// in.
 pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {
     let has_login = call.caller.login.is_some();
     let is_enabled = CONSOLE_ACTIONS_ENABLE.get(&call.local.config).unwrap_or(has_login);

@@ -1,5 +1,5 @@
-//! Resets a group's offsets. A preview resolves a position; the reset commits exactly those
-//! offsets.
+//! Resets a group's offsets from the web console, in two requests. `preview` turns a target, such
+//! as a time, into offsets. `reset` then commits exactly the offsets that the browser sends back.
 
 use super::audit::{audited, failure};
 use crate::api::call::Call;
@@ -42,7 +42,8 @@ impl Target {
 }
 
 async fn member_count(session: &Session, group: &str) -> Result<usize, Error> {
-    // A group can be given its position before it first reads.
+    // A group that does not exist has no members, so that its offsets can be set before it first
+    // reads.
     Ok(or_no_group(
         session.admin.describe_group(group).await.map(|description| description.members.len()),
     )?)
@@ -125,7 +126,8 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     let incomplete =
         || Error::BadRequest("offsets must list topic, partition and offset".to_owned());
     for row in fields.list("offsets")? {
-        // The rows of a preview can be sent back as they are.
+        // `committed` and `lag` are accepted and ignored, so that the rows of a preview can be sent
+        // back as they are.
         let row = Fields::of(row, &["topic", "partition", "offset", "committed", "lag"])?;
         let topic = row.required("topic")?;
         let partition = row.int("partition", 0)?;
@@ -149,7 +151,8 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
         )?;
     }
     let session = call.session().await?;
-    // The brokers would commit the other partitions, and retry a missing one until the timeout.
+    // All partitions are checked first. If one did not exist, the others would be committed, and
+    // the missing one would be retried until the timeout.
     let existing = session.admin.all_topics().await?;
     for (topic, number) in offsets.keys() {
         if existing.topics.get(topic).is_none_or(|info| info.partition(*number).is_none()) {

@@ -1,4 +1,4 @@
-//! Writes one record.
+//! The web console's request that produces one record.
 
 use super::audit::audited;
 use super::encode::{self, PartEncoder};
@@ -39,7 +39,7 @@ pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let known = ["topic", "partition", "key", "key_encoding", "value", "value_encoding", "headers"];
     let fields = Fields::of(body, &[&known[..], &encode::FIELDS].concat())?;
     let topic = fields.required("topic")?;
-    // A forgotten value must not delete a key.
+    // A tombstone needs an explicit null, so that a forgotten `value` does not delete a key.
     if !fields.has("value") {
         return Err(Error::BadRequest("value must be given; null is a tombstone".to_owned()));
     }

@@ -1,4 +1,4 @@
-//! Creates, configures and deletes topics.
+//! The web console's requests that create, configure and delete topics.
 
 use super::audit::{audited, failure};
 use crate::api::call::Call;
@@ -20,7 +20,8 @@ fn configs(fields: Fields<'_>) -> Result<Vec<ConfigChange>, Error> {
     fields.pairs("configs")?.into_iter().map(|(key, value)| config_change(key, value)).collect()
 }
 
-/// Create and Delete on the cluster cover every topic.
+/// Fails unless the caller has `operation` (Create or Delete) on the topic, or on the cluster,
+/// which covers every topic.
 fn require(call: &Call<'_>, operation: Operation, topic: &str, action: &str) -> Result<(), Error> {
     if call.permissions.allows(operation, Resource::CLUSTER) {
         return Ok(());
@@ -79,7 +80,8 @@ pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     let session = call.session().await?;
     let resource = admin::Resource::Topic(name.to_owned());
     if let Some(count) = partitions {
-        // Partitions cannot be taken back if the configs then turn out to be invalid.
+        // The configs are validated first, because added partitions cannot be removed if the
+        // configs then turn out to be invalid.
         if !changes.is_empty() {
             session.admin.alter_configs(&resource, &changes, true).await.map_err(failure)?;
         }
@@ -98,7 +100,8 @@ pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error>
 pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let name = name(Fields::of(body, &["topic"])?)?;
     require(call, Operation::Delete, name, "delete this topic")?;
-    // Such topics hold the state of groups, transactions and pipelines.
+    // Names that begin with `__` are refused, because such topics hold the state of groups,
+    // transactions and pipelines.
     if name.starts_with("__") {
         let why = "the console deletes no topic that may be internal; use purlin topic delete";
         return Err(Error::BadRequest(why.to_owned()));

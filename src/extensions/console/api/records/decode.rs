@@ -1,4 +1,6 @@
-//! Decodes the keys and values that have a number format, or a schema that the caller may read.
+//! Decodes record keys and values (a record's two *parts*) to JSON for the web console. A part is
+//! decoded if the request gives a binary number format for it, or if it names a schema that the
+//! caller may read.
 
 use crate::Local;
 use crate::error::Error;
@@ -41,7 +43,8 @@ pub(super) struct DecodedParts {
 }
 
 impl DecodedParts {
-    /// The record as criteria and filters see it.
+    /// A copy of the record with its decoded key and value, for a search's conditions and jq filter
+    /// to test.
     pub(super) fn apply(self, record: &ConsumerRecord) -> (ConsumerRecord, Numbers) {
         let mut record = record.clone();
         let mut numbers = Numbers::default();
@@ -83,7 +86,8 @@ pub(super) struct RequestDecoder<'a> {
 struct State {
     /// `None` for a schema that the caller may not read.
     schema_infos: BTreeMap<(SchemaId, &'static str), Option<SchemaInfo>>,
-    /// Time spent on records that could not be decoded.
+    /// The time spent on keys and values that could not be decoded. Once it reaches `NODE_WAIT`,
+    /// `decode_with_timeout` decodes no more.
     failed_time: Duration,
 }
 

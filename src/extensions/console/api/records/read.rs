@@ -1,4 +1,6 @@
-//! Reads the candidates for a page from the partitions of one leader.
+//! Reads records for a page of the web console's record browser, from the partitions of one leader.
+//! Each partition yields a *run* of up to a page of consecutive records, and the caller merges the
+//! runs.
 
 use super::decode::RequestDecoder;
 use super::seek::{Cursor, Seek};
@@ -22,7 +24,9 @@ const ROUNDS_MAX: u32 = 6;
 /// All records of one partition in the offsets `from..to`.
 pub(super) struct PartitionRecords {
     pub(super) partition: i32,
+    /// The log start offset.
     pub(super) start: i64,
+    /// The offset after the last record that can be read.
     pub(super) end: i64,
     pub(super) is_read_only: bool,
     pub(super) from: i64,
@@ -36,6 +40,7 @@ pub(super) struct PageRead<'a> {
     pub(super) seek: &'a Seek,
     pub(super) limit: usize,
     pub(super) isolation: Isolation,
+    /// Keys and values are truncated to this many bytes.
     pub(super) field_bytes: usize,
     /// The most bytes held for each partition. At least one record is always held.
     pub(super) budget_bytes: usize,
@@ -48,6 +53,7 @@ struct PartitionRead {
     bytes: usize,
     /// A backward read goes no further than this.
     min_offset: i64,
+    /// Whether the run has reached the page's limit of records, or its budget of bytes.
     is_full: bool,
 }
 
@@ -94,7 +100,8 @@ impl PageRead<'_> {
         Ok(reads.into_values().map(|partition_read| partition_read.run).collect())
     }
 
-    /// The offsets to read: up to the end for a forward read, and none yet for a backward one.
+    /// Finds each partition's range `from..to`. A forward read gets everything up to the log end. A
+    /// backward read starts with an empty range, which `read` widens.
     async fn locate(
         &self,
         cluster: &Cluster,
@@ -135,6 +142,7 @@ impl PageRead<'_> {
         Ok(reads)
     }
 
+    /// The offset that `start` stands for in each partition.
     async fn resolve(
         &self,
         consumer: &mut Consumer,
@@ -172,7 +180,8 @@ impl PageRead<'_> {
                     break;
                 }
             }
-            // Batches that were already fetched come without a wait.
+            // The task yields so that other requests can run, because `next` does not wait for
+            // batches that were already fetched.
             tokio::task::yield_now().await;
         }
         Ok(())

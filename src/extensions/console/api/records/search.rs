@@ -1,8 +1,9 @@
-//! Searches a topic, and streams matches and progress as lines of JSON.
+//! Searches a topic for the web console, and streams matches and progress as lines of JSON.
 //!
-//! A search is one more consumer to the brokers, with connections of its own. It ends with its
-//! response, at its limit of matches or at its time limit. Its cursor has the next offset of each
-//! unfinished partition, and never passes a match that was not sent.
+//! The brokers see a search as an ordinary consumer, with connections of its own. A search ends at
+//! the end of its range, when the client disconnects, or at its limit of matches or time. Its
+//! *cursor*, from which a later search can continue, has the next offset of each unfinished
+//! partition, and never passes a match that was not sent.
 
 mod criteria;
 mod query;
@@ -67,7 +68,7 @@ pub(in crate::api) async fn start(
     let first = received.recv().await.ok_or(Error::Internal)?;
     let rest = futures::stream::poll_fn(move |context| received.poll_recv(context));
     let body = Body::from_stream(futures::stream::iter([Ok(first?)]).chain(rest));
-    // The second header keeps nginx from holding the lines back.
+    // `x-accel-buffering` keeps an nginx proxy from buffering the lines.
     let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
     Ok((kind, [("x-accel-buffering", "no")], body).into_response())
 }

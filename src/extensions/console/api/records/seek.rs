@@ -1,4 +1,5 @@
-//! The position of a page of records, and the cursors that lead to the pages beside it.
+//! The position of a page in the web console's record browser, and the cursors that lead to the
+//! pages before and after it.
 
 use crate::error::Error;
 use crate::params::QueryParams;

@@ -1,4 +1,5 @@
-//! A record as the API shows it. Fields are copied and truncated, so that it holds no batch.
+//! A record as the web console's API shows it. Its fields are copied and truncated, so that it does
+//! not keep the fetched batch in memory.
 
 use super::decode::{DecodedParts, Outcome, SchemaInfo};
 use base64::Engine as _;
@@ -49,7 +50,7 @@ impl Field {
         let shown = all.get(..bytes_max).unwrap_or(all);
         let truncated = shown.len() < all.len();
         let text = match std::str::from_utf8(shown) {
-            // Truncation split a character.
+            // The truncation has split a character, so the text ends before that character.
             Err(error) if truncated && error.error_len().is_none() => {
                 Some(shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()))
             }
@@ -63,6 +64,7 @@ impl Field {
         Self { data, encoding, bytes, truncated, decoded: None, schema: None, decode_error: None }
     }
 
+    /// Adds the field's decoded form, or the reason why it could not be decoded.
     fn with(mut self, outcome: Outcome, bytes_max: usize) -> Self {
         match outcome {
             Some(Ok((decoded, schema_info))) => {
@@ -83,7 +85,8 @@ impl Field {
 }
 
 impl Record {
-    /// The key, the value, their decoded forms, and all headers together each get `field_bytes`.
+    /// Copies a record. The key, the value and their decoded forms are each truncated to
+    /// `field_bytes`. All headers together get as many bytes.
     pub(super) fn of(record: &ConsumerRecord, parts: DecodedParts, field_bytes: usize) -> Self {
         let header_bytes = field_bytes / (2 * record.headers.len().clamp(1, HEADERS_MAX));
         let headers = record.headers.iter().take(HEADERS_MAX).map(|header| Header {
@@ -103,6 +106,7 @@ impl Record {
         }
     }
 
+    /// Roughly how much memory the record takes.
     pub(super) fn held_bytes(&self) -> usize {
         let of_headers =
             self.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);

@@ -1,4 +1,6 @@
-//! One consumer instance.
+//! One *consumer instance* of Confluent's REST Proxy API v2: a consumer that this node runs on
+//! behalf of an HTTP client. A *poll* is the client's `GET records`, and a *position* is the next
+//! offset to read in a partition.
 //!
 //! Invariant: records count as processed only when their client polls again or commits them. Until
 //! then they are not committed automatically, and their partitions do not go to another member.
@@ -43,11 +45,12 @@ pub(super) struct Instance {
     positions: Positions,
     /// The index of the partition that the next poll reads first.
     next_partition_index: usize,
-    /// The positions that the last poll moved, until the client commits them or polls again.
+    /// The positions that the last poll moved. They stay here until the client commits them or
+    /// polls again, and no rebalance is applied meanwhile.
     unconfirmed: Vec<Commit>,
     /// Where the records of a poll begin, until its response is sent.
     poll_starts: Vec<ReadPosition>,
-    /// The last automatic commit.
+    /// The offsets of the last automatic commit, so that an unchanged commit is not repeated.
     committed: Vec<Commit>,
 }
 
@@ -109,7 +112,8 @@ impl Instance {
         caller: &Caller,
         command: Command,
     ) -> Result<Response, Error> {
-        // An instance outlives the token that created it, and must not keep that token's rights.
+        // The Kafka client is replaced if the caller's user groups have changed. An instance
+        // outlives the login token that created it, and must not keep that token's rights.
         if self.session.groups != caller.identity().groups {
             self.session = caller.session().await?;
         }
@@ -258,7 +262,8 @@ impl Instance {
                 return Err(confluent_error(ILLEGAL_STATE, message));
             }
         }
-        // A client may list each record that it has processed.
+        // Only the highest offset of each partition is kept, because a client may list every record
+        // that it has processed.
         commits.sort_dyn_by(|a, b| a.partition.cmp(&b.partition).then(b.offset.cmp(&a.offset)));
         commits.dedup_by(|a, b| a.partition == b.partition);
         let session = caller.session().await?;
@@ -302,6 +307,7 @@ impl Instance {
         }
     }
 
+    /// Fails if the poll's `Accept` header names formats, but not this instance's.
     fn check_accepted(&self, poll: &Poll) -> Result<(), Error> {
         let format = self.format();
         if !poll.accepted.is_empty() && !poll.accepted.contains(&format) {
@@ -332,9 +338,9 @@ impl Instance {
             self.positions
                 .read_positions()
                 .for_each(|read_position| reader.add(read_position.clone()));
-            // Pending offsets are not looked up by the reader, whose positions a failed or
-            // abandoned poll discards. A second lookup of the latest offset would skip the records
-            // in between.
+            // Positions that have no offset yet are looked up here and stored at once. The reader
+            // must not do that, because a failed or abandoned poll discards its positions, and a
+            // second lookup of the latest offset would skip the records in between.
             let resolved_positions =
                 self.positions.pending().resolve_any_pending(caller, reset).boxed();
             let first = tokio::select! {
@@ -386,8 +392,8 @@ impl Instance {
         self.unconfirmed.clear();
     }
 
-    /// Serves a commit as if the poll that began at `starts` were undone, and then restores that
-    /// poll.
+    /// Serves a commit while a poll's response is still undelivered. The positions are moved back
+    /// to `starts`, where that poll began, and forward again after the commit.
     pub(super) async fn serve_before_poll(
         &mut self,
         caller: &Caller,

@@ -1,4 +1,7 @@
-//! The instances on this node, and the task of each.
+//! The *consumer instances* on this node, and the task that runs each. An instance is a consumer
+//! that the node runs on behalf of a client of Confluent's REST Proxy API v2. A *poll* is the
+//! client's `GET records`. *Undoing* a poll moves the positions back, so that the next poll returns
+//! its records again.
 //!
 //! Invariant: an instance has at most one poll, which waits or whose response is in flight. No
 //! other request moves a position or commits its records until that response is delivered, or the
@@ -29,16 +32,17 @@ const INSTANCES_PER_USER_MAX: usize = 1_000;
 const QUEUED_REQUESTS_MAX: usize = 16;
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
-/// How often an idle instance checks that this node still coordinates its group. Once the
-/// coordinator has moved, no request reaches an instance, and its successor needs its partitions.
+/// How often an idle instance checks that this node still coordinates its group. If not, the
+/// instance ends: requests now go to the new coordinator, and the instance that the client creates
+/// there needs these partitions.
 const COORDINATOR_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How long a request waits for the response to the last poll to be delivered. After that, a commit
 /// leaves out that poll's records, and any other request undoes the poll.
 const DELIVERY_WAIT: Duration = Duration::from_secs(5);
 
-/// Delays the response to a poll that another has ended. Two threads that poll one instance would
-/// otherwise end each other's polls before either has fetched anything.
+/// How long the empty response to a poll is delayed if a newer poll has ended it. Two threads that
+/// poll one instance would otherwise end each other's polls before either has fetched anything.
 const SUPERSEDED_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -53,6 +57,7 @@ enum Outcome {
     /// A newer request has ended this poll.
     Superseded {
         format: Format,
+        /// Whether the newer request is a poll too.
         by_poll: bool,
     },
 }
@@ -169,7 +174,7 @@ struct Task {
     port: Arc<Port>,
     instance: Instance,
     requests: mpsc::Receiver<Box<Request>>,
-    /// The request that has ended a poll.
+    /// The request whose arrival has ended a waiting poll. It is served next.
     superseding_request: Option<Box<Request>>,
     in_flight: Option<InFlight>,
 }
@@ -181,7 +186,8 @@ impl Task {
         while let Some(request) = self.next_request().await {
             if self.in_flight.is_some() && !request.command.is_read_only() {
                 match timeout(DELIVERY_WAIT, wait_for_delivery(&mut self.in_flight)).await {
-                    // A slow client may commit on a timer, and would get the same records for ever.
+                    // A commit does not undo a poll that is still being delivered. A slow client
+                    // that commits on a timer would otherwise get the same records for ever.
                     Err(_) if matches!(request.command, Command::Commit(_)) => {}
                     delivery => self.finish_delivery(delivery == Ok(true)),
                 }
@@ -244,9 +250,11 @@ impl Task {
     async fn poll(&mut self, caller: &Caller, command: Command, mut reply: Reply) {
         let mut result = tokio::select! {
             biased;
-            // Records for a client that has left would be skipped.
+            // The poll is cancelled if its client has left, or the records that it returned would
+            // be skipped.
             () = reply.closed() => return,
-            // A proxy may hide that the client has left, so a newer request counts as evidence.
+            // A newer request also ends the poll. It suggests that the poll's client has left,
+            // which a proxy may hide.
             Some(superseding_request) = self.requests.recv() => {
                 let by_poll = matches!(superseding_request.command, Command::Poll(_));
                 self.superseding_request = Some(superseding_request);

@@ -1,8 +1,9 @@
-//! The consumer instances of v2.
+//! The *consumer instances* of Confluent's REST Proxy API v2: consumers that a node runs on behalf
+//! of HTTP clients.
 //!
-//! An instance belongs to its user, and lives on its group's coordinator, which every node can
-//! find. It is a task with a membership and positions. Records are fetched only while a request
-//! waits.
+//! An instance belongs to the user who created it. It runs on its group's coordinator, so that
+//! every node knows where to forward its requests. It is a task with a group membership and the
+//! next offset in each partition. Records are fetched only while a request waits for them.
 
 mod instance;
 mod instances;

@@ -1,4 +1,4 @@
-//! A group's committed offsets.
+//! Commits and reads group offsets for the consumers of Confluent's REST Proxy API v2.
 
 use super::requests::Commit;
 use crate::confluent::error::{ILLEGAL_STATE, confluent_error};
@@ -30,7 +30,8 @@ pub(super) fn is_current(host: &dyn Host, commit: &Commit) -> bool {
     host.topic(topic).is_some_and(|topic| topic.id == commit.topic_id)
 }
 
-/// Commits the offsets, except those of topics that are deleted meanwhile.
+/// Commits the offsets, except those of topics that are deleted meanwhile. Without a `member`, it
+/// commits as a consumer with manually assigned partitions does.
 pub(super) async fn commit(
     host: &dyn Host,
     session: &Session,

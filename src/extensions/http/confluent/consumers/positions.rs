@@ -1,4 +1,6 @@
-//! The partitions of an instance, and its next offset in each.
+//! The partitions of a consumer *instance*, and its *position* (next offset) in each. An instance
+//! is a consumer that the node runs for a client of Confluent's REST Proxy API v2. A position is
+//! *pending* while its offset is yet to be chosen by `auto.offset.reset`.
 
 use super::offsets::is_current;
 use super::requests::Commit;
@@ -18,6 +20,7 @@ use tokio::time::sleep;
 /// The most topics that an instance remembers beyond those that it is assigned.
 const FORMER_TOPICS_MAX: usize = 1_000;
 
+/// The time between two attempts to look up the offsets of pending positions.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
@@ -25,7 +28,7 @@ pub(super) struct Positions {
     /// The position in each assigned partition. The offset is [`Offset::NONE`] where it is yet to
     /// be chosen.
     read_positions: BTreeMap<AssignedPartition, ReadPosition>,
-    /// The id with which each topic was first assigned.
+    /// The id with which each topic was first assigned. Another id shows that it was re-created.
     first_ids: BTreeMap<Arc<str>, TopicId>,
 }
 
@@ -86,7 +89,8 @@ impl Positions {
         known.map(commit).collect()
     }
 
-    /// Whether a posted offset may stem from a deleted topic of that name, and would skip records.
+    /// Whether an offset that the client wants to commit may come from a deleted topic of the same
+    /// name, and so would skip records of the new topic.
     pub(super) fn is_outdated(&self, commit: &Commit) -> bool {
         let Commit { topic_id, partition: partition @ (topic, _), offset, .. } = commit;
         let has_reached = |position: &ReadPosition| {
@@ -104,7 +108,7 @@ impl Positions {
         commits
     }
 
-    /// Moves all of these partitions, or none.
+    /// Moves the position of each partition to its target. If one fails, no position changes.
     pub(super) async fn seek(
         &mut self,
         caller: &Caller,

@@ -1,4 +1,4 @@
-//! The response to `GET records`.
+//! Builds the response to a consumer's `GET records` in Confluent's REST Proxy API v2.
 
 use crate::confluent::formats::Format;
 use crate::read::{Reader, Wait};
@@ -12,7 +12,7 @@ use purlin_records::typed::{Decoder, Part};
 use serde_json::{Value, json};
 use std::io::Write as _;
 
-/// A response ends with the record that takes it beyond this.
+/// A response ends with the record that takes its size beyond this many bytes.
 pub(super) const RESPONSE_BYTES: usize = 1024 * 1024;
 
 /// A response without records.
@@ -20,14 +20,15 @@ pub(super) fn none(format: Format) -> Response {
     respond(StatusCode::OK, format.media_type(), "[]")
 }
 
-/// The response to `HEAD`. It states no length, because that depends on records that it does not
-/// take.
+/// The response to `HEAD`. It states no length, because that would depend on records, and a `HEAD`
+/// request must not consume any.
 pub(super) fn head(format: Format) -> Response {
     respond(StatusCode::OK, format.media_type(), "")
 }
 
-/// Lists the reader's `next` record, whatever its size, and those that follow at once. An error
-/// after the first record is left for the next request.
+/// Builds a JSON array of `next`, whatever its size, and of the further records that the reader has
+/// without waiting, up to `bytes_max` of keys and values. An error after the first record only ends
+/// the array, so the next request meets it again.
 pub(super) async fn list(
     reader: &mut Reader,
     mut next: Option<ConsumerRecord>,

@@ -1,4 +1,5 @@
-//! Parses the requests to consumer instances.
+//! Parses the requests to *consumer instances*, the consumers that a node runs for clients of
+//! Confluent's REST Proxy API v2.
 
 use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, INVALID_CONFIG, confluent_error};
 use crate::confluent::formats::Format;
@@ -22,7 +23,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 type Object = Map<String, Value>;
 
 pub(super) async fn body(call: &Call) -> Result<Bytes, Error> {
-    // Without its body, `POST offsets` would commit everything.
+    // A body without a declared length is refused, because it would be read as empty, and an empty
+    // `POST offsets` commits all positions.
     crate::length::reject_body_without_length(call).await?;
     Some(call.body().await?).filter(|body| body.len() <= BODY_BYTES_MAX).ok_or_else(|| {
         Error::too_large(format!("a consumer's request may have {BODY_BYTES_MAX} bytes"))
@@ -126,17 +128,19 @@ pub(super) struct Subscription {
     pub(super) pattern: Option<String>,
 }
 
+/// The parameters of `GET records`.
 pub(super) struct Poll {
     pub(super) timeout: Option<Duration>,
     /// The most bytes of keys and values, before they are encoded.
     pub(super) bytes_max: usize,
-    /// The embedded formats that `Accept` names.
+    /// The record formats, such as Avro or binary, that the `Accept` header names.
     pub(super) accepted: Vec<Format>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Commit {
-    /// The topic's id. It is zero until the instance has tied a posted offset to a topic.
+    /// The topic's id. For an offset that a client has posted, it is zero until the instance has
+    /// looked the topic up.
     pub(super) topic_id: TopicId,
     pub(super) partition: AssignedPartition,
     /// The next offset to read.
@@ -147,15 +151,18 @@ pub(super) struct Commit {
 pub(super) enum Command {
     Delete,
     Subscribe(Subscription),
+    /// Asks for the subscribed topics.
     Subscription,
     Unsubscribe,
     Assign(Vec<AssignedPartition>),
+    /// Asks for the assigned partitions.
     Assignment,
     Poll(Poll),
     /// `HEAD records`, which must not consume any records.
     HeadRecords(Poll),
     /// Commits these offsets, or with `None` the positions after all records that were returned.
     Commit(Option<Vec<Commit>>),
+    /// Asks for the group's committed offsets in these partitions.
     Committed(Vec<AssignedPartition>),
     Seek(Vec<(AssignedPartition, StartAt)>),
 }
@@ -223,7 +230,8 @@ fn position(row: &Value) -> Result<(AssignedPartition, StartAt), Error> {
     Ok((partition(row)?, StartAt::Offset(Offset(number(row, "offset", 0, i64::MAX)?))))
 }
 
-/// Parses a posted offset. A client posts that of its last record, so one is added.
+/// Parses a posted offset. A client posts the offset of its last record, so the offset to commit is
+/// one higher.
 fn commit(row: &Value) -> Result<Commit, Error> {
     let offset = Offset(number(row, "offset", -1, i64::MAX - 1)? + 1);
     let metadata = row["metadata"].as_str().unwrap_or_default().to_owned();

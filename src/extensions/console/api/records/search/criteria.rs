@@ -1,4 +1,4 @@
-//! What a search looks for, apart from its jq filter.
+//! The conditions that the web console's record search tests, apart from its jq filter.
 
 use crate::error::Error;
 use crate::fields::Fields;
@@ -12,14 +12,14 @@ const SEARCH_TEXT_BYTES_MAX: usize = 256;
 
 /// The conditions of a search. A record must satisfy all that are given.
 pub(super) struct Criteria {
-    /// Part of the key, the value or a header's value, in any ASCII case.
+    /// Text that must occur in the key, the value or a header's value, in any ASCII case.
     text: Option<String>,
-    /// The whole key.
+    /// Text that the whole key must equal.
     key: Option<String>,
-    /// The key, parsed, if it is a JSON object. A decoded key may differ from it in spacing and
-    /// order.
+    /// `key`, parsed, if it is a JSON object. It is compared as JSON, because a record's decoded
+    /// key may differ from it in spacing and in the order of its members.
     key_object: Option<Value>,
-    /// A header's name, and its whole value.
+    /// The name of a header that the record must have and, if given, the value that it must equal.
     header: Option<(String, Option<String>)>,
 }
 
@@ -49,8 +49,8 @@ impl Criteria {
         Ok(Self { text: text.map(str::to_owned), key, key_object, header })
     }
 
-    /// Whether the record satisfies all conditions. A key that was decoded to a JSON string also
-    /// matches without its quotes.
+    /// Whether the record satisfies all conditions. `has_json_key` says that its key was decoded to
+    /// JSON. Such a key, if it is a JSON string, also matches without its quotes.
     pub(super) fn matches(&self, record: &ConsumerRecord, has_json_key: bool) -> bool {
         let equals = |preempted: &Option<String>, field: Option<&[u8]>| {
             preempted.as_ref().is_none_or(|preempted| field == Some(preempted.as_bytes()))
@@ -116,7 +116,8 @@ fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     let mut at = 0;
     while let Some((starts, ends)) = word(at).zip(word(at + needle.len() - 1)) {
         let differences = ((starts ^ firsts) | (ends ^ lasts)) & !LOWER_CASE;
-        // This sets the top bit of each zero byte, and perhaps of some others.
+        // A zero byte in `differences` marks a possible match. This sets the top bit of each zero
+        // byte, and perhaps of some other bytes, which `is_at` then rejects.
         let mut candidates = differences.wrapping_sub(ONES) & !differences & (ONES << 7);
         while candidates != 0 {
             if is_at(at + candidates.trailing_zeros() as usize / 8) {

@@ -1,4 +1,4 @@
-//! The request of a search.
+//! Parses the JSON body of a record search in the web console.
 
 use super::criteria::Criteria;
 use crate::api::records::decode;
@@ -15,13 +15,17 @@ use serde_json::Value;
 pub(super) struct Query {
     pub(super) topic: String,
     pub(super) criteria: Criteria,
+    /// The binary number formats in which keys and values are decoded, if any.
     pub(super) formats: NumberFormats,
+    /// A jq program that a record must also satisfy.
     pub(super) filter: Option<String>,
     pub(super) partition: Option<i32>,
     pub(super) from: StartAt,
     pub(super) until: Option<StartAt>,
+    /// The offset in each partition at which an earlier search stopped, and this one continues.
     pub(super) after: Option<Cursor>,
     pub(super) isolation: Isolation,
+    /// The search ends after this many matches.
     pub(super) limit: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Reads the range of a search, and tracks its progress.
+//! Reads the offsets that a record search in the web console covers, sends the matches, and tracks
+//! the progress.
 
 use super::criteria::Criteria;
 use super::query::Query;
@@ -46,8 +47,10 @@ pub(super) struct SearchProgress {
     spans: BTreeMap<i32, Span>,
     /// Partitions without a leader, with the offset at which a later search resumes.
     unavailable: Cursor,
+    /// Whether a searched partition is read-only, so that its end offset is provisional.
     is_read_only: bool,
     matched: usize,
+    /// The number of records on which the jq filter failed.
     failed: usize,
     first_failure: Option<String>,
     warning: Option<String>,
@@ -123,7 +126,7 @@ impl Scan {
             isolation,
             fetch_bytes_max: SEARCH_FETCH_BYTES,
             patience_ms: SEARCH_STALL_MS_MAX,
-            // Retention may overtake a search.
+            // If retention deletes records ahead of the search, it continues at the new log start.
             reset: Some(StartAt::Earliest),
             ..ConsumerOptions::default()
         };
@@ -131,7 +134,8 @@ impl Scan {
         if led_partitions.is_empty() {
             return Ok((Self { consumer, filter }, search_progress));
         }
-        // An offset that some partitions lack is no error here.
+        // A start offset is applied below as a lower bound, so that it is no error if it lies
+        // outside some partitions.
         let (start, min_offset) = match query.from {
             StartAt::Offset(offset) => (StartAt::Earliest, offset.0),
             start => (start, 0),
@@ -187,7 +191,8 @@ impl Scan {
                 if is_done {
                     return Ok("limit");
                 }
-                // One compressed batch can hold many megabytes.
+                // The task also yields to other searches within a batch, because one compressed
+                // batch can hold many megabytes.
                 if bytes >= CHUNK_BYTES {
                     bytes = 0;
                     tokio::task::yield_now().await;
@@ -202,7 +207,8 @@ impl Scan {
                 .for_each(|offset| search_progress.borrow_mut().advance_past(partition, offset));
             tokio::task::yield_now().await;
         }
-        // The last offsets may be markers, or aborted.
+        // Every span is marked as searched to its end, because its last offsets may hold
+        // transaction markers or aborted records, which the consumer does not return.
         search_progress.borrow_mut().spans.values_mut().for_each(|span| span.next = span.end);
         Ok("complete")
     }
@@ -254,6 +260,7 @@ impl MatchSink<'_> {
         Ok(search_progress.matched >= self.limit)
     }
 
+    /// Waits for the jq filter's results for all records offered so far, and sends the matches.
     async fn drain(&mut self, filter: &mut Filter) -> Result<bool, Error> {
         while let Some((record, is_match)) = filter.next().await? {
             if let Some(warning) = filter.warning() {
