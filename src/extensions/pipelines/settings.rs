@@ -18,7 +18,8 @@ use toml::de::{DeTable, DeValue};
 
 pub use purlin_security::tls::Secret;
 
-/// A secret that follows its files, if it came from any. Kubernetes rotates tokens in that way.
+/// A secret that is read again each time it is used, so that it follows changes of its files.
+/// Kubernetes rotates tokens in that way.
 pub struct LiveSecret {
     source: SecretSource,
     last: Mutex<Secret>,
@@ -54,11 +55,12 @@ impl LiveSecret {
     }
 }
 
-/// One table. Each getter returns `None` for an absent key, and marks the key as known.
+/// One TOML table. Each getter returns `None` for an absent key, and marks the key as known.
+/// `finish` rejects the keys that are not known.
 pub struct Settings<'a> {
     file: &'a str,
     text: &'a str,
-    /// `[source]`, or empty at the top level.
+    /// The table's header for messages, such as `[source]`. It is empty at the top level.
     section: String,
     /// Where the table starts in the text.
     start: Option<usize>,
@@ -102,7 +104,8 @@ impl<'a> Settings<'a> {
         for (name, value) in table.iter_mut() {
             if let DeValue::String(text) = value.get_mut()
                 && keys.contains(&&**name.get_ref())
-                // `${table}` must still be refused when it is read.
+                // A string with an invalid placeholder, such as `${table}`, is left unchanged, so
+                // that reading it later still fails.
                 && placeholders::resolve(text, Kind::Plain).is_ok()
             {
                 *text = rewrite(text).into();
@@ -129,7 +132,7 @@ impl<'a> Settings<'a> {
         )
     }
 
-    /// As [`Self::strings`], but it may be empty.
+    /// As [`Self::strings`], but the list may be empty.
     pub fn list(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
         match self.get(key).map(Spanned::into_inner) {
             Some(DeValue::Array(items)) if items.is_empty() => Ok(Some(Vec::new())),
@@ -323,6 +326,8 @@ impl<'a> Settings<'a> {
         self.table.iter().find(|(name, _)| **name.get_ref() == *key).map(|(_, value)| value.clone())
     }
 
+    /// Resolves the placeholders in the value at `key`, and converts it. If `convert` returns
+    /// `None`, the error says that the value must be `wanted`.
     fn typed<T>(
         &mut self,
         key: &'static str,

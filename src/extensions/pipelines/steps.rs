@@ -20,10 +20,14 @@ pub(super) struct Steps<'a> {
     transform: Option<Transform>,
     registry: Registry,
     codec: Option<Codec<'a>>,
-    /// Records at the front of the input that are decoded, but not yet transformed.
+    /// The number of records at the front of the input that are decoded, but not yet transformed.
     decoded: usize,
+    /// Removes other connectors' wrappers from the records, and stops at a form of record for which
+    /// the sink lacks a setting.
     dialect: Option<DialectStep>,
+    /// Drops the rows that a PostgreSQL source has sent again, if the sink would add them twice.
     repeats: Option<RepeatFilter>,
+    /// Drops a table's events from before the full copy of its rows at which a new sink begins.
     reloads: Option<ReloadFilter>,
 }
 
@@ -46,12 +50,14 @@ impl<'a> Steps<'a> {
         Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect, repeats, reloads })
     }
 
+    /// Drops the cached offsets at which a new sink begins, because new ones may have been stored.
     /// See [`ReloadFilter::forget`].
     pub(super) fn forget_reloads(&mut self) {
         self.reloads.iter_mut().for_each(ReloadFilter::forget);
     }
 
-    /// See [`RepeatFilter::needs_backlog`].
+    /// Whether a new pipeline must store the topic's end offsets if its first records are gone, so
+    /// that it can tell which repeated rows are safe to skip. See [`RepeatFilter::needs_backlog`].
     pub(super) fn needs_backlog(&self) -> bool {
         self.repeats.as_ref().is_some_and(RepeatFilter::needs_backlog)
     }
@@ -61,8 +67,8 @@ impl<'a> Steps<'a> {
         self.registry.clone()
     }
 
-    /// Takes records from the front of `input`, and returns their results. A bad record is returned
-    /// with its fault.
+    /// Takes some records from the front of `input`, and returns their results. A record that fails
+    /// a step is returned too, with the cause in its `fault`.
     pub(super) async fn process(
         &mut self,
         input: &mut VecDeque<Record>,

@@ -1,4 +1,6 @@
-//! The state topic: positions of sources, their owners, and the status of each instance.
+//! Reads and writes the *state topic*, the compacted topic in which pipelines store their state:
+//! the positions of sources, the process that owns each source, and the status of each running
+//! process (*instance*).
 //!
 //! A key is `PIPELINE/KIND/NAME`, and a value is JSON. Positions and owners are written in
 //! transactions, statuses outside of them.
@@ -26,7 +28,7 @@ const LOAD_MS_MAX: u64 = TRANSACTION_MS + 30_000;
 /// The topic's name.
 pub const STATE_TOPIC: &str = purlin_base::types::point::PIPELINES_TOPIC;
 
-/// Starts the names of the positions that are copies of the group's offsets.
+/// The prefix of the names of those positions that are copies of the consumer group's offsets.
 pub(super) const OFFSET_PREFIX: &str = "offset/";
 
 /// The partition count of the state topic. A dead instance's open transaction delays only the
@@ -42,7 +44,7 @@ const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
 pub(super) enum Entry<'a> {
     /// One of a source's positions.
     Position(&'a str),
-    /// The run that reads the source.
+    /// The token of the one process that may read the source.
     Owner,
     /// The status of the instance with this name.
     Status(&'a str),
@@ -215,7 +217,8 @@ pub(super) enum View {
     Stable,
     /// The latest statuses. Positions may be uncommitted.
     Statuses,
-    /// Everything, without waiting. It is exact for what is written outside transactions.
+    /// Everything, including the records of open and aborted transactions, without waiting. The
+    /// result is exact only for entries that are written outside transactions.
     Uncommitted,
 }
 
@@ -256,8 +259,8 @@ async fn read(
     };
     let mut consumer = Consumer::new(cluster.clone(), options);
     match consumer.assign(STATE_TOPIC, partitions, StartAt::Earliest).await {
-        // A source has just prepared the topic, and must not mistake a stale broker for a first
-        // run.
+        // A missing topic is retried here. The caller has just created it, so the broker's metadata
+        // is stale, and an empty state would be mistaken for a first run.
         Err(error @ purlin_client_core::Error::UnknownTopic { .. }) if view == View::Complete => {
             return Err(Error::Outage(error.to_string()));
         }
@@ -266,8 +269,9 @@ async fn read(
     }
     let up_to = if view == View::Stable { committed } else { uncommitted };
     let ends = list_offsets(cluster, STATE_TOPIC, partitions, OffsetQuery::Latest, up_to).await?;
-    // Compaction may replace a record before the end with one after it. Nobody writes a fenced
-    // source's positions, and statuses are written again soon.
+    // Reading stops at the current ends, although compaction may replace a record before an end
+    // with one after it. That is harmless: nobody writes the positions once earlier owners are
+    // fenced, and statuses are written again soon.
     for (partition, end) in ends {
         consumer.stop_at(STATE_TOPIC, partition, end);
     }

@@ -17,7 +17,7 @@ pub(super) struct Topic {
     pub(super) partitions: usize,
     /// `max.message.bytes`.
     pub(super) batch_bytes_max: usize,
-    /// A compacted topic rejects records without a key.
+    /// Whether the topic is compacted, and so rejects records without a key.
     pub(super) is_compacted: bool,
     /// Whether retention deletes records; unknown without permission to read the settings.
     pub(super) expires: Option<bool>,

@@ -163,8 +163,8 @@ pub struct ParsedRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<Header>,
-    /// The key or value that names the schema which decoded it, but has no encoder now. It stays
-    /// JSON text.
+    /// The key or value, if any, that names the schema which decoded it, although the caller has no
+    /// encoder for it. That part stays JSON text.
     pub unencoded: Option<Part>,
 }
 
@@ -207,7 +207,8 @@ struct ReadHeader {
 
 const HEADER_FIELDS: [&str; 4] = ["key", "key_encoding", "value", "value_encoding"];
 
-/// Reads one record.
+/// Reads one record. `typed` says whether the caller will encode the key and the value, which are
+/// then returned as JSON text.
 ///
 /// # Errors
 /// Says what is wrong, in words that fit after "line 7: ".
@@ -340,7 +341,7 @@ fn headers(text: &str, bytes_max: usize) -> Result<Vec<Header>, String> {
     list.into_iter().map(header).collect()
 }
 
-/// A whole number, also as data frames write it: `3.0` or `"3"`.
+/// Reads a whole number. It also accepts `3.0` and `"3"`, which data frame libraries write.
 fn integer(fields: &Fields<'_>, field: &str) -> Result<Option<i64>, String> {
     let parse = |text: &&str| {
         let text = text.trim_matches('"');
@@ -360,8 +361,9 @@ fn string(fields: &Fields<'_>, field: &str) -> Result<Option<String>, String> {
     fields.get(field).map(parse).transpose()
 }
 
-/// Reads a key or a value. One that was decoded stays JSON, in which `null` is a value and not a
-/// tombstone.
+/// Reads a key or a value, given the names of its four fields. It stays JSON text if it names a
+/// schema, or if the caller will encode it (`is_typed`). If it names a schema, `null` is a JSON
+/// value and not a tombstone.
 fn part(
     fields: &Fields<'_>,
     [field, encoding, schema_id, format]: [&str; 4],

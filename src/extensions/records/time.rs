@@ -19,7 +19,8 @@ pub fn start_at(text: &str, now: TimestampMs) -> Result<StartAt, String> {
         _ => {}
     }
     if let Some(text) = text.strip_prefix('@') {
-        // In the wrong unit, a time would silently mean the start or the end of the log.
+        // A number that seems to be in another unit is refused, because it would silently mean the
+        // start or the end of the log.
         if let Some((unit, meant)) = text.trim().parse().ok().and_then(unit_mistaken_for_ms) {
             return Err(format!("'@{text}' looks like {unit}; write milliseconds, as in @{meant}"));
         }
@@ -87,14 +88,16 @@ fn iso_8601(text: &str) -> Option<i64> {
     let offset = match (pieces.to_numeric_offset(), pieces.time_zone_annotation()) {
         (Some(offset), _) => offset,
         (None, None) => tz::Offset::UTC,
-        // Reading a named zone as UTC would be wrong by hours.
+        // A named zone without an offset is refused, because reading it as UTC could be wrong by
+        // hours.
         (None, Some(_)) => return None,
     };
     let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     offset.to_timestamp(time).ok()?.round(Unit::Millisecond).ok().map(|at| at.as_millisecond())
 }
 
-/// Reads the delay of a job, in milliseconds. Only zero needs no unit.
+/// Parses the delay before a queued record is delivered, and returns it in milliseconds. Only zero
+/// needs no unit.
 pub fn delay(text: &str) -> Result<i64, &'static str> {
     match text.trim().parse::<f64>() {
         Ok(number) => (number == 0.0).then_some(0),

@@ -24,14 +24,16 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// The outcome of one request.
 pub(crate) enum PostOutcome {
     Done,
-    /// The record is bad. Only `quote`, which continues the cause, may show parts of it.
+    /// The receiver has refused the record as bad. `quote` is the start of the response's body, to
+    /// be appended to `cause`. Only `quote` may contain the record's data.
     Bad {
         cause: String,
         quote: String,
     },
-    /// The pipeline must stop. The cause quotes no record.
+    /// The pipeline must stop, for this cause. The cause contains none of the record's data.
     Stop(String),
-    /// The request is retried, after at least this duration. The cause quotes no record.
+    /// The request is retried, after at least this duration. The cause contains none of the
+    /// record's data.
     Outage(String, Duration),
     /// As `Outage`, but the receiver has reported a rate limit.
     Throttled(String, Duration),

@@ -45,7 +45,8 @@ pub(super) struct Webhook {
     statuses: Statuses,
     /// The most requests in flight.
     pub(super) concurrency: usize,
-    /// A record is bad after so many failed requests.
+    /// The number of failed requests after which a record is given up as bad. With `None`, it is
+    /// retried without limit.
     pub(super) attempts: Option<u64>,
 }
 

@@ -1,9 +1,14 @@
-//! Decides which request to make next. Times are inputs, counted from any fixed moment.
+//! Decides which request the webhook sink makes next. Times are inputs, counted from any fixed
+//! moment.
+//!
+//! The *window* holds the records that were read and are not yet committed. A *slot* is one of the
+//! `concurrency` requests that may be in flight. The setting `attempts` limits the failed requests
+//! of a record.
 //!
 //! A response does not tell a failing record from a failing receiver, so both back off. A failed
-//! record waits without a slot. The slot pauses too, but each success ends one pause. A slot is one
-//! of the `concurrency` requests that may be in flight. So a receiver that accepts other records
-//! keeps its slots, and one that is down gets few requests.
+//! record waits for its retry without taking a slot. The slot that it used stays empty for a while
+//! too, which is a *pause*, but each success ends one pause. So a receiver that accepts other
+//! records keeps its slots, and one that is down gets few requests.
 //!
 //! Invariants:
 //! - Requests and pauses together take at most `concurrency` slots.
@@ -21,6 +26,7 @@ use std::time::Duration;
 /// For this long after a success, a rate limit uses up no `attempts`. Many limits are per minute.
 const THROTTLE_GRACE: Duration = Duration::from_secs(60);
 
+/// Whether a request is a record's first, or a retry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Retry,
@@ -48,9 +54,10 @@ pub(crate) struct Schedule {
     /// The kind of request that caused each pause, and its end.
     pauses: Vec<(Kind, Duration)>,
     failing: BTreeMap<u64, FailingRecord>,
-    /// Records in back-off, by its end.
+    /// The records that wait for a retry, ordered by the end of their back-off.
     waiting: BTreeSet<(Duration, u64)>,
-    /// Records whose back-off is over, in two orders.
+    /// The records whose back-off is over, ordered by when it ended. `due_by_failures` has the same
+    /// records, ordered by their number of failures.
     due_by_time: BTreeSet<(Duration, u64)>,
     due_by_failures: BTreeSet<(u64, u64)>,
     last_success: Option<Duration>,
@@ -58,9 +65,10 @@ pub(crate) struct Schedule {
     consecutive_failures: u64,
     /// How many of those failures were a record's first.
     consecutive_first_failures: u64,
-    /// Until then, a single slot prefers untried records.
+    /// With a `concurrency` of 1, untried records go before retries until this time.
     retries_yield_until: Duration,
     retries_begun: u64,
+    /// How many untried records were picked from across the window, while the oldest kept failing.
     samples_begun: u64,
 }
 
@@ -93,8 +101,8 @@ impl Schedule {
         }
     }
 
-    /// Takes the oldest record. If those keep failing, it also samples the rest of the window, to
-    /// find good records behind a long run of failing ones.
+    /// Starts the oldest untried record. If first requests keep failing, it also samples the rest
+    /// of the window, to find good records behind a long run of failing ones.
     fn start_untried(&mut self, window: &mut Window) -> Option<u64> {
         if self.consecutive_first_failures < self.concurrency as u64 {
             return window.start();
@@ -109,8 +117,9 @@ impl Schedule {
         Some(number)
     }
 
-    /// Alternates between two orders, so that no record starves, and one that has failed once does
-    /// not queue behind all that always fail.
+    /// Starts a retry. It alternates between the record that has been due longest and the one with
+    /// the fewest failures, so that no record starves, and one that has failed once does not queue
+    /// behind all that always fail.
     fn start_retry(&mut self) -> Option<u64> {
         let (&(_, longest_due), &(_, least_failed)) =
             self.due_by_time.first().zip(self.due_by_failures.first())?;
@@ -132,7 +141,8 @@ impl Schedule {
         self.remove(number);
         self.last_success = Some(now);
         (self.consecutive_failures, self.consecutive_first_failures) = (0, 0);
-        // Ending all pauses would flood a receiver that accepts only a trickle.
+        // A success ends only one pause, because ending all would flood a receiver that accepts
+        // only a trickle.
         if let Some(index) = (0..self.pauses.len()).max_by_key(|index| self.pauses[*index]) {
             self.pauses.swap_remove(index);
         }
@@ -160,7 +170,8 @@ impl Schedule {
 
         self.consecutive_failures += 1;
         self.consecutive_first_failures += u64::from(failures == 1);
-        // On a quiet topic, failed retries add up without saying anything about new records.
+        // The pause after a first request counts only the failures of first requests. On a quiet
+        // topic, failed retries add up without saying anything about new records.
         let (kind, consecutive_failures) = match failures {
             1 => (Kind::First, self.consecutive_first_failures),
             _ => (Kind::Retry, self.consecutive_failures),

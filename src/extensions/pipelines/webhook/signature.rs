@@ -1,4 +1,5 @@
-//! The symmetric signatures of Standard Webhooks.
+//! Signs the webhook sink's requests with HMAC-SHA256, as the Standard Webhooks specification
+//! defines.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;

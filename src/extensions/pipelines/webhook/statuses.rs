@@ -1,4 +1,4 @@
-//! What each status of a response means for its record.
+//! What each HTTP status in a webhook's response means for the record that was sent.
 
 use crate::error::Error;
 use crate::settings::Settings;
@@ -8,7 +8,9 @@ const KEY: &str = "statuses";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Meaning {
+    /// The record was delivered.
     Done,
+    /// The receiver refuses the record, which becomes a dead letter or stops the pipeline.
     Bad,
     Retry,
     /// The pipeline stops before the record.

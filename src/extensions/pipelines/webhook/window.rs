@@ -1,4 +1,8 @@
-//! The records between the committed offsets and the reader: bookkeeping without I/O.
+//! The webhook sink's *window*: the records between the committed offsets and the reader's
+//! position. The module does no I/O.
+//!
+//! A record *starts* when it is first picked to be sent, and *finishes* when it was delivered or
+//! became a dead letter. A *skipped* record, such as a tombstone, is only counted and never sent.
 //!
 //! Invariants:
 //! - A record starts only once all earlier ones with its key have finished.
@@ -45,16 +49,19 @@ pub(crate) struct Window {
     keys: BTreeMap<Option<Bytes>, VecDeque<u64>>,
     /// Whether the records without a key count as having the same one.
     orders_keyless: bool,
+    /// The records that may start now.
     ready: BTreeSet<u64>,
     /// The records that have started, including those that have finished.
     started: BTreeSet<u64>,
     finished: BTreeSet<u64>,
-    /// The records that a closed window does not start.
+    /// The records that must not start, because `close` was called.
     withheld: BTreeSet<u64>,
-    /// How many skipped records follow each record, so that a commit passes them only with it.
+    /// For each record, how many skipped records follow it. They count as committed only once that
+    /// record is.
     skipped_after: BTreeMap<u64, u64>,
-    /// Skipped records that a commit may pass.
+    /// The number of skipped records that no unfinished record precedes.
     skipped: u64,
+    /// The number that the next record gets.
     next: u64,
     bytes: usize,
 }
@@ -73,7 +80,8 @@ impl Window {
         self.bytes >= BYTES_MAX
     }
 
-    /// Whether it has a backlog that keeps `slots` requests busy, so that reading can wait.
+    /// Whether the window has enough ready records to keep `slots` concurrent requests busy, so
+    /// that reading can wait.
     pub(crate) fn has_backlog(&self, slots: usize) -> bool {
         self.bytes >= UNRESTRICTED_BYTES && self.ready.len() >= slots
     }
@@ -145,7 +153,7 @@ impl Window {
         }
     }
 
-    /// The skipped records that a commit may pass since the last call.
+    /// Returns and resets the number of skipped records that the next commit covers.
     pub(crate) fn take_skipped(&mut self) -> u64 {
         std::mem::take(&mut self.skipped)
     }
@@ -190,7 +198,8 @@ impl Window {
         for Pending { queue, .. } in self.partitions.values() {
             let last = queue.iter().rposition(|(number, _)| self.started.contains(number));
             let rest = queue.range(last.map_or(0, |last| last + 1)..).map(|(number, _)| *number);
-            // The results of one record share its offset.
+            // The further results that a transform made of a started record are not withheld,
+            // because they share its offset.
             self.withheld.extend(rest.skip_while(|number| self.records[number].result > 0));
         }
         self.ready.retain(|number| !self.withheld.contains(number));
@@ -222,7 +231,8 @@ impl Window {
     }
 }
 
-/// Copies the record's bytes. One that a filter has picked would keep its whole fetch in memory.
+/// Copies the record's bytes into buffers of their own. Otherwise a single record that a filter has
+/// picked would keep its whole fetch response in memory.
 fn copy_bytes(record: &mut Record) {
     let headers = record
         .headers

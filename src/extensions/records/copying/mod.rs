@@ -1,6 +1,7 @@
 //! Selects and rewrites record batches for backups, restores and mirrors. It does no I/O.
 //!
-//! It is in this crate because a release build does not optimise `backup`.
+//! It is in this crate rather than in the `backup` crate, because it handles every batch and a
+//! release build does not optimise that crate.
 
 mod rewrite;
 mod select;

@@ -1,5 +1,6 @@
-//! Turns a partition's saved batches into the log of another cluster. Records and their offsets
-//! stay the same.
+//! Rewrites a partition's batches, from a backup or a mirror's source, for the log of another
+//! cluster (the *target*). Records and their offsets stay the same. An *idempotency key* is stored
+//! in a batch's header, and lets a cluster recognise the retry of an HTTP write.
 //!
 //! - Empty batches fill every gap, so the log is contiguous from offset 0.
 //! - Producer ids are removed, because the target allocates the same ones again. Transactions need
@@ -33,6 +34,7 @@ pub struct Rewriter {
     next: Offset,
     /// The epoch and last timestamp of each open transaction.
     open: BTreeMap<ProducerId, (ProducerEpoch, TimestampMs)>,
+    /// Whether batches keep their idempotency keys.
     keeps_keys: bool,
     output: Vec<u8>,
 }
@@ -42,8 +44,9 @@ impl Rewriter {
         Self { start, target_end, ..Self::default() }
     }
 
-    /// Creates a rewriter for a log whose records below `attached` are not copied. Only empty
-    /// batches cover those offsets, from the target's log end `target_end` on.
+    /// Creates a rewriter for a log whose records below `attached` stay in the backup's bucket, and
+    /// are not copied. Only empty batches cover those offsets, from the target's log end
+    /// `target_end` on.
     pub fn attaching(target_end: Offset, attached: Offset) -> Self {
         Self { target_end, next: target_end.min(attached), ..Self::default() }
     }
@@ -63,6 +66,7 @@ impl Rewriter {
         Self { keeps_keys, ..self }
     }
 
+    /// Returns the offset after the last batch that was added.
     pub fn end(&self) -> Offset {
         self.next
     }
@@ -75,9 +79,9 @@ impl Rewriter {
         self.output.reserve_exact(bytes);
     }
 
-    /// Maps a producer id into the restored range. If the log has an open transaction under the
-    /// original id, as after a failback, that id is used, so that the copied marker ends the
-    /// transaction.
+    /// Maps a producer id into the range for restored producers, which no cluster allocates. If the
+    /// log has an open transaction under the original id, as after a failback, that id is used, so
+    /// that the copied marker ends the transaction.
     fn map_producer_id(&self, id: ProducerId) -> ProducerId {
         let original_id = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
         if self.open.contains_key(&original_id) {
@@ -129,7 +133,8 @@ impl Rewriter {
         self.emit(&header, &batch[BatchHeader::SIZE..]);
     }
 
-    /// Adds only the idempotency key of a batch whose records stay in the bucket.
+    /// Adds an empty batch with only the idempotency key of a batch whose records stay in the
+    /// backup's bucket.
     pub fn push_key(&mut self, header: &BatchHeader) {
         if self.keeps_keys && header.has_idempotency_key() && header.base_offset >= self.next {
             self.fill(header.base_offset);
@@ -208,6 +213,7 @@ impl Rewriter {
     }
 }
 
+/// Returns the header of an empty batch that covers these offsets.
 fn filler(base_offset: Offset, last_offset_delta: i32) -> BatchHeader {
     BatchHeader {
         base_offset,

@@ -1,10 +1,11 @@
-//! Checks batches, and chooses those that a copy lacks.
+//! Verifies record batches for backups, restores and mirrors, and chooses the fetched batches that
+//! have not been saved yet.
 
 use purlin_base::protocol::records::{BatchError, BatchHeader, BatchIter};
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
-/// The batches of one response that belong in the backup.
+/// The batches of one fetch response that belong in the backup.
 #[derive(Debug, Default)]
 pub struct Selection {
     pub headers: Vec<BatchHeader>,
@@ -12,7 +13,7 @@ pub struct Selection {
     pub range: Range<usize>,
     /// Where the next fetch begins.
     pub next: Offset,
-    /// Whether some of these offsets have no record, as after compaction.
+    /// Whether some of the wanted offsets below `next` have no record, as after compaction.
     pub has_gap: bool,
 }
 
@@ -27,6 +28,7 @@ impl Selection {
         self.headers.iter().map(|header| header.max_timestamp).fold(TimestampMs::NONE, Ord::max)
     }
 
+    /// Whether a selected batch at or after `offset` is a transaction marker.
     pub fn has_marker_from(&self, offset: Offset) -> bool {
         self.headers.iter().any(|header| header.is_control() && header.base_offset >= offset)
     }
@@ -60,7 +62,8 @@ pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Sele
         if header.base_offset >= min_offset {
             selection.headers.push(header);
         } else if header.record_count == 0 && selection.headers.is_empty() {
-            // A repair replaced lost records with one empty batch, which overlaps saved ones.
+            // This batch is skipped. A repair of the source's log has replaced lost records with
+            // one empty batch, which overlaps batches that are already saved.
             selection.range.start = selection.range.end;
         } else {
             return Err(BatchError::Malformed("it overlaps the batch before"));
@@ -73,8 +76,8 @@ pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Sele
 }
 
 /// Checks saved batches, which must lie within `offsets`, and advances `offsets.start` past them.
-/// Returns the bytes before the first bad or incomplete batch, or an error if that is the very
-/// first.
+/// Returns the number of bytes before the first bad or incomplete batch, or an error if that is the
+/// very first.
 pub fn check(bytes: &[u8], offsets: &mut Range<Offset>) -> Result<usize, BatchError> {
     let mut size = 0;
     loop {

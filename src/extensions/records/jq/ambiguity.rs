@@ -8,7 +8,7 @@ use jaq_core::load::lex::{StrPart, Tok, Token};
 
 const ASSIGNMENTS: [&str; 8] = ["=", "|=", "+=", "-=", "*=", "/=", "%=", "//="];
 
-/// The tokens that end an expression for both operators.
+/// The tokens that end an operand of both an assignment and `//`.
 const SEPARATORS: [&str; 10] = ["|", ",", ";", ":", ")", "]", "}", "then", "elif", "else"];
 
 /// Refuses the first ambiguous expression, with an error that shows both readings. The program's
@@ -53,7 +53,8 @@ fn search(code: &str, tokens: &[Token<&str>]) -> Result<(), String> {
 
 /// Fails if one expression has both an assignment and `//`. Its `tokens` must be slices of `code`.
 fn check_expression(code: &str, tokens: &[&str]) -> Result<(), String> {
-    // The pattern of a binding is no part of the expression that it binds.
+    // A trailing `as $name` is cut off, so that the error suggests parentheses only around the
+    // bound expression.
     let tokens = match tokens {
         [bound @ .., "as", _] => bound,
         all => all,

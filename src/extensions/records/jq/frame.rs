@@ -1,4 +1,5 @@
-//! Messages between a jq process and its parent. Both are the same binary, so there is no version.
+//! Messages between the child process that runs jq and its parent. Both are the same binary, so the
+//! format has no version.
 //!
 //! A message is its length and its bytes. The first request sets the process up, and has no
 //! response.
@@ -6,16 +7,19 @@
 use bytes::{Buf as _, Bytes};
 use std::io::{self, Read, Write};
 
+/// The length that stands for a null field.
 const NULL: u32 = u32::MAX;
 
 /// Larger than any message that the limits on records and results allow.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
+/// Appends a nullable field, as its length and its bytes.
 pub fn put(message: &mut Vec<u8>, field: Option<&[u8]>) {
     message.extend_from_slice(&field.map_or(NULL, |bytes| bytes.len() as u32).to_le_bytes());
     message.extend_from_slice(field.unwrap_or_default());
 }
 
+/// Appends a list of byte offsets, such as the positions of numeric fields in a JSON text.
 pub fn put_offsets(message: &mut Vec<u8>, offsets: &[u32]) {
     message.extend_from_slice(&(offsets.len() as u32).to_le_bytes());
     message.extend(offsets.iter().flat_map(|offset| offset.to_le_bytes()));

@@ -1,7 +1,7 @@
 //! Validates JSON (RFC 8259) and finds members in it, without allocating.
 //!
-//! `jiter` took 1.3 to 1.7 times as long on records of short fields, and refuses JSON that jq
-//! takes: more than 200 levels, or an integer of more than 4,300 digits.
+//! The crate `jiter` is not used: it took 1.3 to 1.7 times as long on records of short fields, and
+//! refuses JSON that jq takes (more than 200 levels, or an integer of more than 4,300 digits).
 //!
 //! The private functions take a position, and return the one after their token, or `None`.
 
@@ -15,8 +15,9 @@ pub(super) fn valid(text: &[u8]) -> Option<&[u8]> {
     (skip_whitespace(text, end) == text.len()).then(|| &text[start..end])
 }
 
-/// The JSON of `.NAME`, if there is such a member. `None` if the text is not a JSON
-/// object, or has an escaped name that might be this one.
+/// Returns the JSON text of the member `name`, or `Some(None)` if the object has no such member.
+/// Returns `None` if the text is not a JSON object, or has a name with escapes that might equal
+/// `name`.
 pub(super) fn member<'a>(text: &'a [u8], name: &[u8]) -> Option<Option<&'a [u8]>> {
     let mut found = None;
     let mut is_certain = true;

@@ -1,8 +1,9 @@
-//! Finds the names by which a program may look up a row's members.
+//! Finds the names by which a jq program may look up the columns of a row, which are the members of
+//! its JSON object.
 //!
 //! Any constant string may be such a name, as in `has("a")`. Those that cannot are left out: the
 //! keys that the program writes, the strings that it compares with values, and the members of
-//! `.source`.
+//! `.source`, which holds a change event's metadata.
 
 use super::numbers::children;
 use jaq_core::load::lex::StrPart;

@@ -44,7 +44,8 @@ pub struct Process {
 struct KillOnDrop(Child);
 
 impl Process {
-    /// Starts `purlin connect COMMAND`, which allows itself `record_ms_max` for a record.
+    /// Starts `purlin connect COMMAND`, and keeps `setup` as its first message. The child enforces
+    /// its own time limit for a record, so `record_ms_max` only states that limit in errors.
     pub fn start(command: &str, setup: Vec<u8>, record_ms_max: u64) -> io::Result<Self> {
         if !IS_ALLOWED.load(Ordering::Relaxed) {
             return Err(io::Error::other(
@@ -61,7 +62,8 @@ impl Process {
                     .iter()
                     .filter_map(|key| Some((key, std::env::var_os(key)?))),
             )
-            // Ctrl-C is for the parent, which may still need this process for its last commit.
+            // The child gets its own process group, so that Ctrl-C reaches only the parent, which
+            // may still need the child for its last commit.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -1,4 +1,5 @@
-//! Compiles and evaluates jq programs with jaq, without any limits.
+//! Compiles and evaluates jq programs with the crate jaq. Nothing here limits time, memory or
+//! stack, so a user's program belongs in a child process.
 
 use super::numbers::{self, FieldNames, NumberRules, Subject};
 use super::{ambiguity, members};
@@ -50,8 +51,8 @@ pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, Strin
     Ok(Compiled { filter: compile_with_definitions(definitions, &call, variables)?, names })
 }
 
-/// The parts of a program that may be its body. A module header changes nothing, and ends at a
-/// semicolon.
+/// Returns the candidates for a program's body: the whole text, and what follows each semicolon.
+/// This skips a `module` header, which has no effect and ends at a semicolon.
 fn bodies(code: &str) -> impl Iterator<Item = &str> {
     [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]))
 }
@@ -103,7 +104,8 @@ fn explain_syntax(error: &load::Error<&str>) -> Option<String> {
     })
 }
 
-/// The results of a program. `variables` are in the order in which it was compiled.
+/// Runs a program on `value`, and returns its results. `variables` has the values of the names that
+/// `compile` got, in the same order. `subject` is the record in progress, which collects warnings.
 pub fn evaluate<'a>(
     filter: &'a Compiled,
     value: Val,

@@ -15,8 +15,8 @@ pub(super) const EXIT_TIMEOUT: i32 = 124;
 
 const TICK_MS: u64 = 100;
 
-/// The largest factor by which a lack of CPU can extend a record's time limit. A pipeline's
-/// transaction outlasts the extended limit.
+/// The largest factor by which a lack of CPU can extend a record's time limit. The extended limit
+/// is still shorter than a pipeline's transaction timeout.
 const TIME_EXTENSION_FACTOR_MAX: u64 = 4;
 
 /// The number of the record in progress, or 0 between requests.
@@ -31,7 +31,7 @@ pub struct Sandbox {
 impl Sandbox {
     /// Opens the pipes to the parent, and also returns the first request, which is the setup.
     pub fn open() -> io::Result<(Self, Bytes)> {
-        // The standard streams would buffer by line.
+        // The descriptors are used directly, because Rust's standard output would buffer by line.
         let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned()?);
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let setup = frame::receive(&mut stdin)?;
@@ -75,7 +75,8 @@ fn watch(record_ms: u64, memory_bytes: Option<u64>) {
         let current = CURRENT_RECORD.load(Ordering::Relaxed);
         let is_over = |limit| usage::of(None).is_some_and(|usage| usage.resident_bytes > limit);
         if current != 0 && memory_bytes.is_some_and(is_over) {
-            // The parent then sees the same failure as on a system that enforces the limit itself.
+            // This aborts as a failed allocation does, so that the parent sees the same failure as
+            // on a system that enforces the memory limit itself.
             handle_alloc_error(Layout::new::<u8>());
         }
         if current == 0 || current != last {

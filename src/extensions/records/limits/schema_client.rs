@@ -1,6 +1,7 @@
 //! Limits of the schema registry's client.
 
-/// Milliseconds for one request to one node, which itself waits up to 10 s through a failover.
+/// The timeout of one request to one node. It exceeds the 10 s for which a node may hold a request
+/// during a failover.
 pub(crate) const ATTEMPT_MS_MAX: u64 = 15_000;
 
 /// Milliseconds for which a request is retried while no node can be reached.

@@ -1,4 +1,8 @@
-//! The routes of the REST API.
+//! The schema registry client's methods, one for each route of Confluent's REST API. The routes
+//! under `/purlin/` exist only in a Purlin cluster's own registry.
+//!
+//! A parameter `deleted` includes soft-deleted versions. A `subject` of `None` means the whole
+//! registry. A *context* is a namespace of subjects, with schema ids of its own.
 
 use super::error::optional;
 use super::transport::Outcome;
@@ -19,6 +23,7 @@ const SUBJECTS_MAX: usize = 1_000_000;
 /// A listing with fewer names is taken to be complete.
 const SHORT_LIST_MAX: usize = 1_000;
 
+/// The characters that are percent-encoded in a URL.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// One version of a subject.
@@ -84,8 +89,8 @@ pub struct Version {
     /// Whether the version is soft-deleted. Not every registry reports this; [`Registry::history`]
     /// sets it for all.
     pub is_deleted: bool,
-    /// This field and `rule_set` are Confluent's data contracts, which an import passes on
-    /// unchanged.
+    /// This field and `rule_set` are Confluent's data contracts. They are passed on unchanged when
+    /// a version is copied to another registry.
     metadata: Option<Value>,
     rule_set: Option<Value>,
 }
@@ -201,7 +206,7 @@ impl Registry {
         }
     }
 
-    /// The URL at which the serving node of the cluster's own registry takes HTTP, if it does.
+    /// Returns the HTTP URL of the node that serves the cluster's own registry, if it has one.
     pub async fn url(&self) -> Result<Option<String>, Error> {
         let response: Value = self.get("/purlin/v1/url".to_owned()).await?;
         Ok(response["url"].as_str().map(str::to_owned))
@@ -262,7 +267,8 @@ impl Registry {
 
     /// The subject's version numbers in order, each with whether that version is soft-deleted.
     pub async fn numbers(&self, subject: &str) -> Result<Vec<(i32, bool)>, Error> {
-        // In this order, a version that is registered meanwhile does not seem deleted.
+        // All versions are listed before the live ones, so that a version that is registered in
+        // between does not seem deleted.
         let all = self.versions(subject, true).await?;
         let live = optional(self.versions(subject, false).await)?.unwrap_or_default();
         Ok(all.into_iter().map(|number| (number, live.binary_search(&number).is_err())).collect())
@@ -334,8 +340,8 @@ impl Registry {
         Ok(self.call::<Registered>("POST", path, Some(body)).await?.id)
     }
 
-    /// The highest id that was assigned in the context of `known`, if it is above that version's id
-    /// and its schema is permanently deleted.
+    /// Returns the highest id that was ever assigned in the context of the version `known`, if that
+    /// id is above `known.id` and its schema is permanently deleted.
     pub(super) async fn highest_deleted_id(&self, known: &Version) -> Result<Option<i32>, Error> {
         let read = async |id| {
             optional(
@@ -423,7 +429,8 @@ impl Registry {
         optional(self.remove(scoped("config", subject)).await).map(drop)
     }
 
-    /// The mode that the registry or the subject has itself. Other registries have more modes.
+    /// The mode that is set on the registry or the subject itself. It is a string, because other
+    /// registries have modes that `Mode` lacks.
     pub async fn mode(&self, subject: Option<&str>) -> Result<Option<String>, Error> {
         self.mode_at(scoped("mode", subject)).await
     }

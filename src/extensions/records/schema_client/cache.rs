@@ -1,4 +1,4 @@
-//! Parsed schemas by id, and recent failures to get one.
+//! The schema registry client's cache: parsed schemas by id, and recent failures to look an id up.
 
 use super::Error;
 use purlin_base::env::sync::Mutex;

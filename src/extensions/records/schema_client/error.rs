@@ -1,4 +1,4 @@
-//! Failures of the registry's client, by what its caller does next.
+//! The errors of the schema registry's client, classified by how a caller should react.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

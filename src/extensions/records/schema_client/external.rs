@@ -1,4 +1,5 @@
-//! The settings of a registry outside the cluster, under the keys of Confluent's clients.
+//! The settings for a schema registry outside the cluster. They use the same keys as Confluent's
+//! clients.
 
 use super::Error;
 use purlin_client_core::security::expanded;
@@ -35,7 +36,8 @@ enum Key {
     Ca,
     Certificate,
     PrivateKey,
-    /// Tells Java where the login is; the other keys imply it.
+    /// The `credentials.source` keys, which tell a Java client where the login is. They are
+    /// accepted and ignored, because the other keys imply that.
     LoginSource,
 }
 

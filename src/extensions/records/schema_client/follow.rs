@@ -1,5 +1,10 @@
-//! Extends an import for a registry that keeps following another. It reads the ids of both from
-//! their exports, and finds the versions that the source has replaced.
+//! Supports a repeated import between schema registries, in which a *target* keeps following a
+//! *source*. It reads the schema ids of both from their exports (a Purlin route that lists all
+//! contents), and finds the versions that the source has replaced.
+//!
+//! A *context* is a namespace of subjects, with ids of its own. A *reserved* id has no schema, but
+//! is never given out. A subject of the target is a *copy* if all its versions came from the
+//! source.
 
 use super::import::{SubjectVersion, reservation, unless_refused};
 use super::{Error, Registry, Version, context};
@@ -34,7 +39,8 @@ impl Ids {
         let mut after = Some(0);
         while let Some(start) = after {
             let (entries, next) = match unless_refused(registry.export(start).await) {
-                // Another product may respond to an unknown route with any page.
+                // A malformed response also counts as having no export, because another product may
+                // answer an unknown route with any page.
                 Ok(None) | Err(Error::Settings(_)) => return Ok(None),
                 page => page?.unwrap_or_default(),
             };
@@ -81,7 +87,8 @@ struct ReplacementFacts {
 
 fn is_replaced(id: i32, is_deleted: bool, facts: ReplacementFacts) -> bool {
     match facts.source_version {
-        // Only a new registration ends a soft deletion.
+        // If the version is soft-deleted only in the target, the source has registered it again.
+        // The target must then delete it for good and register it again too.
         Some((source_id, is_deleted_at_source)) if source_id == id => {
             is_deleted && !is_deleted_at_source
         }
@@ -90,8 +97,9 @@ fn is_replaced(id: i32, is_deleted: bool, facts: ReplacementFacts) -> bool {
     }
 }
 
-/// The subjects that are `known` to be copies, and those of which the target has only the source's
-/// versions. Equal ids do not prove a copy: two registries that one tool has filled have them too.
+/// Returns the subjects that are copies: those in `known`, and those for which each version in the
+/// target has the same id at the source. Some equal ids are not enough, because two registries that
+/// the same tool has filled have those too.
 pub(super) fn copies(
     [source, target]: [&BTreeMap<SubjectVersion, Version>; 2],
     known: &BTreeSet<String>,

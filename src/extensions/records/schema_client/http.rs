@@ -1,4 +1,4 @@
-//! Requests to another registry, over HTTP or HTTPS.
+//! Sends requests to a schema registry outside the cluster, over HTTP or HTTPS.
 
 use super::transport::AttemptError;
 use super::{Error, ExternalSettings};

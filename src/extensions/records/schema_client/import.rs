@@ -1,4 +1,9 @@
-//! Copies one registry into another, with its ids, versions, deletions and configs.
+//! Copies one schema registry (the *source*) into another (the *target*), with its ids, versions,
+//! deletions and configs.
+//!
+//! A *context* is a namespace of subjects, with ids of its own. A *reservation* keeps the target
+//! from giving out an id for which it has no schema. An *export* is the list of all contents, which
+//! only a Purlin registry offers.
 //!
 //! A plan is the difference between the two, so a second run continues or updates the first. It
 //! finds conflicts before anything is changed. The target is in import mode meanwhile, so that no
@@ -19,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Bytes of schemas that an import holds of one registry.
 const IMPORT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
+/// Whether an import copies this config setting. It copies only those that Purlin supports.
 fn is_copied(key: &str, value: &Value) -> bool {
     match key {
         "compatibility" => value.as_str().and_then(Level::from_name).is_some(),
@@ -35,7 +41,8 @@ pub(super) type SubjectVersion = (String, i32);
 pub struct Problem {
     /// `None` if it concerns the whole registry.
     pub subject: Option<String>,
-    /// The id means two schemas, which no deletion can repair.
+    /// Whether the problem is an id that stands for two different schemas, which no deletion can
+    /// repair.
     pub is_about_id: bool,
     text: String,
 }
@@ -140,9 +147,9 @@ impl Contents {
         Ok(())
     }
 
-    /// Records the subjects that the listing omitted because the user may not describe them.
-    /// Without an export, it reads an unused name to learn whether the user may describe every
-    /// subject.
+    /// Records as unreadable the subjects that the listing omitted because the user may not
+    /// describe them. They are known from the export's `ids`. Without those, it asks for an unused
+    /// subject name, to learn whether the user may describe every subject.
     async fn find_hidden(&mut self, ids: Option<&Ids>) -> Result<(), Error> {
         let is_unlisted = |scope: &Option<String>| {
             !self.configs.contains_key(scope) && !self.unreadable.contains_key(scope)
@@ -192,7 +199,7 @@ pub struct Plan {
     /// Soft deletions, each before those of its references.
     pub deletions: Vec<Version>,
     pub configs: Vec<(Option<String>, Config)>,
-    /// Versions that the target has already.
+    /// The number of versions that the target has already.
     pub present: usize,
     /// Settings of the source that are not copied.
     pub skipped: Vec<String>,
@@ -200,21 +207,24 @@ pub struct Plan {
     pub conflicts: Vec<Problem>,
     /// Versions that are copied, but whose records Purlin cannot decode.
     pub unparsable: Vec<String>,
-    /// Versions that exceed a limit. Only their ids are kept.
+    /// Versions that are not copied, because they exceed a size limit or the user may not read one
+    /// of their references. The id of an oversized version is reserved.
     pub refused: Vec<Problem>,
-    /// What the source does not show.
+    /// The subjects and configs that the source refused to show.
     pub unreadable: Vec<Problem>,
     /// The source's subjects.
     pub subjects: BTreeSet<String>,
     /// The subjects that are in use only in the target.
     pub surplus: BTreeSet<String>,
-    /// The subjects in which the target has no version of its own.
+    /// The subjects that are *copies*, because all their versions in the target came from the
+    /// source.
     pub copies: BTreeSet<String>,
-    /// Versions of the target that are deleted for good first, each before its references.
+    /// The target's versions that the source has replaced. Unlike `deletions`, they are deleted
+    /// permanently, and before anything is registered. Each comes before its references.
     removals: Vec<Version>,
     /// Subjects whose configs are dropped first.
     resets: Vec<String>,
-    /// Entries that keep ids from being given out.
+    /// The reservations, as entries in the format of an export.
     reservations: Vec<Value>,
     /// The GUID that each of `versions` gets.
     guids: Vec<Guid>,
@@ -252,8 +262,9 @@ impl Plan {
     }
 
     /// Plans an update of a target that keeps following the source. A problem affects only its own
-    /// subject. Versions that the source has replaced are replaced in the target if their subject
-    /// is a copy; `copies` are those of the previous plan.
+    /// subject. Versions that the source has replaced are replaced in the target only if all
+    /// versions of their subject came from the source. `copies` lists such subjects from the
+    /// previous plan.
     pub async fn following(
         source: &Registry,
         target: &Registry,
@@ -278,7 +289,8 @@ impl Plan {
             replaced.iter().filter_map(|key| target_side.versions.remove_entry(key)).collect_tree(),
         );
         removals.reverse();
-        // An id that was reserved for the source's schema is free for that schema.
+        // An id that the target has deleted or reserved may be used again, if the source has the
+        // same schema under it.
         ids.retired.retain(|id| source_ids.guids.get(id) != ids.guids.get(id));
         let reused = target_side
             .versions
@@ -320,8 +332,8 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Leaves the target's side of each conflict as it is. The source's ids are still kept from
-    /// use.
+    /// Drops all planned changes of subjects that have a conflict. The ids of their uncopied
+    /// versions are reserved instead.
     fn exclude_conflicting_subjects(&mut self) {
         let excluded =
             BTreeSet::of(self.conflicts.iter().filter_map(|conflict| conflict.subject.as_ref()));

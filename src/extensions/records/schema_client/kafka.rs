@@ -1,4 +1,5 @@
-//! Requests to the cluster's own registry, in a tagged field of DescribeCluster.
+//! Sends requests to the cluster's own schema registry over the Kafka port, in a tagged field of
+//! DescribeCluster.
 
 use super::Error;
 use super::transport::AttemptError;
@@ -31,7 +32,8 @@ impl Kafka {
         brokers.values().map(|broker| broker.address.to_string()).collect()
     }
 
-    /// Learns of new brokers and addresses. After a failure, the known ones are tried again.
+    /// Refreshes the brokers' addresses. An error is ignored, because the known addresses can be
+    /// tried again.
     pub(super) async fn refresh(&self) {
         let _ = self.cluster.refresh(Some(&[])).await;
     }
@@ -54,7 +56,8 @@ impl Kafka {
     }
 
     async fn connection(&self, node: &str) -> Result<Connection, AttemptError> {
-        // Within a node, brokers have addresses that a user could not type.
+        // The address is looked up among the known ones before it is parsed, because a client that
+        // runs inside a node has broker addresses that cannot be parsed from text.
         let brokers = self.cluster.snapshot().brokers;
         let mut known =
             brokers.values().map(|broker| &broker.address).chain(&self.cluster.options().bootstrap);
@@ -67,7 +70,8 @@ impl Kafka {
             Some(open) if !open.is_closed() && *open.address() == address => Ok(open.clone()),
             _ => match self.cluster.open(&address).await {
                 Ok(opened) => Ok(slot.insert(opened).clone()),
-                // Repeating a rejected login would get this address throttled.
+                // A rejected login is not retried, because the broker would throttle this client's
+                // address.
                 Err(error @ purlin_client_core::Error::Refused { .. }) => {
                     Err(AttemptError::Final(Error::Refused {
                         code: 40101,

@@ -32,7 +32,8 @@ use std::fmt;
 use std::sync::Arc;
 use transport::{Backend, Transport};
 
-/// The context of a subject, which has ids of its own; empty for the default one.
+/// Returns the context in a subject name such as `:.context:name`. A context is a namespace with
+/// schema ids of its own. The default one has an empty name.
 fn context(subject: &str) -> &str {
     subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or("", |(name, _)| name)
 }
@@ -63,7 +64,8 @@ impl Registry {
     /// The cluster's registry, or [`Error::Absent`].
     pub async fn of_cluster(cluster: &Arc<Cluster>) -> Result<Self, Error> {
         let registry = Self::through(cluster);
-        // Every node gives its URL, or none; only a real read tells that there is no registry.
+        // A missing URL does not show whether there is a registry, so a schema is read. Even a
+        // refusal proves that there is one.
         if registry.url().await?.is_none() {
             match registry.source(SchemaId::Id(0)).await {
                 Ok(_) | Err(Error::Refused { .. }) => {}
@@ -124,7 +126,8 @@ impl Registry {
                     ),
                     false => error,
                 })?;
-                // Its own references are relative to its own context.
+                // The references of a referenced schema are relative to that schema's context, so
+                // they get its context as a prefix.
                 for nested in &mut referenced.source.references {
                     if reference.subject.starts_with(":.") && !nested.subject.starts_with(":.") {
                         let context_name = context(&reference.subject);

@@ -1,4 +1,4 @@
-//! Sends a request to one node after another, until one serves it.
+//! Sends a schema registry request to one node after another, until one serves it.
 
 use super::Error;
 use super::http::Http;
@@ -33,7 +33,7 @@ pub(super) enum AttemptError {
 
 pub(super) struct Transport {
     route: Backend,
-    /// The node that served last.
+    /// The index of the node that served the last request. It is tried first.
     preferred: AtomicUsize,
 }
 

@@ -1,8 +1,10 @@
-//! A jq filter that selects records.
+//! A jq filter that selects records, for `purlin consume --filter` and the console's search. It
+//! runs in a child process, which limits its time and memory.
 //!
-//! A record matches if a result is neither `false` nor `null`, so both `.key == 1` and
-//! `select(.key == 1)` work. A record that makes the filter fail, or ends its process, is counted
-//! and does not match. The filter is also compiled in that process, since it may nest too deeply.
+//! A record matches if a result is neither `false` nor `null`, so both `.key == 1` and `select(.key
+//! == 1)` work. A record that makes the filter fail, or ends the child process, is counted and does
+//! not match. The filter is also compiled in that process, since deep nesting could overflow the
+//! stack.
 
 mod prefilter;
 mod worker;
@@ -18,9 +20,9 @@ use prefilter::Prefilter;
 use purlin_client_core::consumer::ConsumerRecord;
 use std::collections::VecDeque;
 
-/// Bytes of a filter's source.
+/// The largest size of a filter's source.
 const CODE_BYTES_MAX: usize = 16 * 1024;
-/// Records that are read before the filter evaluates them.
+/// The most records that are queued before the filter evaluates them.
 const CHUNK_RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +44,7 @@ enum FilterOutcome {
 
 pub struct Filter {
     code: String,
+    /// A fast test in this process, which drops records that certainly do not match.
     prefilter: Option<Prefilter>,
     process: Option<Process>,
     waiting: VecDeque<(ConsumerRecord, Numbers)>,
@@ -88,8 +91,9 @@ impl Filter {
         })
     }
 
-    /// Queues a record, or drops it if it certainly does not match. Returns whether the queue is
-    /// full, and must be emptied with [`Self::next`].
+    /// Queues a record, or drops it if it certainly does not match. `numbers` locates its strings
+    /// that a schema declares numeric. Returns whether the queue is full, and must be emptied with
+    /// [`Self::next`].
     pub fn offer(&mut self, record: ConsumerRecord, numbers: Numbers) -> bool {
         let wants_warning = self.warning.is_none();
         if self

@@ -1,8 +1,9 @@
-//! The process that runs a record filter, and the messages that it understands.
+//! The child process that runs a jq filter on records, and the messages that it understands.
 //!
-//! The setup is the filter's source. An empty request asks for the outcome of compiling it. Any
-//! other says whether a warning is wanted, and has records. Its response has a result for one or
-//! more of them, in order.
+//! The parent's first message is the filter's source. After that, an empty request asks for the
+//! outcome of compiling it. Any other request has a flag, followed by records. The flag asks for a
+//! warning if the filter uses text that was probably meant as a number. The response has a result
+//! for one or more of the records, in order.
 
 use super::prefilter::Prefilter;
 use super::{FilterOutcome, json};
@@ -28,7 +29,8 @@ const FAILED: u8 = 2;
 /// at most one.
 const WARNING: u8 = 3;
 
-/// A slow filter responds early, so that its parent can report progress.
+/// After this time, the process responds with the results so far, so that its parent can report
+/// progress.
 const RESPOND_AFTER: Duration = Duration::from_millis(200);
 
 /// Serves the parent process until it closes stdin.

@@ -1,4 +1,6 @@
-//! Finds the field that a text came from, for messages. jaq's values do not know their path.
+//! Finds the field of a record that a string in a running jq program came from, so that errors and
+//! warnings can name it. The values of jaq, the jq implementation, do not know their path, so the
+//! record is searched for an equal string.
 
 use jaq_json::Val;
 use std::collections::BTreeSet;
@@ -8,6 +10,7 @@ use std::collections::BTreeSet;
 pub(in crate::jq) struct FieldNames {
     /// The last names of paths that are operands of an ordering or of arithmetic.
     operands: BTreeSet<String>,
+    /// The last names of the program's paths, wherever they are used.
     all: BTreeSet<String>,
     /// The program's constant strings.
     strings: BTreeSet<Vec<u8>>,

@@ -1,4 +1,6 @@
-//! Exposes the rules for numbers as jq functions, which rewritten programs call.
+//! Exposes `NumberRules` as jq functions. Those rules say when a string counts as a number, as it
+//! does in a *declared* number, which is a field that its schema declares numeric. The module
+//! `rewrite` replaces a program's operators with calls of these functions.
 
 use super::rules::NumberRules;
 use crate::jq::program::Data;
@@ -35,12 +37,14 @@ fn compare(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
     })
 }
 
+/// As `compare`, where the program's form shows that one operand is meant as a string.
 fn compare_text(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
     with_operands(call, |rules, left, right| {
         Ok(Val::Bool(test.run(&(rules.order_text(&left, &right)? as i8), &0)))
     })
 }
 
+/// Returns an array that tells for each item whether it equals the wanted value.
 fn equal_items(call: Call<'_>) -> ValXs<'_, Val> {
     with_operands(call, |rules, items, wanted| {
         items.values().map(|item| Ok(Val::Bool(rules.equal(&item?, &wanted)))).collect()
@@ -51,6 +55,7 @@ fn calculate(call: Call<'_>, operator: Math) -> ValXs<'_, Val> {
     with_operands(call, |rules, left, right| rules.calculate(left, operator, right))
 }
 
+/// As `calculate`, where the program's form shows that one operand is meant as a string.
 fn calculate_text(call: Call<'_>, operator: Math) -> ValXs<'_, Val> {
     with_operands(call, |rules, left, right| rules.calculate_text(left, operator, right))
 }
@@ -71,6 +76,9 @@ fn grouped(call: Call<'_>) -> ValXs<'_, Val> {
     })
 }
 
+/// Returns the functions by their jq names. The `_shown` functions turn declared numbers into text,
+/// and the `_unquoted` ones into plain numbers. `_spelled` also converts text that spells a number,
+/// and `_number` fails on any other text. `_all_` applies a conversion at every depth.
 pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
     let unary: [(&str, RunPtr<Data>); 12] = [
         ("_all_numeric", |call| with_input(call, |rules, value| Ok(rules.all_numeric(value)))),

@@ -5,9 +5,10 @@
 //! - Other text becomes a number when it is ordered against one or used in arithmetic with one. If
 //!   the text is not a number, the record fails.
 //!
-//! A declared number is held as one of jaq's byte strings, which JSON never yields, and which
-//! equals the text that it shows. Programs are rewritten, so that their operators are those of
-//! `rules`.
+//! A field of the first kind is a *declared* number. It is held as a byte string of jaq, the jq
+//! implementation. Parsing JSON never yields that type, so it can be told from text, yet it
+//! compares equal to the same text. Programs are rewritten, so that their operators are those of
+//! the module `rules`.
 
 mod fields;
 mod functions;
@@ -29,7 +30,8 @@ use bytes::Bytes;
 use jaq_json::read::parse_single;
 use jaq_json::{Map, Val};
 
-/// Parses decoded JSON, in which declared numbers begin at `offsets`. `None` without any.
+/// Parses JSON that was decoded with a schema, in which declared numbers begin at the byte
+/// `offsets`. Returns `None` if there are no offsets.
 pub fn parse_declared(json: &Bytes, offsets: &[u32]) -> Option<Val> {
     if offsets.is_empty() { None } else { parse_part(json, json, offsets) }
 }

@@ -1,4 +1,4 @@
-//! Reads numbers from text, and compares and combines them without rounding.
+//! Reads numbers from text for jq programs, and compares and combines them without rounding.
 
 use bigdecimal::{BigDecimal, RoundingMode};
 use jaq_core::ops::Math;
@@ -77,7 +77,8 @@ pub(super) fn order(left: &Num, right: &Num) -> Ordering {
     let other = float(right);
     match first.partial_cmp(&other) {
         None => other.is_nan().cmp(&first.is_nan()),
-        // Rounding keeps the order, but can make two numbers equal.
+        // Numbers that are equal as doubles are compared as exact decimals. Rounding keeps the
+        // order, but can make two different numbers equal.
         Some(Ordering::Equal) if first.is_finite() => decimal(left).cmp(&decimal(right)),
         Some(order) => order,
     }

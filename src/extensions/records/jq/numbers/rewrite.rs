@@ -1,6 +1,12 @@
-//! Makes a program's operators and functions follow the rule for numbers.
+//! Rewrites a jq program, so that its operators and functions follow this crate's rules for numbers
+//! that records hold as text. A *declared* number is a field that its schema declares numeric,
+//! although JSON shows it as a string.
 //!
-//! jq's own definitions stay as they are: they tell types apart by the order of values.
+//! Operators become calls of the native functions in the module `functions`. Among those, `_shown`
+//! turns a declared number into text, and `_unquoted` turns it into a plain number.
+//!
+//! The bodies of jq's builtins are not rewritten, because they rely on the original order of values
+//! to tell types apart.
 
 use super::fields::FieldNames;
 use jaq_core::load::lex::StrPart;
@@ -189,7 +195,8 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
             };
             Term::Str(format, parts.into_iter().map(shown).collect())
         }
-        // A slice of a declared number is text.
+        // The value that a path slices first passes `_sliced`, which turns a declared number into
+        // text. The bounds are turned into plain numbers.
         Term::Path(start, Path(mut parts)) => {
             for (part, _) in &mut parts {
                 if let Part::Range(from, to) = part {
@@ -213,8 +220,9 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
     };
 }
 
-/// A path in which a declared number can index an array. Its terms are bound first and in jq's
-/// order, because they read the path's input, while `_key` needs the container.
+/// Builds a path in which a declared number can index an array, by passing each computed index
+/// through `_key`. The computed indexes and bounds are first bound to variables, in jq's order,
+/// because they read the path's input, while `_key` needs the container.
 fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) -> Term<&'s str> {
     const VARIABLES: [&str; 8] = ["$!0", "$!1", "$!2", "$!3", "$!4", "$!5", "$!6", "$!7"];
     let pipe = |left, right| binary(left, BinaryOp::Pipe(None), right);
@@ -235,7 +243,8 @@ fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) ->
     });
     let bound = bound.into_iter();
     let steps = steps.fold(Term::Id, pipe);
-    // A second reference to the input would make every update copy it.
+    // A path that starts at `.` does not bind its input to a variable, because a second reference
+    // would make every update copy the input.
     if matches!(start, Term::Id) {
         return bound.rfold(steps, |body, (term, name)| bind(term, name, body));
     }

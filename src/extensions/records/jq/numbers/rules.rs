@@ -1,4 +1,8 @@
-//! Comparisons and arithmetic on declared numbers, plain numbers and text.
+//! Comparisons and arithmetic for jq programs, on declared numbers, plain numbers and text.
+//!
+//! A *declared* number is a field that its schema declares numeric, although JSON shows it as a
+//! string. It is held as a byte string (`Val::BStr`), while text is a `Val::TStr`. A *plain* number
+//! is an ordinary jq number. A *cell* is a field of a CSV row, which is always text.
 
 use super::fields::FieldNames;
 use super::number;
@@ -21,10 +25,12 @@ const UNEQUAL_WARNING: &str =
 /// How the text of a record is read.
 #[derive(Clone, Copy, Default)]
 pub struct TextOptions {
+    /// Whether the record has declared numbers. Only then do byte strings stand for them.
     pub has_declared: bool,
     /// Whether the record is a row of a CSV file source. Its numeric cells then also count as
     /// numbers when they are combined with one another, and in `==`.
     pub has_cells: bool,
+    /// Whether to record a warning about text that was probably meant as a number.
     pub wants_warning: bool,
 }
 
@@ -32,7 +38,8 @@ pub struct TextOptions {
 pub struct Subject {
     record: Val,
     text_options: TextOptions,
-    /// The fractions that exact arithmetic has given. They look like JSON's own, which are doubles.
+    /// The fractions that exact arithmetic has produced. They are remembered because they have the
+    /// same type as fractions parsed from JSON, which are computed as doubles.
     exact: RefCell<BTreeSet<Rc<String>>>,
     warning: OnceCell<String>,
 }
@@ -181,7 +188,8 @@ impl<'a> NumberRules<'a> {
         }
     }
 
-    /// Rounds where a double would lose digits, and otherwise leaves that to jq.
+    /// Rounds an exact fraction, of which a double could lose digits. Any other number is returned
+    /// unrounded, for jq's own function to round.
     pub(super) fn round(self, value: Val, mode: RoundingMode) -> ValR {
         let is_exact = self.is_exact(&value);
         Ok(match self.for_arithmetic(value)? {
@@ -192,14 +200,16 @@ impl<'a> NumberRules<'a> {
         })
     }
 
-    /// Names the first of these texts that the record holds.
+    /// Describes, for a message, the first of `texts` that a field of the record holds, with the
+    /// path of that field.
     fn describe(self, texts: &[&Val]) -> String {
         let path_of = |text| self.names.path_of(text, &self.subject.record);
         let located = texts.iter().find_map(|text| Some((path_of(text)?, *text)));
         let (field, text) = located.unwrap_or_else(|| ("a text".to_owned(), texts[0]));
         let text =
             if let Val::TStr(text) = text { String::from_utf8_lossy(text) } else { "".into() };
-        // The message reaches logs and terminals.
+        // The text is shortened and its control characters are replaced, because the message
+        // reaches logs and terminals.
         format!("{field:.80} is '{text:.40}'").replace(char::is_control, "\u{fffd}")
     }
 
@@ -376,8 +386,9 @@ impl<'a> NumberRules<'a> {
         Ok(sum)
     }
 
-    /// Sorts `items` by their `keys`, in runs of equal keys. Grouping is like `==`, and converts no
-    /// text.
+    /// Sorts `items` by their `keys`, in runs of equal keys. With `is_ordering`, text among the
+    /// keys may be converted to numbers, as for `<`. Without it, the keys are only grouped, and no
+    /// text is converted.
     pub(super) fn sorted_groups(
         self,
         items: &Val,

@@ -1,4 +1,7 @@
-//! Finds the delimiter and the columns at the start of a file.
+//! Finds the delimiter and the columns at the start of a CSV file.
+//!
+//! A `Sample` is the file's first rows, split with one candidate delimiter. A *title* is text above
+//! the header, which must not be mistaken for it.
 
 use super::r_table::{self, Detection};
 use super::sample::{Row, Sample, is_data_cell};
@@ -18,24 +21,30 @@ const INDEX_FIELDS: [&str; 2] = ["index", "row_name"];
 /// The delimiter and the columns, as detected at the start of a file.
 pub(super) struct Header {
     pub(super) delimiter: u8,
+    /// Whether a backslash escapes a quote and nothing else, as in R's tables.
     pub(super) escapes_only_quotes: bool,
-    /// Whether the header has no delimiter, so that it may be a title.
+    /// Whether no delimiter was given and the header has a single cell, so that it may really be a
+    /// title.
     pub(super) may_lack_delimiter: bool,
     /// The names in the file. Empty if it has no header.
     pub(super) original_names: Vec<String>,
     pub(super) names: Vec<String>,
     pub(super) columns: Vec<Column>,
+    /// The index of the column that becomes the record's key.
     pub(super) key: Option<usize>,
+    /// The offset in the text at which the data rows begin.
     pub(super) end: usize,
     pub(super) warnings: Vec<String>,
     line: u64,
     /// Whether the header looks like data.
     pub(super) looks_like_data: bool,
+    /// Whether the header's line was guessed, because the option `header_line` is not set.
     is_line_assumed: bool,
 }
 
-/// Reads the header from the start of a file. `None` until the row after it is there too, and for
-/// an empty file. An error may have a line.
+/// Reads the header from the start of a file. `is_last` says that `text` reaches the file's end.
+/// Returns `None` until the row after the header is there too, and for an empty file. An error
+/// comes with its line number, if it has one.
 pub(super) fn open(
     text: &[u8],
     is_last: bool,
@@ -90,8 +99,8 @@ pub(super) fn open(
         .filter(|_| options.header_line.is_none() && options.has_header());
     let explain = |line, parse_error| match (parse_error, likely_header) {
         (ParseError::Other(cause), Some(row)) => {
-            // The cause's own advice is cut off, because it takes the title for the header. It
-            // stays if the first row may be a header with an unnamed index.
+            // The error's own advice, after "; ", is cut off, because it assumes that the title is
+            // the header. It stays if the first row may be a header whose first column has no name.
             let may_be_index = first.cells[0].is_empty() && first.cells.len() == row.cells.len();
             let cause =
                 if may_be_index { &cause } else { cause.split("; ").next().unwrap_or_default() };
@@ -159,7 +168,8 @@ fn header_below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row>
     })
     .min_by_key(|row| (std::cmp::Reverse(row.filled_cells()), row.line))
     .filter(|row| {
-        // A row with values may be a header of years, but only below what is clearly a title.
+        // A row that looks like data may still be a header, such as one of years, but only if
+        // `first` is clearly a title.
         let is_title = first.cells.len() < row.cells.len()
             || (!first.cells[0].is_empty()
                 && !first.looks_like_data()
@@ -277,8 +287,8 @@ impl Header {
         }))
     }
 
-    /// Names a first column without a name, which is how data frames write their index. Row numbers
-    /// are kept too, because ids can look the same.
+    /// Gives a name to an unnamed first column, which is how data frames write their index. The
+    /// column is kept even if it holds mere row numbers, because ids can look the same.
     fn name_index(&mut self, sample: &Sample, options: &Options) {
         let ([index, others @ ..], Some(row)) = (&self.names[..], sample.rows.get(1)) else {
             return;
@@ -289,7 +299,8 @@ impl Header {
             && !others.contains(&String::new())
             && row.cells.len() == self.names.len()
             && !row.cells[0].trim().is_empty();
-        // One name above words is more likely a title, unless both rows begin with a quote, as R's
+        // If the header has only one name and the next row is just words, the header is more likely
+        // a title, so no index is named. The exception is when both rows begin with a quote, as R's
         // do.
         let is_from_r = sample.rows[0].starts_with_quote && row.starts_with_quote;
         let field = INDEX_FIELDS.into_iter().find(|field| !others.iter().any(|name| name == field));

@@ -1,8 +1,8 @@
-//! CSV rows as JSON objects of strings, named by the header. `produce` and the file source share
-//! it.
+//! Reads CSV rows as JSON objects of strings, whose members are named by the header. `purlin
+//! produce` and the file source of pipelines both use it.
 //!
-//! Callers pass pieces of a file, and get the same rows however they cut it. What could be read in
-//! two ways is refused with its cause, and with the option that settles it.
+//! Callers pass consecutive pieces of a file, and get the same rows however they cut it. Input that
+//! could be read in two ways is refused, with an error that names the option which settles it.
 
 mod header;
 mod options;
@@ -58,6 +58,7 @@ pub type Each<'a> = &'a mut dyn FnMut(RowSpan, Result<Row, String>) -> bool;
 pub struct Reader {
     options: Options,
     encoding: &'static Encoding,
+    /// The delimiter and the columns, once the header has been read.
     table: Option<Table>,
     /// The offset at which the next piece starts.
     offset: u64,
@@ -69,7 +70,8 @@ pub struct Reader {
     warnings: Warnings,
     /// The error message for a row that is not valid in the file's encoding.
     encoding_error: String,
-    /// Rows share an allocation, because another thread frees them.
+    /// The buffer for the rows' JSON. Rows share one allocation, because freeing each on another
+    /// thread would be slow.
     buffer: BytesMut,
 }
 
@@ -119,7 +121,8 @@ impl Reader {
         Self { json_bytes_min: bytes_min, ..Self::new(options) }
     }
 
-    /// A reader for the rest of a file that begins with `start`. `None` if that has no header.
+    /// Returns a reader for the rest of a partly read file, whose header it takes from the file's
+    /// first bytes, `start`. Returns `None` if those hold no header.
     pub fn resume(options: &Options, start: &[u8]) -> Result<Option<Self>, String> {
         let mut reader = Self::new(Options { is_resumed: true, ..options.clone() });
         for is_last in [false, true] {
@@ -145,8 +148,9 @@ impl Reader {
             .any(|unit| unit.is_none_or(|unit| piece::is_line_end(unit, self.encoding)))
     }
 
-    /// Passes the whole rows of `raw` to `each`, and returns where the next piece starts. If it
-    /// `is_last`, its last row needs no line end. An error concerns the whole file.
+    /// Passes the whole rows of the piece `raw` to `each`, and returns the offset in `raw` at which
+    /// the next piece must start. `is_last` says that the piece ends the file, so its last row
+    /// needs no line end. An error concerns the whole file, not one row.
     pub fn read(&mut self, raw: &[u8], is_last: bool, each: Each<'_>) -> Result<usize, String> {
         let is_first = self.table.is_none();
         if is_first {

@@ -23,10 +23,11 @@ pub struct Options {
     /// Whether a quote is a character like any other, as in the text formats of databases.
     pub has_no_quoting: bool,
     pub format: CellFormat,
-    /// Whether an encoder applies `format` field by field, so that rows keep their numbers and
-    /// times.
+    /// Whether a schema's encoder applies `format` later, field by field. The reader then leaves
+    /// the text of numbers and times unchanged.
     pub is_typed_later: bool,
-    /// Whether a part of the file has been read, so that its header cannot turn out to be a title.
+    /// Whether reading continues in a partly read file. The check that the header is not really a
+    /// title line is then skipped.
     pub is_resumed: bool,
 }
 

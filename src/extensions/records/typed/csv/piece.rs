@@ -1,4 +1,5 @@
-//! Decodes a piece of a file to UTF-8, and maps offsets in that text back to the file.
+//! Decodes a piece (a range of bytes) of a CSV file to UTF-8, and maps offsets in that text back to
+//! the file.
 
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use purlin_schema::Syntax;
@@ -21,7 +22,7 @@ pub(super) fn line_end_width(encoding: &'static Encoding) -> usize {
     if is_wide(encoding) { 2 } else { 1 }
 }
 
-/// Whether `unit`, which is `width(encoding)` bytes long, is CR or LF.
+/// Whether `unit`, which is `line_end_width(encoding)` bytes long, is CR or LF.
 pub(super) fn is_line_end(unit: &[u8], encoding: &'static Encoding) -> bool {
     match unit {
         [b'\r' | b'\n'] => true,

@@ -1,19 +1,20 @@
-//! Recognises what R's `write.table` writes by default.
+//! Recognises the CSV-like format that R's `write.table` writes by default.
 //!
 //! ```text
 //! "name" "age"
 //! "1" "Ann" 31
 //! ```
 //!
-//! Every name and each row's name has quotes, and the header has no cell for the row names. The
-//! delimiter is a space, unless another was chosen. Only the header and the next row decide, so
-//! that it does not matter how much of the file is there.
+//! Every column name and each row's name has quotes, and the header has no cell for the row names.
+//! The delimiter is a space, unless another was chosen. Only the header and the next row decide, so
+//! that the result does not depend on how much of the file has been read.
 
 use super::rows::quoted_cells;
 use super::sample::{Row, Sample};
 use super::{DELIMITERS, Options};
 
 pub(super) enum Detection {
+    /// It is such a table. The sample holds its first rows.
     Table(Sample),
     /// The row after the header is not complete.
     Incomplete,
@@ -41,7 +42,8 @@ pub(super) fn recognise(
             continue;
         };
         let names = header.cells.len();
-        // Nothing else is read with spaces, so such a table may also lack row names.
+        // A space is never detected as the delimiter of ordinary CSV. So a table with spaces is
+        // accepted here even if it has no row names.
         let needs_spaces = given.is_none() && delimiter == b' ' && names > 1;
         let fits = plain.rows.get(1).is_some_and(|row| row.is_valid && row.cells.len() <= names);
         if fits && !needs_spaces {
@@ -68,7 +70,9 @@ fn is_all_quoted(text: &[u8], row: &Row, delimiter: u8) -> bool {
     row.is_valid && !quoted_cells(&text[row.start..row.end], delimiter, false).contains(&false)
 }
 
-/// Tells a row with a name from one that ends with a delimiter, and from the header below a title.
+/// Whether a row that has one more cell than the header begins with a row name. The extra cell
+/// could also come from a trailing delimiter, or the row could be the real header below a title
+/// line.
 fn has_row_name(text: &[u8], row: &Row, delimiter: u8) -> bool {
     let may_be_header = delimiter != b' ' && row.cells.len() == 2 && !row.looks_like_data();
     row.is_valid && row.starts_with_quote && text[row.end - 1] != delimiter && !may_be_header

@@ -29,7 +29,8 @@ pub(super) enum Quoting {
 }
 
 impl<'a> Rows<'a> {
-    /// `text` starts at a row. Unless it `is_last`, a row without its line end is left out.
+    /// `text` must start at a row. `is_last` says that it reaches the file's end. Otherwise a final
+    /// row without its line end is left out.
     pub(super) fn new(text: &'a [u8], delimiter: u8, options: &Options, is_last: bool) -> Self {
         let Options { has_backslashes, has_no_quoting, .. } = *options;
         // The leading line end stops the reader from dropping a byte order mark at the start of the
@@ -54,7 +55,8 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// R's `write.table` puts a backslash before a quote within a cell, and escapes nothing else.
+    /// Selects the escaping of R's `write.table`, which puts a backslash before a quote within a
+    /// cell, and escapes nothing else.
     pub(super) fn escaping_only_quotes(self, escapes_only_quotes: bool) -> Self {
         Self { escapes_only_quotes, ..self }
     }
@@ -76,7 +78,7 @@ impl<'a> Rows<'a> {
                 return None;
             }
             self.end = end;
-            // DOS tools end a file with Ctrl-Z.
+            // Blank rows are skipped, and so is a lone Ctrl-Z, with which DOS tools end a file.
             if quoting != Quoting::Valid
                 || !matches!(self.cells.as_slice().trim_ascii(), [] | [0x1a])
             {

@@ -1,4 +1,6 @@
-//! Evaluates an expression on one record. `None` means that only jq itself can compute the result.
+//! Evaluates a prefilter on one record. A prefilter is a subset of jq that rejects records without
+//! sending them to the child process that runs jq. Throughout, `None` means that only jq itself can
+//! compute the result.
 //!
 //! It runs outside the jq process, so its work is bounded by a multiple of the record's size. It
 //! evaluates at least what jq would, and thus misses none of its errors.
@@ -23,6 +25,9 @@ const PREFILTER_DEPTH_MAX: usize = 96;
 /// A callback that receives each result of an expression.
 type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;
 
+/// The state of one evaluation. `numbers` locates the strings that the record's schema declares
+/// numeric. With `wants_warning`, a comparison for which jq might warn that text was meant as a
+/// number is left to jq.
 pub(super) struct Evaluation<'a> {
     record: &'a ConsumerRecord,
     numbers: &'a Numbers,
@@ -61,7 +66,8 @@ impl<'a> Evaluation<'a> {
     /// Orders two values. With `is_equality`, any order but `Equal` only means unequal.
     fn compare(&self, left: Value<'_>, right: Value<'_>, is_equality: bool) -> Option<Ordering> {
         use Value::{Declared, Float, Integer, Text};
-        // Rounding keeps the order, but can make two numbers equal.
+        // Numbers that are equal as doubles are left to jq. Rounding to a double keeps the order,
+        // but can make two different numbers equal.
         let as_numbers = || {
             left.parse_number()?
                 .partial_cmp(&right.parse_number()?)
@@ -87,6 +93,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    /// Takes `bytes` and the cost of one step from the work budget. Returns `None` if that is used
+    /// up.
     fn charge(&self, bytes: usize) -> Option<()> {
         self.bytes_left.set(self.bytes_left.get().checked_sub(PREFILTER_STEP_BYTES + bytes)?);
         Some(())
@@ -151,8 +159,9 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    /// Evaluates a chain of `and` or `or`. Operands with several results are left to jq, so that a
-    /// long chain needs no recursion.
+    /// Evaluates a chain of `and` or `or`, which ends at the first operand whose truth equals
+    /// `stop`. Operands with several results are left to jq, so that a long chain needs no
+    /// recursion.
     fn logic(
         &self,
         stop: bool,

@@ -1,4 +1,6 @@
-//! The part of jq that a prefilter understands. It has no definitions, so every name is jq's own.
+//! The subset of jq that a prefilter understands. A prefilter rejects records without sending them
+//! to the child process that runs jq. The subset has no `def`, so every function name refers to one
+//! of jq's builtins.
 
 use super::value::{Arithmetic, Kind, Value};
 use jaq_core::load::lex::StrPart;
@@ -27,16 +29,18 @@ pub(super) enum Expression {
     Pipe(Box<[Self; 2]>),
     Sequence(Vec<Self>),
     Alternative(Box<[Self; 2]>),
-    /// `or` stops at true, and `and` at false.
+    /// A chain of `or` if `stop` is true, or else of `and`. It ends at the first term whose truth
+    /// equals `stop`.
     Logic {
         stop: bool,
         terms: Vec<Self>,
     },
-    /// `any` looks for true, and `all` for false.
+    /// `any` if `stop` is true, or else `all`, over the `results` of an expression.
     Quantifier {
         stop: bool,
         results: Box<Self>,
     },
+    /// The condition, the `then` branch and the `else` branch.
     If(Box<[Self; 3]>),
     /// A comparison of two operands, with its results for less, equal and greater.
     Compare(Box<[Self; 2]>, [bool; 3]),
@@ -50,6 +54,7 @@ pub(super) enum Expression {
     Length,
     ToString,
     ToNumber,
+    /// `ascii_upcase` or `ascii_downcase`.
     Case {
         is_upper: bool,
     },
@@ -59,6 +64,7 @@ pub(super) enum Expression {
 pub(super) enum Step {
     Name(String),
     Index(usize),
+    /// `.[]`, which yields every element.
     Each,
 }
 
@@ -87,7 +93,8 @@ impl Expression {
             Term::Neg(term) => {
                 Self::Calculate([Self::Integer(0), inner(term)].into(), Arithmetic::Subtract)
             }
-            // A record that causes an error goes to jq in any case.
+            // The handler of `try` is ignored, because a record that causes an error goes to jq in
+            // any case.
             Term::TryCatch(body, _) => inner(body),
             Term::IfThenElse(branches, otherwise) => {
                 let [(condition, then)] = &branches[..] else { return None };
@@ -153,7 +160,7 @@ impl Expression {
             ("endswith", [text]) => find(text, false, true)?,
             ("contains", [text]) => find(text, false, false)?,
             ("test", [pattern]) => Self::Find(needles(&constant(pattern)?)?),
-            // jaq folds only ASCII letters.
+            // Lowering the ASCII letters is enough, because jaq's flag `i` folds only those.
             ("test", [pattern, flags]) if constant(flags)? == "i" => {
                 let needles = needles(&constant(pattern)?.to_ascii_lowercase())?;
                 Self::Case { is_upper: false }.pipe(Self::Find(needles))
@@ -183,6 +190,7 @@ impl Expression {
     }
 }
 
+/// Returns the operator's results for a left operand that is less, equal and greater.
 fn outcomes(operator: Cmp) -> [bool; 3] {
     [-1, 0, 1].map(|left| operator.run(&left, &0))
 }

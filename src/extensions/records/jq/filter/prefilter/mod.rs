@@ -1,8 +1,10 @@
-//! Rejects records without running jq.
+//! Rejects records that a jq filter cannot match, without sending them to the child process that
+//! runs jq.
 //!
-//! jaq spends most of its time building values. A prefilter evaluates the common part of the
-//! language on the record's own bytes, and rejects a record only where jq would not match it, fail
-//! on it or warn of it. All other records go to jq, so only jq ever reports anything.
+//! jaq, the jq implementation in use, spends most of its time building values. A prefilter
+//! evaluates the common part of the language on the record's own bytes. It rejects a record only if
+//! jq would neither match it, nor fail on it, nor warn about it. All other records go to jq, so
+//! only jq ever reports anything.
 
 mod evaluate;
 mod expression;
@@ -33,6 +35,8 @@ impl Prefilter {
         Expression::of(&term, 0).map(Self)
     }
 
+    /// Whether the record certainly does not match. `numbers` locates its strings that a schema
+    /// declares numeric. With `wants_warning`, a record that jq might warn about is not rejected.
     pub(super) fn rejects(
         &self,
         record: &ConsumerRecord,

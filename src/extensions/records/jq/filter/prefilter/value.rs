@@ -1,5 +1,6 @@
-//! jq's values, borrowed from a record. `None` always means that only jq itself can compute the
-//! result.
+//! jq's values as a prefilter sees them, borrowed from a record. A prefilter evaluates a subset of
+//! jq, to reject records without running jq. A result of `None` always means that only jq itself
+//! can compute the result.
 
 use crate::jq::numbers::is_numeric_text;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,9 @@ pub(super) enum Value<'a> {
     /// The valid JSON text of an array. `Object` holds the same for an object.
     Array(&'a [u8]),
     Object(&'a [u8]),
+    /// The filter's input: the object with the record's key, value, headers and metadata.
     Record,
+    /// The object at `.headers`.
     Headers,
 }
 
