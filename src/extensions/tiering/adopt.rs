@@ -1,5 +1,9 @@
-//! Continues a tier that the metadata does not describe: after a restore, or after the metadata
-//! has gone back in a forced recovery. The objects stay where they are.
+//! Continues a tier that the metadata does not describe: after a restore, or after the metadata has
+//! gone back in a forced recovery. The objects stay where they are.
+//!
+//! A *tier* is a partition's records in the bucket, which a *manifest* lists. The metadata has a
+//! *pointer* to the manifest, and a *head* repeats that pointer in the bucket. A `Home` names the
+//! cluster and topic under which objects are stored.
 
 use super::change::PartitionTier;
 use super::{Error, Tiering};
@@ -62,7 +66,7 @@ impl Tiering {
 }
 
 /// Fails if adopting the newer `pointer` would lose records. Adoption evicts the local log, so the
-/// bucket must have the objects for the offsets that this copy has uploaded.
+/// bucket must have the objects for the offsets that this copy of the cluster has uploaded.
 pub(super) async fn check_replacement(
     tiering: &Tiering,
     store: &Store,
@@ -133,8 +137,10 @@ impl PartitionTier<'_> {
         Ok(manifest)
     }
 
-    /// Replaces a manifest that is another cluster's, or lost, by the newest one in the bucket. That
-    /// is truncated where the local log takes over, because the two may differ beyond.
+    /// Replaces a manifest that is another cluster's, or lost, by the newest one in the bucket. The
+    /// replacement is truncated where the local log takes over, because their records may differ
+    /// beyond that offset. `may_rebuild` allows rebuilding a lost manifest from the objects, which
+    /// can download the whole partition.
     pub(super) async fn rebase(
         &self,
         committed: Pointer,
@@ -149,7 +155,8 @@ impl PartitionTier<'_> {
             newer.filter(|pointer| pointer.manifest.generation > committed.manifest.generation);
         let pointer = newer.unwrap_or(committed);
         let manifest = match self.verified_manifest(&home, &pointer).await {
-            // The local log has all that is not deleted, so the tier can begin again.
+            // The manifest is lost, but the local log has every record that is not deleted, so the
+            // tier starts again empty.
             Err(Error::Remote(error)) if error.is_loss() && self.bounds.start() >= local_start => {
                 Manifest::default()
             }
@@ -164,7 +171,8 @@ impl PartitionTier<'_> {
         };
         let mut change = self.change(manifest);
         change.generation = pointer.manifest.generation + 1;
-        // The cluster that this one has left may delete any object, so local records are uploaded again.
+        // If this cluster is a clone that has moved to its own prefix, the original cluster may
+        // delete any object under the old one. So all local records are uploaded again.
         let is_leaving =
             home != self.home && self.tiering.metadata.image().state().bucket().has_left();
         change

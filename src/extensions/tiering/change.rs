@@ -1,4 +1,8 @@
 //! Builds the next manifest of a partition's tier, stores it and commits it.
+//!
+//! A *tier* is a partition's records in the bucket. Its *manifest* lists *blocks*, which are ranges
+//! of records in objects, and *index pages*, which list further entries. The metadata has a
+//! *pointer* to the manifest, and a *head* repeats that pointer in the bucket.
 
 use super::policy::ExpiryPolicy;
 use super::proof::AccessIntent;
@@ -49,7 +53,8 @@ impl<'a> PartitionTier<'a> {
         })
     }
 
-    /// Returns a target that addresses the partition's snapshot `id` instead of its tier.
+    /// Returns a copy that addresses the partition's snapshot `id` instead of its tier. A snapshot
+    /// is a copy of local records that is uploaded for a restore point.
     pub(super) fn in_snapshot(&self, id: ClusterId) -> Result<Self, Error> {
         let store = self.tiering.store()?.snapshots(self.prefix)?;
         let home = Home::new(id, self.home.topic);
@@ -65,13 +70,15 @@ impl<'a> PartitionTier<'a> {
         Objects { store: &self.store, home: &self.home, index: self.index }
     }
 
-    /// Checks that this cluster still holds the bucket. Call it before every write and deletion.
+    /// Checks that this cluster still holds the bucket, which another copy of the cluster could
+    /// have taken over. Call it before every write and deletion.
     pub(super) async fn check_claim(&self) -> Result<(), Error> {
         let intent = AccessIntent::Write(Some(self.home.topic));
         self.tiering.check_claim(self.prefix, intent).await
     }
 
-    /// Whether no other copy of the cluster objects. Check it before deleting records or manifests.
+    /// Whether deletions are allowed, which they are not while another copy of the cluster may need
+    /// the objects. Check it before deleting records or manifests.
     pub(super) async fn may_delete(&self) -> Result<bool, Error> {
         self.tiering.may_delete(self.prefix).await
     }
@@ -85,6 +92,7 @@ impl<'a> PartitionTier<'a> {
         Ok(self.store.page(&self.home, self.index, entry).await?)
     }
 
+    /// Returns a reader of the tier as it is at `pointer`.
     fn source(&self, pointer: Pointer) -> Source {
         self.tiering.remote.source(self.partition.tiered().at(pointer))
     }
@@ -96,6 +104,7 @@ impl<'a> PartitionTier<'a> {
         Ok(settled(|| source.manifest()).await?)
     }
 
+    /// Starts a draft of the next manifest from `manifest`.
     pub(super) fn change(&self, mut manifest: Manifest) -> ManifestDraft<'_> {
         manifest.track_transactions();
         let generation = self.bounds.generation() + 1;
@@ -137,7 +146,9 @@ impl ManifestDraft<'_> {
                 let is_deleted = first.end <= expiry.log_start;
                 pages += 1;
                 match self.unfold(0).await {
-                    // A lost page must not block DeleteRecords. A sweep removes its objects.
+                    // A lost page whose records are all deleted is dropped, so that it does not
+                    // block DeleteRecords. The periodic sweep for unlisted objects removes its
+                    // objects.
                     Err(Error::Remote(error)) if is_deleted && error.is_loss() => {
                         self.manifest.pop_front();
                     }

@@ -1,4 +1,9 @@
-//! Deletes the objects of deleted topics.
+//! Deletes the objects of deleted topics from the tiering bucket, once their grace period is over.
+//! Only the *keeper* does this: the one node that writes the bucket's catalog.
+//!
+//! A *head* is an object that points at a partition's manifest, for restores. A *retired* head is
+//! an earlier one that is kept for the grace period. A *receipt* is the metadata's record of a
+//! deletion, and of whether the deleted records had reached the bucket.
 
 use super::policy::GracePeriod;
 use super::sweep::inventory_of;
@@ -59,7 +64,8 @@ impl Collector {
         if !new.is_empty() {
             tiering.commit_bucket_change(Change::BeginGrace(new, clock.now())).await?;
         }
-        // While a topic has objects, a restore needs its receipt and those of its successors.
+        // Receipts are forgotten after the grace period. But while a deleted topic still has
+        // objects, a restore needs its receipt and all later ones, so those stay.
         let receipts = image.state().receipts().iter().filter(|_| is_keeper);
         let needed = receipts.clone().filter(|(id, _)| bucket.deleted().contains_key(id));
         let needed_from = needed.map(|(_, receipt)| receipt.at).min();
@@ -115,7 +121,8 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     let directory = |kind: &str| format!("{}/{kind}/{}", home.cluster, home.topic);
     // Once tiering is turned off, a partition has only retired heads.
     let retired = RetiredHead::list(store, &directory("retired")).await?;
-    // A restore stores each partition's manifest, but its head follows only in the background.
+    // A restore stores each partition's manifest, but its head follows only in the background. So
+    // the partitions are found by listing their objects, and not their heads.
     let object_sizes = store.list(&directory("topics")).await?;
     let manifest_partitions =
         object_sizes.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
@@ -132,7 +139,8 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
         };
         if let Some(pointer) = pointer {
             match objects.inventory(&pointer).await {
-                // Pages are deleted after blocks, so an earlier attempt has removed the blocks.
+                // A missing index page is no error. Pages are deleted after the blocks of records
+                // that they list, so an earlier attempt has already removed those.
                 Err(purlin_remote::Error::Missing(_)) => {}
                 inventory => inventories.push(inventory?),
             }

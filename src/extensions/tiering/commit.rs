@@ -1,4 +1,6 @@
-//! Batches the changes of log bounds from all partitions of a node into shared Raft entries.
+//! Batches the changes of log bounds from all tiered partitions of a node into shared entries of
+//! the metadata's Raft log. A partition's *bounds* are its start offsets, and the pointer to its
+//! manifest in the bucket.
 
 use super::{Error, Proposal, Quorum};
 use crate::limits::ROUNDS_MAX;
@@ -8,6 +10,7 @@ use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+/// The changes that one caller submits, and the channel for the result of their commit.
 type Job = (Vec<Advance>, oneshot::Sender<Result<(), String>>);
 
 #[derive(Debug)]
@@ -24,7 +27,7 @@ impl Default for CommitBatcher {
 }
 
 impl CommitBatcher {
-    /// Keeps one Raft entry in flight. What arrives meanwhile forms the next.
+    /// Keeps one Raft entry in flight. The changes that arrive meanwhile form the next entry.
     pub(super) async fn run(&self, metadata: &dyn Quorum) {
         let mut jobs = self.jobs.lock().await;
         let mut batch = Vec::new();
@@ -35,8 +38,8 @@ impl CommitBatcher {
         }
     }
 
-    /// Commits `advances`. Afterwards, this node's image has all that was committed before the
-    /// call, so an empty list serves as a read barrier.
+    /// Commits `advances`. Afterwards, this node's image of the metadata has all that was committed
+    /// before the call, so an empty list serves as a read barrier.
     pub(super) async fn submit(&self, advances: Vec<Advance>) -> Result<(), Error> {
         let (done, result) = oneshot::channel();
         let call = async {

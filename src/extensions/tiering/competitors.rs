@@ -1,4 +1,6 @@
-//! What a node knows of other copies of its cluster that need the same bucket.
+//! What a node knows of other copies of its cluster that need the same bucket, such as a clone that
+//! was started from copied disks. A copy that finds the bucket taken over writes a *dispute*, an
+//! object that blocks the holder's deletions.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::ClusterId;
@@ -16,12 +18,14 @@ pub(super) struct CompetingClusters(pub(crate) Mutex<DisputeState>);
 #[derive(Debug, Default)]
 pub(crate) struct DisputeState {
     pub(crate) notice_ends_at: Option<Instant>,
+    /// Whether the bucket had another copy's dispute when this node last read it.
     pub(crate) is_disputed: bool,
     /// When this node last read the bucket's dispute object.
     pub(crate) read_at: Option<Instant>,
-    /// The notice in the bucket, as this node last saw it.
+    /// The length of the notice that is stored in the bucket, as this node last saw it.
     pub(crate) stored_notice_ms: u64,
-    /// The number in this cluster's dispute, as this node last wrote or saw it.
+    /// The random number by which this cluster recognises its own dispute, as this node last wrote
+    /// or saw it.
     pub(crate) dispute_number: Option<u64>,
 }
 

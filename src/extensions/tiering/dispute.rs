@@ -1,4 +1,8 @@
-//! Keeps a copy that has taken the bucket from deleting what its original needs (decision 081).
+//! Keeps a copy of a cluster that has taken over the tiering bucket from deleting what the original
+//! cluster needs (decision 081).
+//!
+//! A cluster holds the bucket by its *claim*, a random number that it commits to its metadata and
+//! writes to the bucket. A node that finds an unknown claim is *fenced*.
 //!
 //! A copy of an idle or stopped cluster looks like a restart, and its original then looks like an
 //! outdated copy. So the keeper (the node that writes the catalog) *watches* the bucket's claim,
@@ -117,7 +121,8 @@ impl Tiering {
             (false, true) => purlin_base::error!(
                 "another copy of this cluster needs the bucket; see `purlin cluster health`"
             ),
-            // If that copy still runs, it objects again.
+            // The dispute is gone. Deletions wait for another notice, so that the other copy can
+            // write it again if it still runs.
             (true, false) => {
                 self.competitors.delay_deletions(stored_notice_ms.max(self.notice_ms()))
             }
@@ -199,8 +204,9 @@ impl Tiering {
         })
     }
 
-    /// Lets the holder of a prefix that this cluster has left delete again. After a failure, the
-    /// holder's health says how to go on.
+    /// Removes this cluster's dispute under the prefix that it has left, so that the holder can
+    /// delete again, unless the dispute has `survives_leaving`. A failure is only logged, because
+    /// the holder's health report tells the operator how to go on.
     pub(super) async fn withdraw_dispute_after_leaving(
         &self,
         store: &Store,
@@ -237,7 +243,8 @@ impl Tiering {
             .await;
             let is_keeper = self.metadata.image().bucket_keeper() == Some(self.host.node);
             let is_disputed = self.competitors.is_disputed();
-            // The end of a dispute should show in every node's health soon.
+            // Normally only the keeper reads. During a dispute every node does, so that its health
+            // report soon shows when the dispute has ended.
             let is_due = has_failed
                 || ((is_keeper || is_disputed) && self.is_watch_due(last))
                 || (is_disputed && last.elapsed() >= Duration::from_millis(BACKOFF_MS_MAX));
@@ -248,7 +255,8 @@ impl Tiering {
             let read = async {
                 self.check_claim(prefix, AccessIntent::Watch).await?;
                 self.read_dispute(store, prefix).await?;
-                // A shorter notice is not stored yet, since nodes that start now must wait too.
+                // While deletions are blocked, the stored notice is not updated. It might get
+                // shorter, and nodes that start now must wait for the longer one too.
                 if self.competitors.blocks_deletions() {
                     return Ok(());
                 }

@@ -2,7 +2,7 @@
 
 use purlin_replication::partition;
 
-/// Why a partition's tier did not change.
+/// Why a partition's tier, its records in the bucket, could not be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -14,6 +14,8 @@ pub enum Error {
     /// Another change or leader came first.
     #[error("the partition changed meanwhile")]
     Superseded,
+    /// The bucket has writes that this cluster's metadata does not know, as from a copy of the
+    /// cluster.
     #[error("the bucket is ahead of this cluster: {0}")]
     Fenced(String),
     #[error("other jobs hold the memory that a large batch needs")]
@@ -33,6 +35,7 @@ impl Error {
         matches!(self, Self::Remote(error) if !error.is_loss())
     }
 
+    /// Whether an object in the bucket is missing or corrupt.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(self, Self::Remote(error) if error.is_loss())
     }

@@ -3,6 +3,9 @@
 //! A *claim* is a random number that is committed, and then written to the bucket. A claim or a
 //! head that the current metadata lacks is therefore the work of another *history*: a copy of the
 //! cluster whose metadata has diverged from this one's.
+//!
+//! A *head* is an object that points at a partition's manifest. A *dispute* is an object with which
+//! a copy that has lost the bucket blocks the holder's deletions.
 
 use super::adopt::check_replacement;
 use super::competitors::dispute_name;
@@ -78,8 +81,9 @@ impl Tiering {
         let needs_renewal = match intent {
             AccessIntent::Read | AccessIntent::Evict | AccessIntent::Watch => false,
             AccessIntent::Probe => true,
-            // A copy that lacks the topic must lack a claim too: it cannot validate the topic's
-            // heads.
+            // The first write for a topic that is newer than the claim makes a new claim. A copy of
+            // the cluster from before the topic's creation cannot validate the topic's heads, so it
+            // must be fenced by a claim that it does not know.
             AccessIntent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
             AccessIntent::Write(_) | AccessIntent::Wait => {
                 is_older(proof.claimed_at, CLAIM_RENEW_MS)
@@ -115,8 +119,8 @@ impl Tiering {
 
 async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, purlin_remote::Error> {
     let name = format!("{prefix}/claim");
-    // This is not reported as a loss: nothing can rebuild a claim, and the download may be at
-    // fault.
+    // A corrupt claim is reported as an unavailable bucket, and not as a lost object: nothing can
+    // rebuild a claim, and the download may be at fault.
     let corrupt = || {
         purlin_remote::Error::Unavailable(format!("{name} is corrupt; if that lasts, delete it"))
     };
@@ -146,6 +150,7 @@ async fn read_our_claim(
         .ok_or_else(|| Error::Fenced("another copy of this cluster has claimed it".to_owned()))
 }
 
+/// Commits a new claim, and then writes it to the bucket in place of `stored_claim`.
 async fn claim(
     tiering: &Tiering,
     store: &Store,
@@ -163,7 +168,8 @@ async fn claim(
     Ok(ClaimProof { claimed_at: now, image, checked_at: now, failure: None })
 }
 
-/// Carries out an operator's choice, and returns its effects.
+/// Carries out an operator's choice for a bucket that is ahead or disputed: to adopt the bucket's
+/// history, or to leave for a new prefix. Returns the effects, which a dry run only describes.
 pub async fn resolve(
     tiering: &Tiering,
     choice: Resolution,

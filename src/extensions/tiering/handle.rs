@@ -1,4 +1,7 @@
-//! What a partition's task shares with the rest of the node.
+//! What the tiering task of a led partition shares with the rest of the node.
+//!
+//! The task uploads *blocks* of records to the bucket, and then writes a *head*, the object from
+//! which a restore finds them. Its periodic *sweep* deletes unused objects, and finds lost ones.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::tier::TierConfig;
@@ -21,7 +24,9 @@ pub(super) struct TaskSettings {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct TaskReport {
+    /// The size of the local records that are waiting to be uploaded.
     pub(super) pending_bytes: u64,
+    /// Since when an upload has been due without progress, on the monotonic clock.
     pub(super) due_since_ms: Option<i64>,
     pub(super) problem: Option<String>,
     /// The newest head in the bucket covers all retained records below this offset.
@@ -31,6 +36,7 @@ pub(super) struct TaskReport {
 /// A request to upload without waiting for the interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flush {
+    /// The task has yet to choose the offset up to which it uploads.
     Requested,
     /// The flush ends once the head covers this offset.
     Upto(Offset),
@@ -41,10 +47,11 @@ pub(super) struct TaskState {
     pub(super) task_settings: Mutex<TaskSettings>,
     pub(super) report: Mutex<TaskReport>,
     pub(super) flush: Mutex<Option<Flush>>,
-    /// A deletion waits for the upload of the records below this offset, so no copy lag applies to
-    /// them.
+    /// A deletion waits for the upload of the records below this offset, so the delay of
+    /// `remote.copy.lag.*` does not apply to them.
     pub(super) pending_deletion_upto: Mutex<Offset>,
-    /// The lost blocks that a verification has found. The next sweep takes them.
+    /// The lost blocks that a verification has found. The next sweep takes this list, and repairs
+    /// or reports them.
     pub(super) lost: Mutex<Option<Vec<Entry>>>,
     pub(super) wake: Arc<Notify>,
 }
@@ -68,7 +75,8 @@ impl Handle {
         }
     }
 
-    /// Returns whether everything below `end` is uploaded, and asks for that otherwise.
+    /// Returns whether everything below `end` is uploaded, and asks for that otherwise. An error is
+    /// the problem that holds up the task.
     pub(super) fn flush_upto(&self, end: Offset) -> Result<bool, String> {
         let TaskReport { uploaded, problem, .. } = self.report();
         if uploaded >= end {
@@ -79,7 +87,8 @@ impl Handle {
         problem.map_or(Ok(false), Err)
     }
 
-    /// Like [`Self::flush_upto`], but overrides a configured copy lag.
+    /// Like [`Self::flush_upto`], but overrides the delay that `remote.copy.lag.*` sets for
+    /// uploads.
     pub(super) fn flush_for_deletion(&self, end: Offset) -> bool {
         {
             let mut deletion_end = self.shared.pending_deletion_upto.lock();

@@ -25,7 +25,9 @@ impl Tiering {
         let now = self.host.clock.now();
         let state = image.state();
         let grace_ms = image.tier_settings(self.host.node, &self.host.statics()).grace_ms;
-        // A receipt is written before its topic's deletion, which can still fail.
+        // A receipt is the metadata's record of whether deleted records had reached the bucket. It
+        // is written before a topic is deleted, which can still fail, so it is ignored while the
+        // topic exists.
         let done = state
             .receipts()
             .iter()

@@ -1,9 +1,9 @@
-//! The uploads that restore points have ordered from this node, as one job for each topic.
+//! The uploads that restore points have ordered from this node, as one job for each topic. A
+//! *restore point*, or *point*, is a state in the bucket to which topics can be restored.
 //!
 //! A job ends with its point, unless the keeper (the node that takes the points) has detached it
 //! for being too slow. It then continues for as long as the keeper polls it, and later points leave
-//! its
-//! topic out.
+//! its topic out.
 
 use crate::limits::POINT_ABANDONED_MS;
 use purlin_base::env::spawn;
@@ -22,7 +22,8 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct UploadResult {
     pub saved: Saved,
-    /// Whether compaction had left gaps in the records that its snapshot gained.
+    /// Whether compaction had left gaps in the records that this upload added to the partition's
+    /// snapshot, the copy of its local records that is made for restore points.
     pub has_gaps: bool,
 }
 
@@ -99,7 +100,8 @@ impl Jobs {
         self.0.lock().iter().filter(|(_, job)| is_running(job)).map(|(topic, _)| *topic).collect()
     }
 
-    /// Lets a job outlast its point. Returns its outcome, once it has one.
+    /// Records that the keeper has polled a job, which lets the job outlast its point. Returns its
+    /// outcome, once it has one.
     pub(super) fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
         let mut jobs = self.0.lock();
         let Some(job) = jobs.get_mut(&topic).filter(|job| job.point == point) else {

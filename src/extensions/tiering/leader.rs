@@ -1,4 +1,10 @@
 //! The task that uploads, evicts and expires one partition's records during one leader epoch.
+//!
+//! The *tier* is the partition's records in the bucket, in *blocks* that a *manifest* lists. The
+//! metadata has a *pointer* to the manifest, and each new manifest has the next *generation*. A
+//! *head* repeats the pointer in the bucket, for restores. A *retired* head is kept for the grace
+//! period after records were dropped. To *evict* is to delete local records that the tier has. A
+//! *sweep* deletes *orphans*, the objects that no manifest needs, and finds lost blocks.
 
 use super::change::PartitionTier;
 use super::handle::{Flush, Handle, TaskSettings, TaskState};
@@ -82,6 +88,7 @@ struct LeaderTask {
     shared: Arc<TaskState>,
     task_settings: TaskSettings,
     schedule: Schedule,
+    /// Where the first record that is not uploaded lies in the segment files, cached between scans.
     position: Option<SegmentPosition>,
     published: Option<PublishedManifest>,
     /// The objects that the last commit has dropped. They are deleted once its head is written.
@@ -89,15 +96,16 @@ struct LeaderTask {
     swept_at: Instant,
     /// An upper bound on the time between sweeps, which is lowered while orphans are likely.
     sweep_within_ms: u64,
-    /// Whether a commit is needed because orphans of the next generation cannot be swept before it.
+    /// Whether a manifest must be committed even if nothing has changed. A sweep has found orphans
+    /// of the next generation, which it may delete only once that generation is committed.
     needs_commit: bool,
     rebuild_failed_at: Option<Instant>,
     /// Whether deleted records are waiting for the end of their grace period.
     has_retired: bool,
     /// Whether deletions were put off because another copy of the cluster may need the objects.
     is_sweep_deferred: bool,
-    /// Whether objects attached from another cluster are deleted too. Unlike the other configs,
-    /// this still applies once tiering is turned off.
+    /// Whether objects that a restore has taken over from another cluster are deleted too. Unlike
+    /// the other configs, this still applies once tiering is turned off.
     deletes_attached: bool,
 }
 
@@ -129,7 +137,8 @@ impl LeaderTask {
                 }
                 Err(error) => {
                     self.sweep_within_ms = self.sweep_within_ms.min(EARLY_SWEEP_MS);
-                    // Reads are probed only after a repeated failure.
+                    // After a repeated failure of the bucket, the task also tests whether the
+                    // partition's remote records can still be read.
                     if error.is_unavailable() && backoff.attempts() > 0 {
                         Box::pin(partition.tiered().probe_reads()).await;
                     }
@@ -186,7 +195,8 @@ impl LeaderTask {
                 SingleLayer(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
             self.deletes_attached =
                 REMOTE_DELETE_ATTACHED.get(&topic_configs) && !image.state().bucket().has_left();
-            // A nonzero grace period leaves deletions to the sweeps, which can put them off.
+            // While another copy of the cluster may need the objects, the grace period is at least
+            // 1 ms. That leaves all deletions to the sweeps, which can put them off.
             let grace_ms_min = u64::from(tiering.competitors.blocks_deletions());
             self.task_settings.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
             let is_mirrored = image.state().mirrors().is_mirrored(topic.id);
@@ -209,7 +219,8 @@ impl LeaderTask {
             .flush
             .lock()
             .take_if(|flush| matches!(*flush, Flush::Upto(end) if end <= uploaded));
-        // A bucket that refuses to list or delete must not stop uploads.
+        // An error is returned only after the upload below, because a bucket that refuses to list
+        // or delete must not stop uploads.
         let swept = match self.evict_and_sweep(&tier, &local).await {
             Ok(true) => return Ok(true),
             result => result.map(drop),
@@ -226,8 +237,10 @@ impl LeaderTask {
             pending_bytes: local.pending_bytes,
         };
 
-        // Without a head, an older copy that adopts the bucket would use the deleted offsets again.
-        // A mirror takes its offsets from its source, and a pointer would keep it from copying afresh.
+        // A partition that was emptied before its first upload still gets a head. Otherwise, an
+        // older copy of the cluster that adopts the bucket would use the deleted offsets again. A
+        // mirrored topic gets none: it takes its offsets from its source, and a pointer would keep
+        // it from copying afresh.
         let is_emptied = local.start > Offset::ZERO && local.pending_bytes == 0;
         let needs_head =
             is_emptied && bounds.pointer().is_none() && !config.copy_disabled && !is_mirrored;
@@ -248,6 +261,7 @@ impl LeaderTask {
         swept.map(|()| false)
     }
 
+    /// Examines the local log, and returns its state with the upload that is due, if any.
     async fn scan(
         &mut self,
         tiering: &Tiering,
@@ -280,7 +294,8 @@ impl LeaderTask {
             *self.shared.flush.lock() = Some(Flush::Upto(local.copy_upto));
         }
         let interval_ms = match *self.shared.flush.lock() {
-            // A flush that only waits for its head must not upload the records since.
+            // A flush uploads at once, but only while some of its records are not uploaded. If it
+            // only waits for the head, newer records keep their usual interval.
             Some(Flush::Upto(end)) if end > uploaded => 0,
             _ if has_restore_points => {
                 interval_with_restore_points(self.task_settings.upload_interval_ms)
@@ -295,6 +310,8 @@ impl LeaderTask {
         Ok((local, upload))
     }
 
+    /// The step for a topic whose tiering is off: it removes the pointer, and then sweeps the
+    /// objects. Returns whether another step is needed.
     async fn turn_off(
         &mut self,
         tiering: &Tiering,
@@ -320,11 +337,13 @@ impl LeaderTask {
         let _round = tiering.begin_round(partition.topic_id()).await;
         if bounds.pointer().is_some() || std::mem::take(&mut self.needs_commit) {
             if held_from(tiering, partition).max(bounds.start()) < bounds.log_start {
-                // Dead letters are still held. `Superseded` is retried soon, and is not reported.
+                // The tier still has dead letters that must not be deleted yet, so it stays.
+                // `Superseded` is retried soon, and is not reported.
                 return Err(Error::Superseded);
             }
             if let Err(fenced @ Error::Fenced(_)) = tiering.store() {
-                // A new generation could hide that the bucket is ahead.
+                // Nothing is committed while another copy of the cluster has the bucket, because a
+                // new generation could hide that the bucket is ahead.
                 return Err(fenced);
             }
             self.published = None;
@@ -504,7 +523,8 @@ impl LeaderTask {
         upload: Option<Upload>,
     ) -> Result<bool, Error> {
         if tier.bounds.pointer().is_none() && tier.bounds.generation() > 0 {
-            // Tiering was turned off and on. A new head would hide that the last one is not retired yet.
+            // Tiering was turned off and on. The old heads are dealt with first, because a new head
+            // would hide that the last one is not retired yet.
             let heads = tier.store.list(&tier.home.heads(tier.index)).await?;
             remove_old_heads(tier, heads.into_keys().collect()).await?;
         }
@@ -572,7 +592,8 @@ impl LeaderTask {
     }
 }
 
-/// The offset from which dead letters hold back deletion.
+/// The offset from which the records of a dead-letter topic must not be deleted yet. It is the
+/// maximum offset if there is no such limit.
 fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
     let host = &tiering.host;
     let image = tiering.metadata.image();
@@ -580,7 +601,8 @@ fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
     topics.held_from(partition).unwrap_or(Offset(i64::MAX))
 }
 
-/// Applies local retention to what the published `pointer` covers, unless it finds lost blocks.
+/// Applies local retention to what the published `pointer` covers, unless it finds that blocks for
+/// those records are lost. Then it evicts nothing, and returns those blocks.
 async fn evict(
     tier: &PartitionTier<'_>,
     pointer: Pointer,

@@ -1,4 +1,5 @@
-//! Converts one JSON value for a primitive column, by the rules of `produce --schema`.
+//! Converts one JSON value for a primitive column of a table, by the same rules as `purlin produce
+//! --schema`.
 
 use super::tokens::{Kind, Value};
 use crate::files::{Leaf, Storage};
@@ -12,15 +13,17 @@ const DAY_MICROS: i128 = 86_400_000_000;
 /// What a record's schema adds to a column's type about how to read a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ParseMode {
+    /// The column's type alone decides how the value is read.
     Plain,
     /// A string column takes any value: a string's content, and otherwise JSON.
     Text,
     /// A string column takes JSON, in which strings keep their quotes.
     Json,
-    /// A number for a date or time is in units of this many nanoseconds. The other readings accept
-    /// a date or time only as text.
+    /// A number for a date or time is in units of this many nanoseconds. The other modes accept a
+    /// date or time only as text.
     Unit(u64),
-    /// A `float` in a `double` column, which must equal one that was stored before widening.
+    /// The schema says `float`, and the column is a `double`. The value is parsed as a `float`
+    /// first, so that it equals the same value stored before the column was widened.
     Float,
     /// The key of a map, which is a string whatever its type.
     Key,
@@ -45,18 +48,20 @@ impl ParseMode {
     }
 }
 
-/// Whether a value is an empty cell of a CSV file, in a column that has no empty value.
+/// Whether a value is a blank string, such as an empty cell of a CSV file, in a column whose type
+/// has no empty value. It is then stored as null.
 #[inline]
 pub(super) fn is_empty_cell(kind: &Type, value: Value<'_>) -> bool {
     !is_verbatim(kind) && value.kind() == Kind::String && value.text().trim().is_empty()
 }
 
+/// Whether a JSON string for this type is taken as it is, without trimming white space.
 fn is_verbatim(kind: &Type) -> bool {
     matches!(kind, Type::String | Type::Binary | Type::Fixed(_))
 }
 
-/// The stored form of a value, in its own text or in `buffer`. The error says what was expected.
-/// Sets `is_truncated` if nanoseconds are lost.
+/// Returns the bytes that are stored for `value`, borrowed from its JSON text or from `buffer`. The
+/// error says what was expected. Sets `is_truncated` if nanoseconds are lost.
 pub(super) fn convert<'a>(
     leaf: &Leaf,
     parse_mode: ParseMode,
@@ -147,7 +152,8 @@ fn time(
     }
 }
 
-/// The nanoseconds of a text such as `1767225600000 ms`. jq's `todate` would round them.
+/// Parses a number with a unit, such as `1767225600000 ms`, to nanoseconds. This form lets a jq
+/// transform name a number's unit without calling `todate`, which would round it.
 fn with_unit(text: &str) -> Option<i128> {
     match text.split_once(' ')? {
         (number, "d") => integer(number)?.checked_mul(Temporal::Date.unit_nanos()),
@@ -161,10 +167,11 @@ fn with_unit(text: &str) -> Option<i128> {
 
 fn iso_8601(temporal: Temporal, text: &str) -> Option<i128> {
     match temporal {
-        // The standard would read the quoted number "120000" as noon.
+        // A quoted number is refused, because ISO 8601 would read "120000" as noon.
         Temporal::Time(_) | Temporal::LocalTimestamp(_) if text.parse::<u64>().is_ok() => None,
         Temporal::Timestamp(_) => temporal.parse_nanos(text),
-        // Debezium's `isostring` adds this to values that have no zone.
+        // A final `Z` is ignored, because Debezium's `isostring` mode adds it to values that have
+        // no zone.
         _ => temporal.parse_nanos(text.strip_suffix('Z').unwrap_or(text)),
     }
 }

@@ -1,4 +1,5 @@
-//! Proposes `columns` from a sample of JSON. A person decides: the sinks never guess a type.
+//! Proposes a value for a table sink's setting `columns` from a sample of JSON records, for `purlin
+//! connect check` to print. The user reviews it, because the sinks never guess a type.
 
 use super::string_profile::StringProfile;
 use super::tokens::{Kind, Tokens, Value};
@@ -15,14 +16,15 @@ enum SampledType {
     Nothing,
     /// The types that all values fit, best first. There are none for a mixture.
     Primitive(Vec<Type>, StringProfile),
-    /// Only empty cells, which fit every type.
+    /// Only blank strings, such as the empty cells of a CSV file, which fit every type.
     Blank,
     List(Box<SampledType>),
     Object(Vec<(String, SampledType)>),
 }
 
 /// A line of TOML with which every object of the sample converts. It omits members that are always
-/// null, or of several kinds, so those go to `_rest`. `None` if no member is left.
+/// null, or of several kinds, so those go to `_rest`, the column for members that have no column of
+/// their own. `None` if no member is left.
 ///
 /// `is_text` means that the rows have only strings, as those from CSV do, so a quoted value may
 /// still be a number or a boolean.
@@ -114,9 +116,11 @@ impl SampledType {
     }
 }
 
+/// The primitive types that `value` fits, best first.
 fn candidates(value: Value<'_>) -> Vec<Type> {
     let text = value.text();
-    // The parsers also take compact forms, which ids resemble.
+    // A dash is required after the year, because the parsers also accept compact forms such as
+    // `20260101`, which could be an id.
     let parses_as =
         |temporal: Temporal| text.get(4..5) == Some("-") && temporal.parse_nanos(text).is_some();
     let all = match value.kind() {

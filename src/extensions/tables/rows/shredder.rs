@@ -1,4 +1,5 @@
-//! Splits a record into cells, and gives nested values their levels.
+//! Splits a record into the *cells* of a table row, each with its Parquet definition and repetition
+//! levels. A cell is one value or null of a *leaf*, which is a primitive column.
 
 use super::Envelope;
 use super::plan::{Members, Node, NodeKind, Plan, Root};
@@ -25,19 +26,22 @@ const NANOSECONDS_TRUNCATED: &str = "nanoseconds are cut, since a table stores m
 pub(super) struct Scratch {
     /// Where each leaf's last value is in the row.
     byte_ranges: Vec<Option<Range<usize>>>,
-    /// A stack of the indexes of the values that the enclosing objects have yet to write.
+    /// A stack of the token indexes of the JSON values that the enclosing objects have yet to
+    /// write. The index 0 stands for a missing member.
     pending: Vec<usize>,
     /// The stored keys of one map, as ranges of `key_bytes`, with their indexes.
     keys: Vec<(Range<usize>, usize)>,
     key_bytes: Vec<u8>,
     value: Vec<u8>,
+    /// The JSON for the column `_rest`: an object with the members that have no column.
     rest: Vec<u8>,
     /// The warning of each leaf, or `None` once it has been reported.
     warnings: BTreeMap<usize, Option<String>>,
 }
 
 impl Scratch {
-    /// Starts with a warning if values of these fields will be left out.
+    /// Creates the buffers. If `dropped` names any columns, they start with a warning that the
+    /// values for those columns are left out.
     pub(super) fn with_dropped_warning(dropped: &[String]) -> Self {
         let warning = format!(
             "the values of {dropped:?} are left out, because another engine has dropped those columns; \
@@ -125,7 +129,8 @@ impl<'a> Shredder<'a> {
                 let value = plan.label.as_ref().map_or(value, |label| unlabelled(value, label));
                 self.object(&plan.members, value, Levels::default(), &Path::Root)?;
             }
-            // A labelled record is in a union with null.
+            // The value must be an object. Null is allowed only if the plan has a label, which
+            // means that the record's Avro type is a union with null.
             (Root::Object, kind) if kind != Kind::Null || plan.label.is_none() => {
                 return Err(format!("expected an object, found {}", value.describe()));
             }
@@ -270,6 +275,7 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
+    /// Adds a member that has no column to `_rest`, or fails if the table has no such column.
     fn undeclared(
         &mut self,
         key: Value<'_>,
@@ -369,6 +375,7 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
+    /// Writes a column that the sink fills itself, such as the record's topic, offset or key.
     fn reserved(
         &mut self,
         column: ReservedColumn,
@@ -470,6 +477,8 @@ fn item_levels(levels: Levels, index: usize, depth: u8) -> Levels {
     Levels { definition: levels.definition + 1, repetition }
 }
 
+/// Unwraps an object that JSON has wrapped under `label`, the name of its branch in an Avro union.
+/// Any other value is returned as it is.
 fn unlabelled<'a>(value: Value<'a>, label: &str) -> Value<'a> {
     if value.kind() != Kind::Object {
         return value;

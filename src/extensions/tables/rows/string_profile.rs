@@ -1,13 +1,15 @@
-//! Detects whether the strings of a column spell numbers or booleans, to propose its type.
+//! Detects whether the strings of a column spell numbers or booleans in a sample of records, so
+//! that `purlin connect check` can propose the column's type.
 //!
 //! Codes such as `007` and `+4930123` stay strings, because a number would lose their form.
 
 use crate::types::Type;
 use purlin_schema::parse_float;
 
-/// Fractions of varying length are amounts up to this scale, and measurements beyond it.
+/// If the number of digits after the point varies, a column with at most this many is proposed as a
+/// decimal, as for amounts of money. A column with more is proposed as a `double`.
 const AMOUNT_SCALE_MAX: usize = 4;
-/// A proposed precision leaves room for values that are so many digits longer than the sample's.
+/// A proposed precision leaves room for values that are this many digits longer than the sample's.
 const SPARE_DIGITS: usize = 4;
 
 /// A summary of the strings that a column has in the sample.
@@ -35,7 +37,8 @@ impl StringProfile {
         let digits = text.strip_prefix('-').unwrap_or(text);
         let (mantissa, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, ""));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        // JSON's grammar has no plus and no leading zero. `12e3` is more often a code.
+        // A number must be valid JSON, which excludes a leading plus or zero. An exponent counts
+        // only with a sign or after a fraction, because a string like `12e3` is more often a code.
         let is_number = serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
             && parse_float::<f64>(text).is_ok_and(f64::is_finite)
             && (exponent.is_empty() || !fraction.is_empty() || exponent.starts_with(['+', '-']));
@@ -47,8 +50,9 @@ impl StringProfile {
         self.whole_digits = self.whole_digits.max(whole.len());
     }
 
-    /// The type that the strings spell, if any. Unless `is_text`, the producer has chosen the
-    /// quotes, so only decimals of a fixed scale are taken for numbers.
+    /// The type that the strings spell, if any. `is_text` means that the source has only strings,
+    /// as CSV does. Otherwise the producer has quoted the values on purpose, so only decimals of a
+    /// fixed scale are taken for numbers.
     pub(super) fn kind(&self, is_text: bool) -> Option<Type> {
         let Some((least, scale)) = self.scales else {
             return (self.has_booleans && is_text).then_some(Type::Boolean);

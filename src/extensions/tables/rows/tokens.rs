@@ -1,13 +1,14 @@
 //! JSON as a flat list of tokens, which is reused from record to record.
 //!
-//! `serde_json` would pass numbers through floats, or scan nested values once for each level.
-//! `jiter` took 1.2 to 1.3 times as long on records of short fields, and refuses very long
-//! integers.
+//! This is a parser of its own, because `serde_json` would pass numbers through floats, or scan
+//! nested values once for each level. The crate `jiter` took 1.2 to 1.3 times as long on records of
+//! short fields, and refuses very long integers.
 
 use purlin_base::encoding::text_without_bom;
 use purlin_schema::shortened;
 
 const DEPTH_MAX: usize = 256;
+/// The most characters of a value that an error message quotes.
 const QUOTED_CHARS_MAX: usize = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,12 +76,13 @@ impl<'a> Value<'a> {
         &self.tokens.list[self.index]
     }
 
-    /// Identifies the value within its text, in order. Only the whole text has 0.
+    /// The index of the value's token. Indexes follow the order of the text, and the root value has
+    /// 0.
     pub(super) fn index(self) -> usize {
         self.index
     }
 
-    /// Another value of the same text.
+    /// The value whose token has `index`, in the same parsed text.
     pub(super) fn at(self, index: usize) -> Self {
         Self { index, ..self }
     }
@@ -174,7 +176,8 @@ impl Parser<'_> {
         self.bytes[self.at..].starts_with(word.as_bytes()).then(|| self.at += word.len())
     }
 
-    /// Adds the token that ends here, as one that contains no others.
+    /// Adds a token from `start` to the current position. For an array or object, `container`
+    /// corrects its `end` and `next` later.
     #[inline(always)]
     fn push(&mut self, kind: Kind, start: usize, unescaped: (u32, u32)) {
         let start = start as u32;
@@ -258,7 +261,8 @@ impl Parser<'_> {
         Some(())
     }
 
-    /// Reads a string again from its `content`, and returns its position in `Tokens::unescaped`.
+    /// Decodes a string that has escapes, starting at `content`, the byte after its opening quote.
+    /// Returns the range of the result in `Tokens::unescaped`.
     fn unescape(&mut self, content: usize) -> Option<(u32, u32)> {
         self.at = content;
         let first = self.tokens.unescaped.len();
@@ -304,14 +308,15 @@ impl Parser<'_> {
     }
 }
 
-/// The bytes before the first quote, backslash or control character.
+/// The number of bytes before the first quote, backslash or control character.
 #[inline(always)]
 fn plain_length(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 0xff;
     let mut length = 0;
     while let Some(word) = bytes[length..].first_chunk() {
         let word = u64::from_le_bytes(*word);
-        // Each subtraction sets the top bit of the first ASCII byte that is too small for it.
+        // Eight bytes are tested at once. A subtraction underflows, and so sets a byte's top bit,
+        // at a control character, or at a quote or backslash that the XOR has turned into 0.
         let borrows = word.wrapping_sub(ONES * 0x20)
             | (word ^ (ONES * b'"' as u64)).wrapping_sub(ONES)
             | (word ^ (ONES * b'\\' as u64)).wrapping_sub(ONES);

@@ -1,8 +1,10 @@
-//! Follows an `ALTER TABLE` in the source of an upsert table. This module does no I/O.
+//! Follows an `ALTER TABLE` in the source database whose change events an upsert sink applies. This
+//! module does no I/O.
 //!
-//! The source then truncates the table, and sends it again. No row survives that, so any column can
-//! be dropped. If the settings contradict the new columns, the pipeline stops, and tells the user
-//! what to change.
+//! After an alteration, the source sends a truncation event, and then all rows again. A truncation
+//! *covers* the events that precede it in the source. No row survives it, so any column can be
+//! dropped. If the settings contradict the new columns, the pipeline stops, and tells the user what
+//! to change.
 
 use super::options::Options;
 use crate::types::{Field, ReservedColumn, Schema, Type};
@@ -10,7 +12,7 @@ use purlin_pipelines::Record;
 use purlin_pipelines::columns::Alteration;
 use purlin_pipelines::events::{Event, Object, SourcePosition};
 
-/// What the table tells about the truncations in a write.
+/// What the sink knows of its table that decides how the truncations in a write are handled.
 #[derive(Clone, Copy)]
 pub(super) struct TruncationStatus<'a> {
     /// Whether an applied truncation covers a record, which is then dropped.
@@ -26,6 +28,7 @@ impl TruncationStatus<'_> {
 
 /// The truncation after which a table has new columns.
 pub(super) struct SourceReload<'a> {
+    /// The index of the truncation among the records of the write.
     pub(super) index: usize,
     pub(super) alteration: Alteration,
     source_position: SourcePosition<'a>,
@@ -68,15 +71,16 @@ fn source_position_of(record: &Record) -> Option<SourcePosition<'_>> {
     Event::of(&Object::parse(record.value.as_deref()?).ok()?).ok()??.source_position
 }
 
-/// The names of the columns that values fill.
+/// The names of the columns that are filled from a record's value, unlike the reserved ones, such
+/// as `_topic`.
 pub(super) fn value_column_names(fields: &[Field]) -> Vec<&str> {
     let names = fields.iter().map(|field| field.name.as_str());
     names.filter(|name| ReservedColumn::named(name).is_none()).collect()
 }
 
 /// Fails if the settings keep the table from following the alteration. If a schema describes the
-/// source (`is_described`), the columns of `table` follow automatically. `row` is `None` for a
-/// truncation.
+/// source (`is_described`), the columns of `table` follow automatically. `row` is the row of the
+/// event that reports the alteration, or `None` if that is a truncation.
 pub(super) fn check(
     options: &Options,
     table: Option<&Schema>,
@@ -117,7 +121,8 @@ pub(super) fn check(
         else {
             continue;
         };
-        // A type that the source's column has never had is the user's choice.
+        // A change is demanded only if the column has one of the source column's former types. Any
+        // other type is the user's own choice.
         let is_old = retyping.from.iter().any(|old| old.iceberg.parse().as_ref() == Ok(kind));
         if is_old && !kind.can_hold(&new) {
             needs_new_table |= !new.can_hold(kind);
@@ -127,7 +132,8 @@ pub(super) fn check(
             ));
         }
     }
-    // For a table without a key, the user has chosen one.
+    // The setting `key` must match the source's key. If the source table has none, any key that the
+    // user has chosen is accepted.
     if let Some(key) = alteration.table.as_ref().map(|table| &table.key)
         && !key.is_empty()
         && !options.key.is_empty()

@@ -11,7 +11,8 @@ pub(super) fn query(sql: &str) -> String {
     format!("query in DuckDB: {sql}")
 }
 
-/// Describes the columns that the sample would leave, and the records that do not fit them.
+/// Describes the columns that the table would have after the sample of records was written, and the
+/// records that do not fit them.
 pub(super) async fn columns(
     mapper: &mut Mapper,
     context: &Context,
@@ -47,14 +48,17 @@ pub(super) async fn columns(
     Ok(lines)
 }
 
-/// Drafts the table's format from the sample and the topics' latest schemas, without writing.
+/// Works out the table's schema and partitions from the sample and the topics' latest schemas,
+/// without writing.
 async fn dry_run(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
     if !has_own_schemas(context) {
         return mapper.prepare_source(&None).await;
     }
     mapper.prepare(&context.sample).await.map_err(into_pipeline_error)?;
     for topic in &context.topics {
-        // A topic need not have a subject of the usual name, or one that this user may read.
+        // A topic without sampled records contributes the latest schema of its registry subject. A
+        // failure to read that is ignored, because a topic need not have a subject of the usual
+        // name, or one that this user may read.
         if !context
             .sample
             .iter()
@@ -68,6 +72,8 @@ async fn dry_run(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
     Ok(())
 }
 
+/// Suggests the setting `spark_compatible`, if it is not set and the table has, or may get, a
+/// column whose name Spark cannot read.
 fn spark_proposal(mapper: &Mapper) -> Option<String> {
     let name = ReservedColumn::Partition.name();
     let has_column = mapper.format().is_none_or(|format| format.schema().named(name).is_some());

@@ -1,4 +1,4 @@
-//! Converts the records of one write to rows, on several threads.
+//! Converts the records of one write to a table sink into rows, on several threads.
 
 use super::fatal;
 use super::mapper::{Format, RowValidator, Source};
@@ -17,6 +17,7 @@ const THREADS_MAX: usize = 4;
 static THREADS: LazyLock<usize> =
     LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX));
 
+/// A converter for each schema that the values of records have.
 pub(super) type Converters = BTreeMap<Source, Converter>;
 
 /// Consecutive records that one thread converts, together with the results.
@@ -69,8 +70,8 @@ fn split(records: &[Record]) -> Vec<RecordChunk<'_>> {
                 records: &records[start..=index],
                 start,
                 converters: BTreeMap::new(),
-                // This thread allocates the buffer. Otherwise glibc would keep freed rows in each
-                // worker's arena.
+                // The buffer is allocated here, on the calling thread. Otherwise glibc would keep
+                // freed rows in each worker's arena.
                 rows: Batch::with_capacity(bytes + CHUNK_BYTES),
                 rejected: Vec::new(),
                 is_complete: false,

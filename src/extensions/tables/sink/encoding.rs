@@ -1,4 +1,5 @@
-//! Encodes a row group on another thread, while the runner collects the next one.
+//! Encodes a Parquet row group on another thread, while the *runner*, the task that runs the
+//! pipeline, collects the next one.
 
 use super::fatal;
 use crate::files::{self, EncodedGroup, RowGroup};

@@ -1,4 +1,7 @@
-//! The `iceberg` sink.
+//! The `iceberg` sink, which appends or upserts a pipeline's records into an Iceberg table.
+//!
+//! An instance *claims* the table before it writes, which fences the pipeline's earlier instances.
+//! *Upkeep* is the maintenance between commits: merging files, and expiring snapshots.
 
 use super::alterations::TruncationStatus;
 use super::mapper::{Mapper, has_own_schemas};
@@ -19,6 +22,7 @@ use purlin_pipelines::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The default memory limit of the index from keys to rows, which upserts need.
 const INDEX_BYTES_DEFAULT: u64 = 256 << 20;
 
 pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
@@ -115,7 +119,8 @@ impl SinkConnector for Connector {
                 merger: Merger::new(context.report.clone()),
             };
             let table = self.location.load(&context.pipeline).await?;
-            // Settings that do not fit the table must not fence a working instance.
+            // The settings are checked against the table before it is claimed, so that bad settings
+            // do not fence a working instance.
             if let Some(table) = &table {
                 adopt(&mut writer.mapper, table)?;
             }
@@ -157,6 +162,7 @@ impl Destination for Table {
     }
 }
 
+/// Makes the mapper continue from the table's schema and partition spec.
 fn adopt(mapper: &mut Mapper, table: &Table) -> Result<(), Error> {
     mapper.adopt(table.schema(), Some(table.spec()), table.last_column_id())
 }
@@ -169,7 +175,8 @@ struct Writer {
     mapper: Mapper,
     /// The table. It is `None` until a record supplies the columns with which to create it.
     table: Option<Table>,
-    /// The offsets after the records that gave no row before the table existed.
+    /// The offsets that were reached while the table did not exist, because no record had given a
+    /// row. The table's first commit stores them.
     uncommitted_bookmarks: BTreeMap<Partition, Bookmark>,
     files: OpenFiles,
     upserts: Option<Upserts>,
@@ -354,14 +361,17 @@ impl Sink for Writer {
             }
             let mut has_more = false;
             if self.settings.policy.maintains {
-                // This adds a snapshot, so it waits for proof that the outage is over.
+                // Giving up the files that a failure has left takes a new epoch, which adds a
+                // snapshot. So it waits until a commit shows that the outage is over, or until the
+                // last upkeep.
                 if has_committed || is_last {
                     table.abandon_orphans().await?;
                 }
                 has_more = self.merger.step(table, self.upserts.as_ref()).await?;
                 has_more |= table.upkeep(is_last && !has_more).await?;
             } else if !self.settings.location.has_catalog() {
-                // Each version repeats the whole history, and no other engine deletes them.
+                // Old metadata files are deleted even with `maintain = false`. Each repeats the
+                // whole history, and without a catalog nothing else deletes them.
                 table.prune().await;
             }
             if let Some(warning) = table.take_warning() {

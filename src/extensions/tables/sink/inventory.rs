@@ -37,7 +37,8 @@ impl FileInventory {
         let (mut data, deletes): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|file| file.content == Content::Data);
         data.sort_dyn_by_key(|file| file.sequence);
-        // Most delete files name one data file, and need no comparison with the others.
+        // Delete files are indexed by the single data file that they name, as most do. Only the
+        // rest, under `None`, must be compared with every data file.
         let mut by_target: BTreeMap<Option<&[u8]>, Vec<Arc<LiveFile>>> = BTreeMap::new();
         for delete in &deletes {
             let single = delete.targets.as_ref().filter(|(lower, upper)| {

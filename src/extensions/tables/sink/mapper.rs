@@ -2,6 +2,10 @@
 //!
 //! A batch is converted against a draft of the schema. The draft counts only once the batch is
 //! accepted, so a bad record never adds a column.
+//!
+//! A `Source` is the schema of a record's value, whereas the *source table* is the database table
+//! whose change events an upsert sink applies. After an `ALTER TABLE`, that table is *reloaded*: a
+//! truncation event *covers*, and so voids, all earlier events, and the rows are sent again.
 
 use super::alterations::{self, SourceReload, TruncationStatus};
 use super::conversion::{Converters, convert, envelope_of};
@@ -22,7 +26,8 @@ use std::sync::Arc;
 /// Caching more record schemas than this forces a commit, after which the cache is cleared.
 const SOURCES_MAX: usize = 256;
 
-/// The schema of a record's value. `None` stands for `subject`, or else for plain JSON.
+/// The schema of a record's value. `None` stands for the latest schema of the setting `subject`, or
+/// for plain JSON if that is not set.
 pub(super) type Source = Option<Arc<WriterSchema>>;
 
 /// The schema, partition spec and key with which rows and files are written.
@@ -53,7 +58,7 @@ impl Format {
     }
 }
 
-/// See [`Format::label`].
+/// Hashes the columns of `schema`, for [`Format::label`].
 pub(super) fn label_of(schema: &Schema) -> String {
     let hash = digest(&SHA256, schema.to_json()["fields"].to_string().as_bytes());
     format!("{:012x}", hash.as_ref()[..6].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
@@ -69,6 +74,7 @@ pub(super) struct Mapper {
     accepted: Option<Arc<Format>>,
     draft: Option<Arc<Format>>,
     last_column_id: i32,
+    /// The columns that each record schema calls for.
     wanted: BTreeMap<Source, WantedColumns>,
     /// A converter to the newest format for each record schema whose columns that format has.
     converters: Converters,
@@ -104,6 +110,7 @@ impl Mapper {
         self.registry.as_ref().ok_or_else(|| fatal("the schema registry cannot be used"))
     }
 
+    /// Fetches the latest schema of a registry subject.
     pub(super) async fn latest(&self, subject: &str) -> Result<Source, Error> {
         let version = self.registry()?.version(subject, Selector::Latest, false).await?;
         Ok(Some(Arc::new(WriterSchema { id: SchemaId::Id(version.id), message: Vec::new() })))
@@ -170,7 +177,7 @@ impl Mapper {
         self.draft.as_ref().or(self.accepted.as_ref())
     }
 
-    /// Drafts a format that holds `records`.
+    /// Drafts a format that has the columns that `records` need.
     pub(super) async fn prepare(&mut self, records: &[Record]) -> Result<(), WriteError> {
         self.prepare_for(records, TruncationStatus::NEW).await
     }
@@ -212,8 +219,8 @@ impl Mapper {
         self.draft_for(&sources, reload).await
     }
 
-    /// Fails if the source's key has changed. A table that has other sources keeps its old key,
-    /// under which all later events would be rejected.
+    /// Fails if the source's key has changed. A table that other pipelines also write to keeps its
+    /// old key, under which all later events would be rejected.
     fn require_same_key(&self, wanted: &WantedColumns) -> Result<(), String> {
         let follows = self.options.follows_key() && wanted.is_described();
         let Some(format) = self.format().filter(|_| follows) else { return Ok(()) };
@@ -329,7 +336,8 @@ impl Mapper {
                 self.schema_after_reload(&self.wanted[source], alteration).map_err(stop(*index))?;
             changed = Some((*index, schema));
         }
-        // A dropped column's id is not used again.
+        // New columns get ids above every id that was ever assigned, so that none reuses that of a
+        // dropped column.
         let highest_id = self.format().map_or(0, |format| format.schema().highest_field_id());
         let last_id = self.last_column_id.max(highest_id);
         for &(index, source) in sources {
@@ -394,10 +402,12 @@ impl Mapper {
         }
     }
 
+    /// Whether so many record schemas are cached that the sink must commit.
     pub(super) fn is_full(&self) -> bool {
         self.wanted.len() > SOURCES_MAX
     }
 
+    /// Clears the caches of record schemas after a commit, if they are full.
     pub(super) fn committed(&mut self) {
         if self.is_full() {
             self.wanted.clear();
@@ -412,7 +422,8 @@ impl Mapper {
 
     fn converter(&mut self, source: &Source) -> Result<&mut Converter, IncompatibleSchema> {
         if !self.converters.contains_key(source) {
-            // Only a source whose events a truncation covers was left out of the draft.
+            // A record schema is missing here only if the draft skipped it, because a truncation
+            // covers all of its events.
             let wanted = self.wanted.get(source).ok_or_else(|| {
                 IncompatibleSchema(
                     "it has the columns that its table had before it was altered".to_owned(),
@@ -453,7 +464,8 @@ impl Mapper {
         validate_row: RowValidator,
     ) -> Result<Vec<Batch>, WriteError> {
         let Some(format) = self.format().cloned() else { return Ok(Vec::new()) };
-        // A draft that was made after they were prepared has dropped their converters.
+        // The converters are created again if necessary, because a draft that was made after the
+        // records were prepared has dropped them.
         for (index, source) in sources_of(records) {
             self.converter(source).map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
         }
@@ -462,8 +474,9 @@ impl Mapper {
     }
 }
 
-/// Stops at a change event whose row has the table's columns, while the event has none: they would
-/// all be null. The values of one topic have one form, so the first of a write stands for all.
+/// Stops the pipeline if change events are appended as plain rows by mistake: the row inside the
+/// event matches the table's columns, but the event's own members do not, so all columns would be
+/// null. Only the first value of a write is tested, since the values of a topic have one form.
 fn reject_misread_change_event(records: &[Record], schema: &Schema) -> Result<(), WriteError> {
     let mut values = records
         .iter()

@@ -1,7 +1,8 @@
-//! The two sinks: from records to rows, from rows to files, and from files to commits.
+//! The `iceberg` and `parquet` sinks: from records to rows, from rows to files, and from files to
+//! commits.
 //!
-//! The runner's own task decides the order of rows, and does all I/O. Other threads help it to
-//! convert each write, and encode the row groups.
+//! The task that runs the pipeline decides the order of rows, and does all I/O. Other threads help
+//! it to convert each write, and encode the row groups.
 
 mod alterations;
 mod check;

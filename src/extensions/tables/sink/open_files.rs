@@ -1,4 +1,5 @@
-//! The files of the next commit. Each partition has one open file, and all share one memory budget.
+//! The Parquet files that a table sink is writing for its next commit. Each table partition has one
+//! open file, and all share one memory budget.
 
 use super::encoding::Encoding;
 use super::mapper::Format;
@@ -18,12 +19,13 @@ const OPEN_FILES_MAX: usize = 4_096;
 /// To free memory, a file with less than this is closed, and a larger one ends its row group.
 const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
 /// When a file is chosen to free memory, its size counts once more for every `IDLE_BYTES` that
-/// other files have received since its last row. By size alone, the past days of a backlog would
-/// crowd out the current one.
+/// other files have received since its last row. If only size counted, then while a backlog is
+/// written to daily partitions, the idle files of past days would keep the memory that the current
+/// day's file needs.
 const IDLE_BYTES: u64 = 8 << 20;
 /// A file is closed to free memory if other files have received this many bytes since its last row.
-/// Ending only its row group would fill the budget with footers, which cannot reuse the memory that
-/// rows have freed on another thread.
+/// Ending only its row group would keep its footer in memory, and such footers would fill the
+/// budget. The allocator cannot reuse for them the memory that rows have freed on another thread.
 const CLOSE_AFTER_IDLE_BYTES: u64 = 4 * IDLE_BYTES;
 /// The most bytes of closed files that wait to be uploaded together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
@@ -50,6 +52,8 @@ pub(super) struct OpenFiles {
     format: Option<Arc<Format>>,
     open: BTreeMap<Partition, OpenFile>,
     memory_bytes: usize,
+    /// The bytes of rows that all files have received. It is the clock by which a file's idle time
+    /// is measured.
     pushed_bytes: u64,
     closed: Vec<DataFile>,
     column_metrics: usize,
@@ -59,12 +63,12 @@ pub(super) struct OpenFiles {
 /// A data file that is uploaded while it is written.
 pub(super) struct OpenFile {
     pub(super) writer: FileWriter,
-    /// The row group before the writer's open one.
+    /// The previous row group, while another thread encodes it.
     encoding: Option<Encoding>,
     upload: Upload,
     url: String,
     spec_id: i32,
-    /// [`OpenFiles::pushed_bytes`] after its last row.
+    /// The value that [`OpenFiles::pushed_bytes`] had after this file's last row.
     used_at: u64,
 }
 
@@ -95,7 +99,8 @@ impl OpenFile {
         let next = Encoding::start(self.writer.take_row_group())?;
         self.flush().await?;
         self.encoding = next;
-        // Whether the file is full must be known before it gets another group.
+        // If this group may fill the file, it is awaited now, so that the file's real size is known
+        // before more rows arrive.
         if self.writer.written_bytes() + self.encoding_bytes() as u64 >= FILE_BYTES {
             self.flush().await?;
         }
@@ -105,7 +110,7 @@ impl OpenFile {
     /// Waits for the ended row group, and passes it to the upload.
     async fn flush(&mut self) -> Result<(), Error> {
         let Some(encoding) = self.encoding.take() else { return Ok(()) };
-        // The runner reports its status and notices signals only when this task yields.
+        // The pipeline reports its status and notices signals only when this task yields.
         tokio::task::yield_now().await;
         self.writer.append(encoding.finish().await?).map_err(fatal)?;
         self.upload.write(self.writer.drain()).await

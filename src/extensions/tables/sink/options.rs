@@ -6,7 +6,7 @@ use purlin_pipelines::events::Dialect;
 use purlin_pipelines::{Error, Settings};
 use std::collections::BTreeMap;
 
-/// The settings that both sinks have.
+/// The settings that the `iceberg` and `parquet` sinks share.
 #[derive(Clone)]
 pub(super) struct Options {
     pub(super) columns: Vec<Field>,
@@ -14,9 +14,11 @@ pub(super) struct Options {
     /// own.
     pub(super) subject: Option<String>,
     pub(super) partition_by: Option<Vec<PartitionBy>>,
-    /// The key columns, which only the mode `upsert` has. If it has none, the source's key applies.
+    /// The key columns, which only the mode `upsert` has. If the list is empty in that mode, the
+    /// key comes from the schemas of the records.
     pub(super) key: Vec<String>,
     is_upsert: bool,
+    /// The settings that say how change events are read.
     pub(super) dialect: Dialect,
     /// The setting `spark_compatible`, or `None` if an Iceberg table's pipeline does not set it.
     pub(super) is_for_spark: Option<bool>,
@@ -121,8 +123,9 @@ fn parse_columns(settings: &mut Settings<'_>) -> Result<Vec<Field>, Error> {
     Ok(columns)
 }
 
-/// Reads `properties`, and validates those that the sink obeys. They apply only to a new table, so
-/// correcting a mistake in the pipeline file later would have no effect.
+/// Reads `properties`, and validates those that the sink obeys. They are validated now because they
+/// apply only to a new table, so correcting a mistake in the pipeline file later would have no
+/// effect.
 pub(super) fn parse_properties(
     settings: &mut Settings<'_>,
 ) -> Result<BTreeMap<String, String>, Error> {

@@ -1,8 +1,12 @@
 //! The `parquet` sink: plain files in a directory for each partition.
 //!
-//! A file is staged beside the journal, named by a commit, copied to its final path, and then
-//! unstaged. That ends before the next commit, so only the last commit can have files left to
-//! publish.
+//! The *folder* is the directory at `url`, and the *journal* is the log of commits, which holds the
+//! offsets. A file is first *staged*: uploaded to a directory below the journal's. A commit lists
+//! it, and then it is *published*: copied to its final path, and removed from staging. That ends
+//! before the next commit, so only the last commit can have files left to publish.
+//!
+//! The folder has a *stamp*, an empty file whose name counts the commits with files. It reveals
+//! that only the folder or only the journal was restored from a backup.
 
 use super::mapper::{Format, Mapper, has_own_schemas};
 use super::open_files::{Destination, OpenFiles};
@@ -82,10 +86,11 @@ impl Connector {
     }
 }
 
+/// Why an instance takes over the destination.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Write,
-    /// The offsets are about to be dropped, so their age does not matter.
+    /// The offsets are about to be dropped, so they need not be from the same time as the folder.
     Delete,
 }
 
@@ -95,7 +100,9 @@ async fn resume(mapper: &mut Mapper, position: &Position, context: &Context) -> 
         serde_json::Value::Null => return Ok(()),
         json => Schema::from_json(json).map_err(fatal)?,
     };
-    // `partition_by` may name a column that a newer schema adds, or `columns` does.
+    // `partition_by` may name a column that the stored schema lacks. The schema is then evolved
+    // with the topics' latest schemas, and with the setting `columns`, until it has all such
+    // columns.
     let items = mapper.options().partitions();
     let subjects = context.topics.iter().filter(|_| has_own_schemas(context));
     for subject in subjects.map(|topic| Some(format!("{topic}-value"))).chain([None]) {
@@ -157,7 +164,8 @@ impl SinkConnector for Connector {
     fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
         Box::pin(async move {
             let mut mapper = Mapper::open(&self.options, context).await?;
-            // Settings that do not fit the files must not fence a working instance.
+            // The settings are checked against the stored schema before the claim, so that bad
+            // settings do not fence a working instance.
             if let Some(position) = self.inspect(context).await? {
                 resume(&mut mapper, &position, context).await?;
             }
@@ -195,9 +203,11 @@ impl SinkConnector for Connector {
     }
 }
 
-/// Rejects a row whose file could be committed, but never published.
+/// Rejects a row whose partition has too long a path. Its file could be committed, but never
+/// published.
 fn validate_partition_path(format: &Format, row: &Row) -> Result<(), String> {
-    // Escaping makes a value at most four times as long.
+    // The path is built only for long values. A short one always fits, because escaping makes it at
+    // most four times as long.
     let may_be_long = |value: &Scalar| match value {
         Scalar::String(text) => text.len() > 24,
         Scalar::Bytes(bytes) => bytes.len() > 24,
@@ -283,6 +293,8 @@ impl Directory {
         Ok(())
     }
 
+    /// Checks the folder's stamp, publishes the rest of the last commit, and removes the other
+    /// files that earlier instances have staged.
     async fn recover(&mut self, purpose: Purpose) -> Result<(), Error> {
         let names = self.journal.names().clone();
         let is_old = |url: &str| names.is_of_earlier_epoch(url);
@@ -292,7 +304,7 @@ impl Directory {
             let count = CommitStamps::count(self.journal.position());
             if stamp_counts != [count] && (count > 0 || !stamp_counts.is_empty()) {
                 let mismatch = self.mismatch(&stamps, &stamp_counts, &staged);
-                // The stamps may be those of a successor.
+                // A newer instance may have written the stamps. In that case, this fails as fenced.
                 self.journal.refresh().await?;
                 if let Some(cause) = mismatch.filter(|_| purpose == Purpose::Write) {
                     return Err(Error::Fatal(cause));

@@ -1,8 +1,9 @@
-//! Rewrites the files of release 0.1.3, which declare a float order that older readers refuse.
+//! Rewrites the *outdated* Parquet files: those of release 0.1.3, whose footers declare a sort
+//! order for floats that older readers refuse.
 //!
-//! A table gets new files by commits that keep its rows. A folder's files are replaced under their
-//! names, each atomically. Either can be interrupted at any time, and continues when it is run
-//! again.
+//! An Iceberg table gets new files by commits that keep its rows. The files in a `parquet` sink's
+//! folder are replaced under their names, each atomically. Either can be interrupted at any time,
+//! and continues when it is run again.
 
 use super::inventory::FileInventory;
 use super::open_files::{Destination, OpenFile, OpenFiles};
@@ -27,7 +28,8 @@ pub(super) async fn table(
     pipeline: &str,
     request: Rewrite<'_>,
 ) -> Result<Rewritten, Error> {
-    // A topic without records may have no table yet, and must not hold up the pipeline's others.
+    // A missing table is only a warning. A topic without records may have no table yet, and that
+    // must not keep the pipeline's other tables from being rewritten.
     let Some(mut table) = location.load(pipeline).await? else {
         purlin_base::warn!("table {location} does not exist");
         return Ok(Rewritten::default());
@@ -45,7 +47,8 @@ pub(super) async fn table(
         summary.examined += batch.len() as u64;
         (request.progress)(&summary);
     }
-    // A file's name says whose rows it has, so only its own pipeline may write it again.
+    // Only the files that this pipeline wrote are rewritten, because a file's name says which
+    // pipeline's rows it has.
     let inventory = FileInventory::of(&table);
     let items = inventory.data.iter().filter(|item| outdated.contains(&item.file.path));
     let items =
@@ -152,7 +155,8 @@ pub(super) async fn folder(
     url: &str,
     request: Rewrite<'_>,
 ) -> Result<Rewritten, Error> {
-    // The files of an Iceberg table below the folder must keep the sizes that its manifests have.
+    // Files in a `data` directory are skipped. They may belong to an Iceberg table below the
+    // folder, and must keep the sizes that its manifests record.
     let is_data = |file: &str| file.ends_with(".parquet") && !file[url.len()..].contains("/data/");
     let urls = store.list(url, &is_data).await?;
     if urls.is_empty() {

@@ -52,6 +52,7 @@ impl<'a> StoredFile<'a> {
         Ok(Self { footer, store, file, tail })
     }
 
+    /// Sets the table's name mapping, by which columns without field ids are found.
     pub(super) fn mapped(mut self, mapping: &NameMapping) -> Self {
         self.footer.set_mapping(mapping);
         self

@@ -1,8 +1,8 @@
 //! Files by URL, in buckets and local directories. A write that has returned is durable.
 //!
-//! As in Iceberg's metadata, the path of a URL is literal: `%20` is three characters of a name.
-//! A failed request is an outage, because an operator can repair even a refusal while the pipeline
-//! waits.
+//! As in Iceberg's metadata, the path of a URL is literal: `%20` is three characters of a name. A
+//! failed request gives `Error::Outage`, which the pipeline retries, because an operator can repair
+//! even a refusal while the pipeline waits.
 
 mod upload;
 
@@ -48,8 +48,8 @@ pub(crate) struct Store {
     clients: Arc<Mutex<BTreeMap<(String, Variables), Bucket>>>,
 }
 
-/// Checks a URL from a pipeline file, and gives it its standard form. An error continues a sentence
-/// that starts with the key.
+/// Checks a URL from a pipeline file, and gives it its standard form. An error is a phrase such as
+/// "must be ...", before which the caller puts the setting's name.
 pub(crate) fn parse_url(text: &str) -> Result<String, String> {
     const EXPECTED_FORMS: &str = "must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///ABSOLUTE/PATH";
     match Location::parse(text.into()) {
@@ -76,7 +76,7 @@ pub(crate) fn file_name(url: &str) -> &str {
     url.rsplit_once('/').map_or(url, |(_, name)| name)
 }
 
-/// Whether `url` names a whole bucket, and so has nothing beside it.
+/// Whether `url` names a whole bucket, and so can have no sibling directory.
 pub(crate) fn is_bucket(url: &str) -> bool {
     split(url).1.is_empty()
 }
@@ -90,7 +90,8 @@ pub(crate) fn is_below(url: &str, directory: &str) -> bool {
             || path.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('/')))
 }
 
-/// The URL of the bucket, and the name in it. Other engines also write `file:/a` and `/a`.
+/// Splits `url` into the URL of its bucket, and the object's name in that bucket. It also accepts
+/// the local paths that other engines write, `file:/a` and `/a`.
 fn split(url: &str) -> (String, &str) {
     match url.split_once("://") {
         Some((scheme, rest)) if scheme != "file" => {
@@ -122,7 +123,8 @@ impl Store {
         Self { vendor: Some(vendor), ..self }
     }
 
-    /// A store whose `file://` URLs lead to the bucket that goes with the vendor's variables.
+    /// A store for tests. A request for a `file://` URL goes to the one of `buckets` whose
+    /// variables equal those that the `CredentialVendor` returns for it.
     #[cfg(test)]
     pub(crate) fn simulated(buckets: [(Variables, Bucket); 2]) -> Self {
         let clients =
@@ -130,8 +132,10 @@ impl Store {
         Self { clients: Arc::new(Mutex::new(clients.into())), ..Self::new(false) }
     }
 
+    /// Returns a client for the bucket of `url`, and the object's name in that bucket.
     async fn locate<'a>(&self, url: &'a str) -> Result<(Bucket, &'a str), Error> {
-        // SeaweedFS puts a control character into the location of a table in a nested namespace.
+        // Control characters are refused with advice, because SeaweedFS puts one into the location
+        // of a table in a nested namespace.
         if url.contains(|character: char| character.is_ascii_control()) {
             return Err(Error::Fatal(format!(
                 "cannot use {}, which has a control character; use a table in another location or namespace",
@@ -240,7 +244,8 @@ impl Store {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 Err(failed("write", to, &error))
             }
-            // Stores differ in how they report a missing source.
+            // Stores differ in how they report a missing source, so its existence is checked
+            // separately.
             Err(error) if self.exists(from).await? => Err(failed("write", to, &error)),
             Err(_) => Ok(false),
         }

@@ -36,7 +36,8 @@ impl Upload {
             Box::pin(self.send(false)).await?;
         }
         self.buffered += bytes.len();
-        // A slice would keep the parts that were sent in memory.
+        // If a part of `bytes` was sent, the rest is copied, because a slice would keep the whole
+        // allocation in memory.
         self.chunks.push(if bytes.len() < length { Bytes::copy_from_slice(&bytes) } else { bytes });
         Ok(())
     }
@@ -45,6 +46,7 @@ impl Upload {
         Box::pin(self.send(true)).await
     }
 
+    /// Sends the buffered bytes as one part. With `is_last`, it also completes the file.
     async fn send(&mut self, is_last: bool) -> Result<(), Error> {
         let (bucket, name) = self.store.locate(&self.url).await?;
         let failed = |error| failed("write", &self.url, &error);

@@ -1,5 +1,5 @@
-//! Fields that another engine has dropped. Evolution does not add them again, and their values are
-//! left out.
+//! Fields that another engine has dropped from an Iceberg table. The sink's schema evolution does
+//! not add them again, and their values are left out.
 
 use super::{Field, Schema, WantedColumns, path_of};
 
@@ -21,8 +21,9 @@ impl Schema {
         paths
     }
 
-    /// A copy that treats as dropped only the fields that `wanted` has. The other dropped fields
-    /// are handled like any member without a column.
+    /// A copy that treats as dropped only the fields that are in `wanted`, the columns that the
+    /// records call for. A value for any other dropped field is handled like any JSON member
+    /// without a column.
     pub(crate) fn with_dropped_limited_to(&self, wanted: &WantedColumns) -> Self {
         let mut schema = self.clone();
         keep_wanted(&mut schema.fields, &mut schema.dropped, wanted.fields());

@@ -1,4 +1,6 @@
-//! A table's schema is the union of the versions that it has met, matched by name.
+//! Evolves a table's schema. It is the union of all the record schemas that were written to it,
+//! whose fields are matched by name. The *wanted* columns are those that one record schema and the
+//! setting `columns` call for.
 //!
 //! Fields are only added or widened, so the order in which versions arrive changes no type.
 //! A field that another engine has renamed is matched by its former names too.
@@ -55,9 +57,10 @@ impl Schema {
         Ok(Some(next))
     }
 
-    /// Gives each field the names that it was the last to have in `history`, which is oldest first.
-    /// A name whose last holder is gone counts as dropped, unless that id is among
-    /// `pipeline_dropped_ids`.
+    /// Records the former names of renamed fields, from the table's schemas in `history`, oldest
+    /// first. If several fields have had a name, it belongs to the last of them. If that field no
+    /// longer exists, the name is recorded as dropped by another engine, unless the field's id is
+    /// among `pipeline_dropped_ids`, those that a pipeline has dropped itself.
     pub(crate) fn with_former_names(
         mut self,
         history: impl Iterator<Item = Self>,
@@ -114,7 +117,7 @@ enum Conflict {
 }
 
 /// Adds `new` to `fields`, or merges it into the field of the same name. `siblings` are the fields
-/// of its struct, including `new`.
+/// of the wanted struct that `new` belongs to, including `new`.
 fn add(
     fields: &mut Vec<Field>,
     new: &Field,
@@ -175,7 +178,8 @@ impl Type {
 }
 
 /// Whether a `stored` column can hold values of the type `new`. No record schema maps to `uuid` or
-/// `fixed`, so a table has those because its owner chose them.
+/// `fixed`, so a table has those only because its owner chose them, and they accept `string` and
+/// `binary` respectively.
 fn holds_values_of(stored: &Type, new: &Type) -> bool {
     stored == new
         || widens(new, stored)

@@ -88,7 +88,7 @@ fn write_type(kind: &Type) -> Value {
         Type::Struct(fields) => return write_struct(fields),
         Type::List(_) => json!({"type": "list"}),
         Type::Map(_) => json!({"type": "map"}),
-        // With a space, as Java writes it.
+        // The comma is followed by a space, as in Iceberg for Java.
         Type::Decimal { precision, scale } => {
             return format!("decimal({precision}, {scale})").into();
         }

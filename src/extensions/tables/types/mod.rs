@@ -63,7 +63,8 @@ pub(crate) struct Field {
     pub(crate) name: String,
     pub(crate) required: bool,
     pub(crate) kind: Type,
-    /// Its other members in JSON, such as `doc`, which evolution keeps.
+    /// The other members of the field's JSON object in the metadata, such as `doc`. They are
+    /// written back unchanged.
     others: Vec<(String, serde_json::Value)>,
     /// Its names before another engine renamed it, which records may still use.
     former_names: Vec<String>,
@@ -140,12 +141,14 @@ impl Field {
         }
     }
 
-    /// The names by which a member of a record fills it, the current one first.
+    /// The field's current name, and then its former names. A record's member with any of them
+    /// fills the field.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.name).chain(&self.former_names).map(String::as_str)
     }
 
-    /// A copy in which `name`, one of its names, comes first.
+    /// A copy whose current name is `name`, which is one of the field's names. The rest become
+    /// former names.
     pub(crate) fn known_as(&self, name: &str) -> Self {
         let former_names =
             self.names().filter(|known_name| *known_name != name).map(str::to_owned).collect();
@@ -180,7 +183,7 @@ impl Schema {
         find(&self.fields, name)
     }
 
-    /// The table's `last-column-id` is at least this.
+    /// The highest id of any field, at any depth. The table's `last-column-id` is at least this.
     pub(crate) fn highest_field_id(&self) -> i32 {
         self.all_fields().map(|field| field.id).max().unwrap_or(0)
     }

@@ -1,4 +1,5 @@
-//! Types as users write them: `long`, `decimal(20,2)`, `list<struct<sku: string>>`.
+//! Parses and prints the types of table columns as users write them: `long`, `decimal(20,2)`,
+//! `list<struct<sku: string>>`.
 
 use super::{Field, PRECISION_MAX, Type};
 use std::fmt;
@@ -86,6 +87,7 @@ impl<'a> Parser<'a> {
         (self.skip(close) && (1..=FIXED_BYTES_MAX).contains(&length)).then_some(Type::Fixed(length))
     }
 
+    /// Parses the key type and the value type of a map.
     fn entry(&mut self, depth: usize) -> Result<Type, String> {
         let key = self.kind(depth)?;
         if !key.is_primitive() {

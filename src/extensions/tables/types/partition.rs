@@ -1,4 +1,4 @@
-//! Partition specs: as users write them, as a table stores them, and as directories.
+//! Iceberg's partition specs: as users write them, as a table stores them, and as directories.
 
 use super::json::id_of;
 use super::{IncompatibleSchema, ReservedColumn, Scalar, Schema, Transform, Type};
@@ -42,7 +42,7 @@ impl FromStr for PartitionBy {
             None => (Some(Transform::Identity), text),
             Some((function, rest)) => {
                 let function = function.trim().to_lowercase();
-                // Spark writes `days(…)`.
+                // A plural is accepted too, because Spark writes `days(…)`.
                 let transform = Transform::parse(function.strip_suffix('s').unwrap_or(&function));
                 let is_offered = |transform: &_| {
                     *transform == Transform::Identity || Transform::OF_TIME.contains(transform)
@@ -125,7 +125,7 @@ impl PartitionSpec {
         json!({"spec-id": self.id, "fields": fields.collect::<Value>()})
     }
 
-    /// The table's `last-partition-id` is at least this.
+    /// The highest id of any partition field. The table's `last-partition-id` is at least this.
     pub(crate) fn highest_field_id(&self) -> i32 {
         self.fields.iter().map(|field| field.field_id).max().unwrap_or(FIRST_FIELD_ID - 1)
     }
@@ -150,8 +150,10 @@ impl PartitionSpec {
 }
 
 impl PartitionField {
-    /// Readers skip a directory whose name starts with `_` or `.`. They make a column of any other
-    /// name, with a guessed type, so it must differ from the columns and the `outer` directories.
+    /// Chooses the NAME for this field's `NAME=VALUE` directories. It must not start with `_` or
+    /// `.`, or readers would skip the directory. Readers also turn it into a column with a guessed
+    /// type, so it must differ from the columns, and from `outer`, the names of the enclosing
+    /// directories.
     fn directory(&self, schema: &Schema, outer: &[String]) -> String {
         let is_free = |name: &str| {
             let mut taken = schema.fields.iter().map(|field| &field.name).chain(outer);

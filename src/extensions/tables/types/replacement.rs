@@ -1,12 +1,14 @@
-//! The changes of a schema that are safe only while all rows are being replaced.
+//! The changes of a table's schema that are safe only while all rows are being replaced, as when
+//! the source sends its table again after an `ALTER TABLE`. `wanted` has the source's new columns.
 
 use super::evolution::can_merge;
 use super::{Field, Schema, WantedColumns};
 use purlin_base::ordered::SortDyn as _;
 
 impl Schema {
-    /// This schema without the columns that are `gone`, and without those that `wanted` describes
-    /// with a type they cannot take. Evolution adds those again, under new ids.
+    /// This schema without the columns that the source has removed (`gone`), and without those
+    /// whose new type in `wanted` they cannot be widened to. Schema evolution adds the latter
+    /// again, under new ids.
     pub(crate) fn without_replaced_columns(&self, wanted: &WantedColumns, gone: &[&str]) -> Self {
         let is_kept =
             |field: &Field| match wanted.fields().iter().find(|new| new.name == field.name) {

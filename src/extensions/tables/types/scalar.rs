@@ -1,4 +1,4 @@
-//! Single values, as partitions and bounds hold them.
+//! Single values, as Iceberg's partitions and the lower and upper bounds of its columns hold them.
 
 use super::Type;
 use base64::Engine as _;
@@ -63,7 +63,8 @@ impl Scalar {
         })
     }
 
-    /// The value as the typed view shows it, without quotes.
+    /// The value as text, without quotes. Dates and times are in ISO 8601 where possible, and bytes
+    /// other than a UUID are in base64.
     pub(crate) fn text(&self, kind: &Type) -> String {
         let integer = |number: i64| {
             kind.temporal()
@@ -114,7 +115,7 @@ impl Scalar {
         match self.clone().shortened(length) {
             whole if whole == *self => Some(whole),
             Self::String(mut text) => loop {
-                // The range skips the surrogates.
+                // The last character is incremented. A range of `char` skips the surrogates.
                 if let Some(next) = (text.pop()?..=char::MAX).nth(1) {
                     text.push(next);
                     return Some(Self::String(text));
@@ -165,7 +166,8 @@ impl PartialOrd for Scalar {
 impl PartialEq for Scalar {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            // The usual partition value, which is compared for each row.
+            // This is a fast path for the usual type of a partition value, which is compared for
+            // each row.
             (Self::Int(this), Self::Int(other)) => this == other,
             _ => self.sort_key() == other.sort_key(),
         }

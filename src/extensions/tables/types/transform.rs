@@ -1,4 +1,4 @@
-//! The functions from a column's value to a partition's value.
+//! Iceberg's partition transforms: the functions from a column's value to a partition's value.
 
 use super::{Scalar, Type};
 use std::fmt;
@@ -105,7 +105,8 @@ impl fmt::Display for Transform {
 
 /// The year and month of a number of days since 1970.
 fn civil(days: i64) -> (i64, i64) {
-    // jiff ends at the year 9999, and the calendar repeats every 400 years.
+    // The crate `jiff` ends at the year 9999, so the date is computed within the calendar's cycle
+    // of 400 years, and the whole cycles are added afterwards.
     const CYCLE_DAYS: i64 = 146_097;
     let within = jiff::SignedDuration::from_hours(days.rem_euclid(CYCLE_DAYS) * 24);
     let date = jiff::civil::date(1970, 1, 1).saturating_add(within);

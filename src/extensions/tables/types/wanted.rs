@@ -1,16 +1,18 @@
-//! The columns that the records of one schema need.
+//! The table columns that the records of one schema need. A *shape* is the type that a schema gives
+//! to a record's value, and the *declared* columns are those in the sink's setting `columns`.
 
 use super::{Field, IncompatibleSchema, PRECISION_MAX, Type, path_of};
 use purlin_pipelines::columns::Description;
 use purlin_schema::Shape;
 use std::collections::BTreeMap;
 
-/// The column of a value that is no record.
+/// The name of the column that takes a record's whole value, if that is not a struct of fields.
 pub(crate) const VALUE_COLUMN: &str = "value";
 
-/// The columns that no member of a value fills.
+/// The columns that the sink fills itself, instead of from one member of a record's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReservedColumn {
+    /// A JSON object with the members that have no column of their own.
     Rest,
     Topic,
     Partition,
@@ -81,7 +83,8 @@ impl WantedColumns {
         declared: &[Field],
         shape: Option<&Shape>,
     ) -> Result<Self, IncompatibleSchema> {
-        // Where a schema names no members, declared columns do.
+        // If the schema names no members, as for a map or any JSON, but columns are declared for
+        // some, the schema is ignored.
         let declares_members = declared.iter().any(|field| field.name != VALUE_COLUMN);
         let shape = shape.filter(|shape| {
             !(declares_members && matches!(shape.bare(), Shape::Json | Shape::Map(..)))
@@ -113,7 +116,8 @@ impl WantedColumns {
         Ok(Self { fields, declared, shape: shape.cloned(), key: None })
     }
 
-    /// The columns for the events of a table that their source has described.
+    /// The columns for change events whose schema includes a description of the source's database
+    /// table.
     pub(crate) fn described(
         declared: &[Field],
         table: &Description,
@@ -131,13 +135,15 @@ impl WantedColumns {
         }
         fields.extend(declared.iter().filter(|field| table.column(&field.name).is_none()).cloned());
         let mut wanted = Self::new(&fields, None)?;
-        // The events have no other members.
+        // The column `_rest`, which `new` has added, is removed, because the events have no other
+        // members.
         wanted.fields.truncate(fields.len());
         wanted.declared = declared.iter().map(|field| field.name.clone()).collect();
         wanted.key = Some(table.key.clone());
         Ok(wanted)
     }
 
+    /// Whether the columns come from a description of the source's database table.
     pub(crate) fn is_described(&self) -> bool {
         self.key.is_some()
     }

@@ -1,4 +1,4 @@
-//! Merges small data files, and rewrites those that have lost many rows.
+//! Merges the small data files of an Iceberg table, and rewrites those that have lost many rows.
 
 mod plan;
 
@@ -24,7 +24,8 @@ const CONFLICTS_MAX: u32 = 3;
 
 pub(super) struct Merger {
     report: Arc<Report>,
-    /// When each file failed. One bad file must stop neither new rows nor other merges.
+    /// When the merge of each file last failed, by its URL. Such a file is skipped for a while, so
+    /// that it stops neither new rows nor other merges.
     failed: BTreeMap<String, Instant>,
     conflicts: u32,
 }
@@ -68,6 +69,7 @@ impl Merger {
         Ok(self.conflicts < CONFLICTS_MAX)
     }
 
+    /// Reports `error`, and excludes the files at `paths` from merges for `RETRY_AFTER`.
     fn postpone(&mut self, paths: &mut dyn Iterator<Item = &str>, error: &Error) {
         let text = format!("a file stays unmerged for now: {error}");
         purlin_base::warn!("{text}");
@@ -75,6 +77,7 @@ impl Merger {
         self.failed.extend(paths.map(|path| (path.to_owned(), Instant::now())));
     }
 
+    /// Plans the next commit. Each job lists the input files of one new file.
     fn jobs<'a>(
         &self,
         table: &Table,
@@ -84,7 +87,9 @@ impl Merger {
         let mut groups = BTreeMap::new();
         let mut items = Vec::new();
         let mut candidates = Vec::new();
-        // A truncation may need a file's name to tell whose rows it has.
+        // If other pipelines write to the table, only this pipeline's own files are rewritten. A
+        // file's name says which pipeline wrote it, and truncating one pipeline's rows may depend
+        // on that.
         let is_shared = table.other_pipelines().iter().any(OtherPipeline::is_active);
         for item in &inventory.data {
             let file = &*item.file;
@@ -125,7 +130,8 @@ pub(super) fn replacement(
     added: Vec<DataFile>,
 ) -> Change {
     let mut removed = inventory.unneeded_delete_files(replaced);
-    // A rollback could bring back a data file that needs these deletes.
+    // If delete files are removed, any concurrent change of files is a conflict, because a rollback
+    // could bring back a data file that needs them.
     let exclusive = !removed.is_empty();
     removed.extend(replaced.iter().map(|path| (*path).to_owned()));
     Change { added, removed, is_rewrite: true, exclusive, ..Change::default() }
@@ -155,7 +161,8 @@ pub(super) async fn copy(
     let output = match output {
         Some(output) => output,
         None => {
-            // Not every engine stores the schema. The copy fails if the columns are not these.
+            // Not every engine stores the schema in the footer, so the table's is the fallback. The
+            // copy fails if the file has other columns.
             let schema = input.footer.schema().unwrap_or_else(|_| table.schema().clone());
             let layout = Layout::new(&schema).map_err(|cause| unreadable(file, &cause))?;
             let label =

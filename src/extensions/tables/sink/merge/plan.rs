@@ -1,4 +1,5 @@
-//! Chooses the next files to merge or rewrite.
+//! Chooses the next data files of an Iceberg table to merge, or to rewrite without their deleted
+//! rows.
 //!
 //! Only files of one size class are merged, so a row is copied a few times in all, and a partition
 //! keeps fewer than ten files of each class.
@@ -12,7 +13,8 @@ const MIB: u64 = 1 << 20;
 const CLASSES: [u64; 3] = [MIB, 10 * MIB, 64 * MIB];
 /// A class is merged once it has this many files.
 const FILES_MIN: usize = 10;
-/// Bounds the requests between two commits, as [`FILE_BYTES`] bounds the bytes.
+/// The most input files of one merge. A commit also takes no further merge once it has this many
+/// inputs, or [`FILE_BYTES`] bytes of them.
 const FILES_MAX: usize = 100;
 
 /// A data file whose deletes, if it has any, can be applied.

@@ -1,4 +1,6 @@
 //! The net effect of the records since the last commit: the last row of each key, or its deletion.
+//! The `iceberg` sink collects it in the mode `upsert`, which mirrors a source table from its
+//! change events.
 
 use super::message::{Members, Message, join, members_of};
 use crate::rows::Row;
@@ -21,12 +23,15 @@ const KEY_BYTES: usize = 256;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct State {
-    /// The table that this one is a copy of.
+    /// The name of the source table that the Iceberg table mirrors.
     pub(super) source: Option<String>,
+    /// What is known of the source's truncations and keys, which decides whether a record is
+    /// applied.
     pub(super) truncations: Truncations,
 }
 
 impl State {
+    /// Whether a truncation that was already applied makes `message` obsolete.
     pub(super) fn covers(&self, message: &Message<'_>) -> bool {
         self.truncations.clone().admit(&message.sequenced) == Ok(false)
     }
@@ -46,10 +51,12 @@ pub(super) enum Body {
     PartialRow(Box<PartialRow>),
 }
 
-/// A row that keeps values of a committed row. They may be large, and so are read at the commit.
+/// A row whose event has omitted unchanged values, which must be taken from a committed row. They
+/// may be large, and so are read only at the commit.
 pub(super) struct PartialRow {
-    /// The key of the committed row.
+    /// The hash of the committed row's key.
     pub(super) base: u128,
+    /// The names of the omitted values.
     pub(super) names: Vec<String>,
     /// The record, without its value.
     pub(super) record: Record,
@@ -92,8 +99,8 @@ impl Changes {
         self.bytes
     }
 
-    /// Adds all of the prepared `records`, or none. `is_committed` tells whether the table has a
-    /// row for a key's hash.
+    /// Adds all of `records`, or none. `Mapper::prepare` must have been called for them.
+    /// `is_committed` tells whether the table has a row for a key's hash.
     pub(super) fn add(
         &mut self,
         mapper: &mut Mapper,
@@ -165,7 +172,8 @@ impl<'a> Batch<'a> {
     fn add(&mut self, record: &'a Record, message: &Message<'a>) -> Result<(), String> {
         match (&message.source_table, &self.new_changes.state.source) {
             (Some(name), Some(source)) if name.is(source) => {}
-            // Tombstones bypass filters, so those of other tables are to be expected.
+            // Tombstones bypass filters, so those of other tables are to be expected, and are
+            // ignored.
             (Some(_), _) if record.value.is_none() => return Ok(()),
             (Some(name), Some(source)) => {
                 return Err(format!(
@@ -214,6 +222,8 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
+    /// How many digits after the point the numbers in the record's key are spelled with. It is
+    /// empty if the settings accept keys that differ only in that spelling.
     fn scales(&self, record: &Record) -> Scales {
         if self.mapper.options().dialect.accepts_respelled_keys {
             return Scales::default();
@@ -308,7 +318,8 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Adds the unchanged values that are in memory to `members`, and returns where the others are.
+/// Adds the unchanged values that are in memory to `members`, and returns a `PartialRow` for those
+/// that must be read from a committed row, if there are any.
 fn inherit(
     base: &Base,
     unchanged: &[String],
@@ -316,7 +327,7 @@ fn inherit(
     members: &mut Members<'_>,
 ) -> Option<Box<PartialRow>> {
     let mut names = unchanged.to_vec();
-    // The record's key may have supplied one.
+    // A value that `members` already has, because the record's key supplied it, is not inherited.
     names.retain(|name| !members.iter().any(|(member, _)| member == name));
     let base = match base {
         Base::Committed(hash) => *hash,

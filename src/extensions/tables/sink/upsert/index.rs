@@ -1,4 +1,5 @@
-//! An in-memory index from the hash of each key to its rows in the table's files.
+//! An in-memory index from the hash of each key to its rows in an Iceberg table's files. Upserts
+//! use it to find the rows that they replace.
 //!
 //! The index follows the table's list of files, whoever has changed that. An entry whose row is
 //! deleted, or whose file is gone, stays until enough of them make a sweep worthwhile.
@@ -29,16 +30,17 @@ pub(super) struct IndexedFile {
     pub(super) file: Arc<LiveFile>,
     /// The positions of the deleted rows, in ascending order.
     pub(super) deleted: Vec<u64>,
-    /// The files that `deleted` was read from.
+    /// The URLs of the delete files that `deleted` was read from.
     delete_files: BTreeSet<String>,
 }
 
 #[derive(Default)]
 pub(super) struct Index {
-    /// The two halves of a key's hash, and a row. A tree grows without a spike in memory, and holds
-    /// the repeated keys that another writer may leave.
+    /// The two halves of a key's hash, and a row. Unlike a hash map, a sorted set grows without a
+    /// spike in memory, and can hold the repeated keys that another writer may leave.
     entries: BTreeSet<(u64, u64, RowId)>,
     files: BTreeMap<u32, IndexedFile>,
+    /// The number of each file in `files`, by its URL.
     numbers: BTreeMap<String, u32>,
     last_number: u32,
     bytes_max: u64,
@@ -150,10 +152,12 @@ impl Index {
         Ok(())
     }
 
+    /// Reads the keys of the file `number`, and adds an entry for each row that is not deleted.
     async fn scan(&mut self, table: &Table, number: u32, key: &Key) -> Result<(), Error> {
         let IndexedFile { file, deleted, .. } = &self.files[&number];
         let stored = StoredFile::open(table.store(), file).await?.mapped(&self.mapping);
-        // Hive's files leave out the columns that name their directories.
+        // Files that were imported from Hive lack the columns by which they are partitioned, so
+        // those values are taken from the file's partition.
         let spec = table.spec_of(file).unwrap_or_default();
         let constants: Vec<_> = (spec.fields.iter().zip(&file.partition))
             .filter(|(field, _)| field.transform == Transform::Identity)
@@ -177,7 +181,8 @@ impl Index {
     }
 }
 
-/// The file with its present deletes, and its old number if the entries under that are complete.
+/// Returns the file with its present deletes. It also returns the file's number from `old` if the
+/// index still has an entry for each of its live rows. Otherwise the file must be scanned.
 async fn with_deletes(
     store: &Store,
     item: &InventoryEntry,
@@ -191,7 +196,8 @@ async fn with_deletes(
         }
         old => {
             let deleted = deleted_rows(store, item).await?;
-            // A rollback brings deleted rows back.
+            // If a rollback has brought deleted rows back, they may have no entries, so the old
+            // number is dropped.
             let old = old.filter(|(_, old)| {
                 old.deleted.iter().all(|position| deleted.binary_search(position).is_ok())
             });

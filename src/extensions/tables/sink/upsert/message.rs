@@ -22,7 +22,8 @@ pub(super) struct Message<'a> {
     pub(super) sequenced: SequencedRecord<'a>,
     /// The old row of an update in a table without a key, where any column may have changed.
     pub(super) before: Option<Object<'a>>,
-    /// Whether it is a row that Debezium has made from an event.
+    /// Whether the value is a plain row that Debezium has extracted from a change event, with a
+    /// flag that marks deletions.
     pub(super) is_flattened: bool,
     key: Option<Key<'a>>,
     /// The change event's `op`, or `None` if the record is not a change event.
@@ -76,21 +77,23 @@ impl<'a> Message<'a> {
         Ok(message)
     }
 
-    /// Whether the message must be rejected if the table has no old row for its omitted values.
-    /// After a change of key, Purlin's source omits values only if a later event removes the row.
+    /// Whether the message must be rejected if the table has no old row for its omitted values. The
+    /// exception is an event from Purlin's own source that is not an update, such as the insert
+    /// after a change of key. It omits values only if a later event removes the row.
     pub(super) fn needs_row(&self) -> bool {
         !self.unchanged.is_empty()
             && (self.op.as_deref() == Some("u") || self.source_position.is_none())
     }
 
-    /// The members of its row, with the key columns that only the record's key has.
+    /// The members of the message's row. A key column that the row lacks is added from the record's
+    /// key.
     pub(super) fn members(&self, record: &Record, key: &[Field]) -> Result<Members<'a>, String> {
         let mut members = members_of(&self.row);
         let record_key = &self.key;
         let has_source_key =
             self.op.is_some() || (record.value.is_none() && self.source_table.is_some());
         let source_key = record_key.as_ref().filter(|_| has_source_key);
-        // A renamed column has several names.
+        // A renamed column has several names, so the one that the record's key uses is chosen.
         let names = key.iter().map(|field| match record_key {
             Some(Key::Columns(columns)) => {
                 field.names().find(|name| columns.get(name).is_some()).unwrap_or(&field.name)
@@ -109,8 +112,8 @@ impl<'a> Message<'a> {
             if members.iter().any(has_value) {
                 continue;
             }
-            // A key that is still encoded is often valid text, but matches no row, so a tombstone
-            // would be lost.
+            // A key that is still encoded is refused. It is often valid text, but matches no row,
+            // so a tombstone would be lost.
             if !matches!(record_key, Some(Key::Columns(_))) && has_encoded_key(record) {
                 return Err("the key is binary; in [decode], set key = true if it has a schema, \
                             or key_format if it is a number"
@@ -132,8 +135,8 @@ impl<'a> Message<'a> {
         Ok(members)
     }
 
-    /// Whether the record came without a key, or with the very text of the key columns in
-    /// `members`.
+    /// Whether the record came without a key, or with a key whose text equals that of the key
+    /// columns in `members`.
     pub(super) fn matches_record_key(
         &self,
         record: &Record,
@@ -174,7 +177,8 @@ impl<'a> Message<'a> {
                 {
                     "the unit of the time is unclear; set time.precision.mode=isostring"
                 }
-                // Digits alone are base64 too, but the text of a column with a scale has a point.
+                // A string without a point is taken for base64, even if it has only digits, because
+                // a decimal with a scale would have a point as text.
                 Type::Decimal { scale: 1.., .. }
                     if json().starts_with('"') && !json().contains('.') =>
                 {

@@ -1,4 +1,5 @@
-//! Upserts with position deletes.
+//! The `iceberg` sink's mode `upsert`, which keeps one row for each key. It removes old rows with
+//! position delete files, and finds them through an in-memory index from keys to rows.
 //!
 //! Changes are merged by key in memory. A commit adds the new rows, and deletes the rows that the
 //! index has for their keys. It succeeds only if no other writer has changed the table's files
@@ -41,14 +42,15 @@ pub(super) fn row_of(record: &Record, dialect: Dialect) -> Option<Object<'_>> {
     Some(row)
 }
 
-/// Finds the prepared records that would be rejected whatever rows the table has.
+/// Finds the records that would be rejected whatever rows the table has. `Mapper::prepare` must
+/// have been called for them.
 pub(super) fn dry_run(mapper: &mut Mapper, records: &[Record]) -> Result<(), WriteError> {
     Changes::default().add(mapper, records, &|_| true)
 }
 
 pub(super) struct Upserts {
     index: Index,
-    /// The field ids that the index has hashed.
+    /// The field ids of the key columns with which the index was built.
     key_ids: Vec<i32>,
     pending: Changes,
 }
@@ -98,7 +100,8 @@ impl Upserts {
         self.pending.add(mapper, records, &|hash| self.index.find(hash).next().is_some())
     }
 
-    /// Whether a truncation that was written already covers the record.
+    /// Whether a truncation that was written already voids the record, which precedes it in the
+    /// source.
     pub(super) fn is_obsolete(&self, record: &Record) -> bool {
         Message::parse(record, Dialect::default())
             .is_ok_and(|message| self.pending.state.covers(&message))
@@ -135,6 +138,7 @@ impl Upserts {
         Ok(Outcome::Conflict)
     }
 
+    /// Fails if the index would exceed its memory limit once the pending changes are committed.
     fn check_size(&self) -> Result<(), Error> {
         let added = self.pending.rows.values().flatten().count() as u64;
         let kept = if self.pending.truncation.is_some() { 0 } else { self.index.rows() };
@@ -146,7 +150,8 @@ impl Upserts {
 
     async fn write_rows(&self, table: &Table, mapper: &mut Mapper) -> Result<Vec<DataFile>, Error> {
         let mut rows: Vec<_> = self.pending.rows.values().flatten().collect();
-        // The source's order keeps a file's bounds narrow, and the rows of one format together.
+        // Rows are written in their order of arrival, which keeps a file's bounds narrow, and the
+        // rows of one format together.
         rows.sort_unstable_by_key(|row| row.serial);
         let mut files = OpenFiles::default();
         let mut lookups = Vec::new();
@@ -164,7 +169,8 @@ impl Upserts {
         files.finish().await
     }
 
-    /// Writes the delete files, and completes `change` with them and with the files that go.
+    /// Writes the delete files, and adds them to `change`, together with the files that it must
+    /// remove.
     async fn delete_old_rows(
         &self,
         table: &Table,

@@ -1,4 +1,5 @@
-//! Which rows a truncation deletes from a table that other pipelines write to as well.
+//! Which rows a source's truncation event deletes from an Iceberg table that other pipelines write
+//! to as well.
 //!
 //! A row's column `_topic` tells which pipeline wrote it, also after another engine has compacted
 //! it. If two pipelines read one topic, or the row has no such column, the name of its file
@@ -26,7 +27,8 @@ fn topics_of(position: &Position) -> impl Iterator<Item = String> {
 }
 
 /// Whether another pipeline copies the same source table, and has only rows from before the
-/// truncation. That includes this pipeline under a former name.
+/// truncation. Its rows are then deleted too. An example is the entry that this pipeline left when
+/// it was renamed.
 fn is_superseded_by_truncation(
     other_pipeline: &OtherPipeline,
     own: &State,
@@ -86,7 +88,7 @@ impl<'a> SharedTable<'a> {
     }
 
     /// Fails if rows remain after the rows in `own` are deleted, and would lose a column or their
-    /// key under the schema `next`.
+    /// key under the schema `next`. `own` is the result of `rows_to_truncate`.
     pub(super) fn check_remaining_rows_fit(
         &self,
         next: &Schema,
@@ -146,6 +148,8 @@ impl<'a> SharedTable<'a> {
         Ok(positions)
     }
 
+    /// Whether the truncation deletes a row whose `_topic` is `topic`, in the file at `path`. Fails
+    /// if it is impossible to tell which pipeline wrote the row.
     fn is_own(&self, topic: Option<String>, path: &str) -> Result<bool, Error> {
         let is_own_file = self.table.names().label(path).is_some();
         let is_own_topic = topic.as_ref().is_some_and(|topic| self.own_topics.contains(topic));

@@ -1,5 +1,5 @@
-//! Completes rows with the large values that their events have omitted. Each row group is read
-//! once.
+//! Completes the rows of an upsert with the large, unchanged values that their change events have
+//! omitted. The values are read from the old rows in the table's files, each row group once.
 
 use super::changes::PartialRow;
 use super::index::{Index, RowId};
@@ -73,7 +73,8 @@ pub(super) async fn complete(
     Ok(())
 }
 
-/// Reads the columns in `names`, and `_rest`.
+/// Reads the columns in `names`, and `_rest`, which holds the members that have no column as a JSON
+/// object.
 async fn read<'a>(
     stored: &StoredFile<'_>,
     file: &LiveFile,
