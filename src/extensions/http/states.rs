@@ -1,4 +1,5 @@
-//! The state that each group of routes keeps in a session or on the node.
+//! A map from types to values, in which each group of HTTP routes keeps its own state. The port has
+//! one map, and so does each caller's session.
 
 use purlin_base::env::sync::Mutex;
 use std::any::Any;
@@ -9,8 +10,8 @@ use std::sync::Arc;
 pub(crate) struct StateMap(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl StateMap {
-    /// Drops all values. They may hold a reference to their owner, which would otherwise never be
-    /// freed.
+    /// Drops all values. This breaks the reference cycle that exists if a value holds the map's
+    /// owner.
     pub(crate) fn clear(&self) {
         let all = std::mem::take(&mut *self.0.lock());
         drop(all);

@@ -1,4 +1,4 @@
-//! What a write needs from its node, to check a whole request before it sends a part.
+//! What an HTTP write needs from its node, to check all records of a request before it sends any.
 
 use crate::Error;
 use futures::future::BoxFuture;
@@ -18,6 +18,7 @@ pub struct TopicRules {
     pub leaders: Vec<Option<NodeId>>,
     /// When the topic got more partitions, and how many it had before.
     pub growths: Vec<Growth>,
+    /// How long the topic's partitions remember an idempotency key.
     pub key_lifetime_ms: i64,
     pub batch_bytes_max: usize,
     pub is_compacted: bool,
@@ -44,8 +45,8 @@ impl From<Error> for Fault {
     }
 }
 
-/// The node's topics, unfiltered by ACLs. Work is scheduled fairly between owners, and `owner`
-/// names the one that it counts against.
+/// The node's topics, unfiltered by ACLs. CPU work is shared fairly between owners, and the
+/// parameter `owner` names the user or topic that a call counts against.
 pub trait Topics: Send + Sync {
     /// The topic's current rules. This is cheap enough for each request.
     fn rules(&self, name: &str) -> Option<Arc<TopicRules>>;
@@ -53,8 +54,8 @@ pub trait Topics: Send + Sync {
     /// The cluster's time, also if this node's own clock is wrong.
     fn clock(&self) -> &dyn Clock;
 
-    /// The partitions whose replica on this node probably knows an idempotency key, in ascending
-    /// order.
+    /// The partitions whose replica on this node probably has a batch of producer `id`, which is
+    /// derived from an idempotency key. They are in ascending order.
     fn partitions_with_key(&self, id: ProducerId) -> Vec<i32>;
 
     /// Checks a batch against the schema registry, as the topic's leaders will.
@@ -65,8 +66,8 @@ pub trait Topics: Send + Sync {
         batch: &'a [u8],
     ) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// Runs `work` without holding up other tasks. It gets the bytes that it may use, and returns
-    /// whether it needs another run with more.
+    /// Runs `work` without blocking other tasks. `work` gets the bytes of memory that it may use,
+    /// and returns whether it needs another run with more.
     fn compute<'a>(
         &'a self,
         owner: &'a str,

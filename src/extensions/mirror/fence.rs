@@ -1,4 +1,9 @@
-//! Makes a lost source refuse writes when it returns, so that two sites do not both take them.
+//! Fences a mirror's source after a failover: when the lost cluster returns, its topics are made to
+//! refuse writes, so that both clusters do not accept them.
+//!
+//! Each topic's fence is `Ordered` until the source is reached, and then `Done` or `Failed`. It is
+//! `Withheld` if the source is to be left writable. The source itself records its fence as
+//! `Imposed`.
 //!
 //! ```text
 //! failover --> Ordered <--> Failed
@@ -6,8 +11,8 @@
 //!     +--> Withheld <---+  (lifted at the source)
 //! ```
 //!
-//! Invariant: a source that works at the failover is fenced only if the operator asks for that. It
-//! may be production, during a rehearsal.
+//! Invariant: a source that still works at the failover is fenced only if the operator asks for
+//! that. The failover may be a rehearsal, with the source still in production.
 
 use super::api::Command;
 use super::error::{Error, Result, fail};
@@ -29,6 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// The pause between attempts to fence. It is short, because a source that has returned accepts
 /// writes until the next attempt.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
+/// The cause that is reported if a topic cannot be fenced because the source does not list it.
 const MISSING: &str = "the topic is deleted there, or hidden from the mirror's user";
 const NAMED_TOPICS_MAX: usize = 3;
 
@@ -51,7 +57,7 @@ fn next(fence: &Fence, observed: SourceTopicState) -> Option<Fence> {
         | (Fence::Done | Fence::Withheld, SourceTopicState::Missing) => return None,
         (Fence::Withheld, _) => Fence::Withheld,
         (_, SourceTopicState::ReadOnly) => Fence::Done,
-        // An operator has lifted the fence at the source, and has the last word.
+        // An operator has lifted the fence at the source, so it is not imposed again.
         (Fence::Done, SourceTopicState::Writable) => Fence::Withheld,
         (Fence::Done, _) => Fence::Done,
         (_, SourceTopicState::Unfenceable(cause)) => Fence::Failed(cause),
@@ -65,7 +71,8 @@ fn is_cut_over(link: &Link) -> bool {
 }
 
 /// Decides and commits whether to fence the source of the `chosen` topics, or of all topics. Call
-/// it before their failover.
+/// it before their failover. `fence_override` is the operator's choice. Without one, the source is
+/// fenced if it is lost.
 pub(super) async fn order(
     task: &Task,
     chosen: Option<&[TopicId]>,
@@ -193,11 +200,12 @@ async fn check_and_fence(
     source: &Source,
     rows: &[FencedTopic<'_>],
 ) -> Result<Vec<SourceTopicState>> {
-    // A node without a quorum may not know of a fence.
+    // This call fails if the source has no quorum. Its metadata could then lack an existing fence.
     source.session().all_topics().await?;
     let listed = source.topics(None).await?;
     let lineages = source.lineages().await?;
-    // Reaching the source takes a while, in which the operator may have withdrawn an order.
+    // The fences are read again, because the operator may have cancelled one while the source was
+    // being contacted.
     let image = task.node.image();
     let current = BTreeMap::of(image.state().mirrors().fences());
     let mut observed = Vec::new();
@@ -317,8 +325,11 @@ fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
 /// The fences of all mirrors, as lines for the health findings.
 #[derive(Default)]
 pub(crate) struct Fences {
+    /// This cluster is a source that was fenced.
     pub imposed: Vec<String>,
+    /// The source has returned, whether or not it could be fenced.
     pub returned: Vec<String>,
+    /// The source is not fenced, and may accept writes.
     pub open: Vec<String>,
 }
 

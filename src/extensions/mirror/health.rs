@@ -9,7 +9,7 @@ use purlin_base::metrics::{Page, largest};
 use purlin_metadata::Image;
 use std::sync::Arc;
 
-/// The findings about copies that stop, fail or lag.
+/// The findings about mirrored partitions whose copying has stopped, fails or lags.
 pub(crate) fn copy_findings(node: &Arc<Node>) -> impl Iterator<Item = Finding> {
     let all = Overview::of(node);
     [
@@ -48,7 +48,7 @@ pub(crate) fn copy_findings(node: &Arc<Node>) -> impl Iterator<Item = Finding> {
     .flatten()
 }
 
-/// The findings about the two sites of a mirror that has failed over.
+/// The findings about whether the source cluster still accepts writes after a mirror's failover.
 pub(crate) fn failover_findings(image: &Image) -> Vec<Finding> {
     let Fences { imposed, returned, open } = Fences::of(image);
     let next = "see docs/operating/MIRRORS.md";

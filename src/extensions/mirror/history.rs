@@ -1,5 +1,5 @@
-//! Checks, before a failback, that two clusters hold the same records up to their fork, the offset
-//! at which the cut-over ended the copy.
+//! Checks that a mirror's two clusters have the same records up to the offset at which the copying
+//! ended. A failback relies on that, because it keeps the old source's records below that offset.
 
 use super::api::Settings;
 use super::records::batches;
@@ -9,8 +9,8 @@ use purlin_client_core::Cluster;
 use purlin_replication::partition::Isolation;
 use std::sync::Arc;
 
-/// Whether both clusters have the same records in the batch that ends a partition at `end`, as far
-/// as they still have them.
+/// Whether both clusters have the same records in the last batch below `end`. Records that either
+/// cluster no longer has are not compared.
 pub async fn share_history(
     clusters: [&Arc<Cluster>; 2],
     topic: &str,

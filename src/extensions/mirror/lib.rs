@@ -1,8 +1,9 @@
 //! Keeps topics as copies of those of another cluster, at the same offsets.
 //!
-//! On each node, a `copier` fetches for the partitions that it leads, by the rules of `follower`.
-//! On the controller, a `director` copies everything else in periodic rounds, and takes topics
-//! through a cut-over. Both start from the metadata, so any node can take over at any step.
+//! On each node, a `copier` fetches records for the partitions that the node leads, and `follower`
+//! decides what to fetch and append. On the controller, a `director` copies everything else in
+//! periodic rounds, and takes topics through a cut-over. Both start from the metadata, so any node
+//! can take over at any step.
 //!
 //! A cut-over ends the copy and makes the topic writable: a promotion is a planned one, and a
 //! failover an unplanned one. The offset at which a partition's copy ended is its fork. An item is
@@ -22,9 +23,10 @@
 //! | `supervisor` | The entry point, [`start`] |
 //!
 //! Invariants:
-//! - Records are appended, and the log start is raised, only while the source's log is known to
-//!   continue the copied one.
-//! - A planned step succeeds only if each of the `items` is equal, noted or waived.
+//! - Records are appended, and the log start is raised, only while the source's log is known not to
+//!   have diverged from the copy.
+//! - A promotion succeeds only if each item equals the source's, differs on purpose, or is a gap
+//!   that the operator has accepted (waived).
 //! - The stored login for a source is sent only to that source.
 
 pub mod api;

@@ -1,4 +1,4 @@
-//! Limits of mirrors.
+//! The limits and timeouts of mirrors, which copy topics from a source cluster.
 
 use std::time::Duration;
 
@@ -8,16 +8,18 @@ pub(crate) const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const FETCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(crate) const PARTITION_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) const FETCH_WAIT_MS: i32 = 500;
-/// The most rows in one metadata entry, or in one call to a group coordinator.
+/// The most changes in one metadata entry, or offsets in one call to a group coordinator.
 pub(crate) const ROWS_MAX: usize = 200;
+/// How often a leader stores a checkpoint, which is a partition's copy progress, in the metadata.
 pub(crate) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between checkpoints of a partition whose offsets have not changed.
 pub(crate) const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
-/// The least pause between two copies of topics, groups, ACLs or schemas.
+/// The shortest pause between two rounds, the passes that copy topics, groups, ACLs or schemas.
 pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a failing request to the source is repeated.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the source's high watermarks must stay unchanged before a promotion.
+/// How long the source's high watermarks must stay unchanged before a promotion, which is a planned
+/// switch to this cluster.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// How long a promotion or a comparison waits for a copy that does not advance.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,5 +27,5 @@ pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// The most commands that connect to a source, and the most verifications, that a node runs at
 /// once.
 pub(crate) const JOBS_MAX: usize = 4;
-/// The lag from which health reports a copy that is failing.
+/// The lag from which a partition whose copying fails is reported as a health finding.
 pub(crate) const FAILING_MS: i64 = 10_000;

@@ -1,10 +1,13 @@
-//! The requests that concern the two sites of a mirror after a cut-over, and their replies.
+//! The requests that concern a mirror's two sites, which are its source cluster and the cluster
+//! with the copy, after the copy has taken over. A failback reverses the mirror: the old source
+//! truncates its topics, and copies the later records back. A partition's fork is the offset at
+//! which the original copying ended.
 
 use purlin_base::types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Part of the reply of a release that does not know a request.
+/// The text by which to recognize the error of a cluster whose release does not know a request.
 pub const UNKNOWN_REQUEST: &str = "needs a later release";
 
 /// By topic name, an offset for each partition.
@@ -27,8 +30,8 @@ pub enum Request {
 pub struct Split {
     /// By the topic's id at the old source, where each partition's copy ended.
     pub forks: Vec<(TopicId, Vec<Offset>)>,
-    /// Where readers may begin to see other records: at the fork, or at a transaction that the
-    /// failover aborted. Older command lines send none.
+    /// The offset from which readers may see different records at the two sites: the fork, or the
+    /// start of a transaction that the failover aborted. Older command lines leave this empty.
     pub starts: TopicOffsets,
 }
 
@@ -37,7 +40,7 @@ pub struct Split {
 pub struct Truncation {
     pub topic: String,
     pub id: TopicId,
-    /// Where each partition is truncated, and its copy begins.
+    /// The offset at which each partition is truncated, and from which it is copied back.
     pub ends: Vec<Offset>,
     /// The partitions that keep none of their records.
     pub afresh: Vec<i32>,

@@ -1,4 +1,5 @@
-//! What mirrors report about themselves, for commands, the console, health and metrics.
+//! Builds the status of mirrors, which copy topics from a source cluster, for commands, the
+//! console, health and metrics.
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
@@ -16,7 +17,9 @@ use purlin_metadata::state::mirror::{Checkpoint, Intake, Link, Mirror, Phase, Se
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The lag from which a partition is reported as a health finding.
 const LAGGING_MS: i64 = 60_000;
+/// How long a partition reports that the source deleted offsets before they were copied.
 const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
 
 pub(super) fn label(image: &Image, id: PartitionId) -> String {
@@ -89,7 +92,8 @@ impl RowBuilder<'_> {
         let lag_records =
             checkpoint.source_end.map_or(0, |end| end.since(copied).max(0).unsigned_abs());
         let lag_ms = self.now.since(checkpoint.synced_at.unwrap_or(link.since)).0.max(0);
-        // An idle source confirms its end only with each fetch.
+        // A small time lag without missing records is shown as zero, because the time of the last
+        // sync advances only when a fetch returns.
         let is_idle = lag_records == 0
             && checkpoint.synced_at.is_some()
             && lag_ms < 4 * i64::from(FETCH_WAIT_MS);
@@ -188,7 +192,8 @@ pub(super) async fn describe(task: &Task) -> Result<Description> {
     Ok(description)
 }
 
-/// Describes the mirror. `scope` narrows only the list of items.
+/// Describes the mirror. `scope` selects the topics and waivers for the description's `readiness`,
+/// while the topic rows always cover all topics.
 pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Description> {
     task.mirror(&task.node.image())?;
     let mirror_progress = gather(task).await;
@@ -258,7 +263,7 @@ pub(crate) struct Overview {
     pub failing: Vec<String>,
     pub lagging: Vec<String>,
     pub incomplete: Vec<String>,
-    /// The partitions whose source was written after their promotion.
+    /// The partitions that were written at the source after this cluster took them over.
     pub written: Vec<String>,
 }
 

@@ -1,5 +1,6 @@
-//! Starts a node's part in mirrors, serves its requests, and keeps its copiers and directors
-//! running.
+//! Starts a node's part in mirrors, serves its requests, and keeps two kinds of thread running for
+//! each mirror. A copier fetches records for the partitions that the node leads. A director, on the
+//! controller only, copies everything else and carries out cut-overs.
 
 use super::api::Description;
 use super::control::director;
@@ -31,8 +32,8 @@ enum Role {
 
 /// Starts this node's part in all mirrors, on the current runtime.
 ///
-/// The handle serves calls at once. Copying begins when `ready` turns true, and ends with the
-/// node's shutdown.
+/// The returned `Node` serves calls at once. Copying begins when `ready` turns true, and ends with
+/// the node's shutdown.
 pub fn start(
     host: &Arc<Handles>,
     registry: &Arc<purlin_registry::Registry>,
@@ -114,6 +115,8 @@ impl Node {
         }
     }
 
+    /// The threads that should run, each with its mirror's name, settings and creation time. A
+    /// thread is restarted when any part of its entry changes.
     fn roles(&self, image: &Image) -> Vec<(String, Role, Settings, TimestampMs)> {
         let mut all = Vec::new();
         for (name, mirror) in image.state().mirrors().all() {

@@ -1,4 +1,5 @@
-//! Tickets: a login for one read, which fits in a URL because `EventSource` can send no header.
+//! Tickets: a login for one HTTP read of a topic. It fits in a URL, because a browser's
+//! `EventSource` cannot send an `Authorization` header.
 //!
 //! ```text
 //! ticket = the issuing node | its number there | a secret
@@ -31,12 +32,13 @@ use std::time::{Duration, Instant};
 use store::{LIFETIME, Secret, TicketStore};
 use tokio::time::timeout;
 
-/// The route at which another node has a ticket redeemed. Clients cannot reach it.
+/// The route at which the issuing node redeems a ticket for another node. Clients cannot reach it.
 pub(crate) const REDEEM_PATH: &str = "/tickets/redeem";
 
 const REDEEM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The read that a ticket allows. It is an extension of the request that has spent the ticket.
+/// The topic and the parameters of a read. A ticket fixes them, and they are then stored in the
+/// `extensions` of the request that has used the ticket.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Scope {
     pub(crate) topic: String,
@@ -96,7 +98,8 @@ impl Ticket {
         port.state::<IssuedTickets>().0.lock().redeem(Instant::now(), self.number, &self.secret)
     }
 
-    /// The grant, from the node that has issued the ticket.
+    /// Uses up the ticket at the node that issued it, and returns its `Grant` as JSON. `None` means
+    /// that the ticket is used, expired or unknown.
     async fn redeem(&self, bearer: Caller) -> Result<Option<Bytes>, Error> {
         if self.node == bearer.port().host().node_id() {
             return Ok(self.redeem_here(bearer.port()));
@@ -159,7 +162,8 @@ pub(crate) fn from_query(uri: &Uri) -> Option<&str> {
     uri.query()?.split('&').find_map(|pair| pair.strip_prefix("ticket="))
 }
 
-/// Spends a ticket. Its bearer then reads as the user who got it, from the bearer's own address.
+/// Uses up a ticket. The client that presents it then reads as the user to whom it was issued, but
+/// from its own address.
 pub(crate) async fn authenticate_with_ticket(
     port: &Arc<Port>,
     guard: &Guard,

@@ -1,4 +1,5 @@
-//! The unused tickets that one node has issued.
+//! The unused tickets that one node has issued. A ticket is a login for one HTTP read, which fits
+//! in a URL. Its grant is the serialized login and read that it allows.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use bytes::Bytes;

@@ -1,5 +1,9 @@
-//! The one list of what a mirror has to carry over, and the result of checking it. This module does
-//! no I/O.
+//! The list of what a mirror has to copy from its source cluster, and the result of checking it.
+//! This module does no I/O.
+//!
+//! An item is one thing to copy, such as a topic, a group or an ACL. A gap is an item that is left
+//! out or behind. Gaps block a promotion, the planned cut-over that ends the copying and makes
+//! topics writable here, unless the operator accepts them with a waiver.
 //!
 //! An item's name is `KIND:NAME`. A plural such as `groups` stands for all items of a kind that
 //! could not be listed.
@@ -17,14 +21,14 @@ const ITEMS_MAX: usize = 1_000;
 
 /// The lag from which a topic counts as behind.
 const BEHIND_SECONDS: f64 = 2.0;
-/// The most gaps that a refusal names.
+/// The most gaps that are named in the message of a refused promotion or failback.
 const NAMED_MAX: usize = 10;
 
-/// Stands between the gaps of a refusal, which is stored and sent as one line.
+/// Separates the gaps in such a message, which is stored and sent as one line.
 pub const GAP_SEPARATOR: &str = " | ";
 
-/// The one setting whose cause is not hidden, because whoever may list ACLs can already tell
-/// whether there is an authorizer.
+/// The only setting whose cause `without_values` leaves visible, because whoever may list ACLs can
+/// already tell whether there is an authorizer.
 pub(crate) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
 
 const KINDS: [&str; 11] = [
@@ -50,6 +54,7 @@ pub enum ItemState {
     LeftOut,
     /// The mirror closes this gap by itself.
     Behind,
+    /// The item is a gap that the operator has accepted.
     Waived,
     /// The item differs on purpose, and does not block a cut-over.
     Noted,
@@ -90,7 +95,7 @@ impl Item {
         Self::new(ItemState::Noted, name, cause)
     }
 
-    /// An item that has the name of its topic.
+    /// An item named `KIND:TOPIC`, which concerns only that topic.
     pub(crate) fn of_topic(
         state: ItemState,
         kind: &str,
@@ -206,7 +211,7 @@ pub struct Readiness {
     pub equal: BTreeMap<String, usize>,
     /// The other items, gaps first.
     pub items: Vec<Item>,
-    /// How many of those did not fit the list.
+    /// How many items were cut from `items` because the list was too long.
     pub omitted: usize,
 }
 
@@ -258,7 +263,8 @@ impl Readiness {
         self.items.iter().filter(move |finding| finding.state == state)
     }
 
-    /// Why a planned step must not go on, if an item is in the state `least_severe` or a worse one.
+    /// The message that refuses a promotion or failback, if any item is in the state `least_severe`
+    /// or a worse one.
     pub(crate) fn refusal(&self, mirror: &str, least_severe: ItemState) -> Option<String> {
         let gaps =
             Vec::from_iter(self.items.iter().filter(|finding| finding.state <= least_severe));

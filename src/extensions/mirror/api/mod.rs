@@ -1,4 +1,10 @@
 //! The requests of `purlin mirror`, and their replies. They travel as JSON in DescribeCluster.
+//!
+//! A mirror copies topics from a source cluster. A cut-over ends the copying and makes the topics
+//! writable: a promotion is a planned one, and a failover an unplanned one. A partition's fork is
+//! the offset at which its copy ended. To fence the source is to make it refuse writes. A failback
+//! makes the old source a copy of this cluster. An item is one thing to copy, such as a topic or an
+//! ACL, and a gap is an item that is left out or behind.
 
 pub(crate) mod items;
 
@@ -18,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The item that stands for all others while the source is not being read.
+/// The name of the gap that is reported while the mirror is paused or cannot reach its source.
 pub const SOURCE_ITEM: &str = "source";
 
 /// A placeholder in a failback's refusal. It stands for the flag with the old source's address,
@@ -44,7 +50,7 @@ pub enum Command {
     Lineages,
     /// Replies with the ACLs, users and group configs that the mirror has added.
     Access,
-    /// Replies with the keys of the memberships that the mirror has added.
+    /// Replies with the keys of the memberships (of users in ACL groups) that the mirror has added.
     AddedMemberships,
     /// Replies with the number of partitions of each topic that the mirror should have now.
     Expected,
@@ -59,8 +65,8 @@ pub enum Command {
     Delete,
     /// Copies topics and groups now. Replies with what could not be copied.
     Sync,
-    /// The form of `VerifyRecords` for an older cluster that has no list of items. This release
-    /// refuses it.
+    /// The older form of `VerifyRecords`, which is sent only to a cluster whose release lacks
+    /// `Readiness`. This release refuses it.
     Verify(i32),
     /// Starts or continues the [`Verification`] with this id, of the records of the topics that
     /// match.
@@ -73,7 +79,8 @@ pub enum Command {
     },
     Promote(Vec<String>),
     Failover(Vec<String>),
-    /// A failover that is told whether to fence the source, also for topics that have failed over.
+    /// A failover with an explicit choice of whether to fence the source. The choice also applies
+    /// to matching topics that have already failed over.
     FailoverWith {
         patterns: Vec<String>,
         fences_source: bool,
@@ -86,7 +93,7 @@ pub enum Command {
         to: Option<String>,
     },
     /// Makes a former source truncate the moved topics at their forks, and mirror them back.
-    /// Replies with the partitions that are copied afresh.
+    /// Replies with the partitions that keep no records, and are copied again from the start.
     Failback {
         settings: Settings,
         cluster: String,
@@ -152,7 +159,7 @@ pub struct Description {
     pub refusal: Option<String>,
     pub problems: Vec<String>,
     pub topics: Vec<TopicRow>,
-    /// Absent from older releases, like the two lists below.
+    /// The state of the items. Older releases send neither this, nor `waivers` and `failover_gaps`.
     pub readiness: Option<Readiness>,
     #[serde(default)]
     pub waivers: Vec<String>,
@@ -184,7 +191,7 @@ pub struct TopicRow {
     pub state: State,
     #[serde(flatten)]
     pub lag: Lag,
-    /// The promotion made the source refuse writes.
+    /// Whether the promotion made the source refuse writes.
     pub is_source_fenced: bool,
     pub partition_count: usize,
     pub partitions: Vec<PartitionRow>,
@@ -214,6 +221,7 @@ pub struct Lineage {
     pub is_mirrored: bool,
     /// Why the topic refuses writes, if it does.
     pub refusal: Option<String>,
+    /// If the topic has moved to another cluster: the name of the mirror, and that cluster's id.
     pub moved: Option<(String, String)>,
 }
 

@@ -1,4 +1,9 @@
-//! The old source's part in a failback: it truncates its topics, and mirrors them back.
+//! The old source's part in a failback. Its topics were cut over to the cluster that mirrored them.
+//! It now truncates them to the records that both clusters have, and mirrors them back.
+//!
+//! A partition's fork is the offset at which the other cluster's copy ended. Its tier is its
+//! records in object storage, which a manifest lists. A partition that keeps no records is copied
+//! afresh.
 
 use super::{add, check_creation, report, settled_ends};
 use crate::api::Command;
@@ -23,8 +28,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The most attempts to truncate. Uploads and expiry continue meanwhile, and can outdate the
-/// manifests that an attempt has written.
+/// The most attempts to truncate. Uploads and retention keep changing the tiers, which can outdate
+/// the truncated manifests that an attempt has written before it commits them.
 const ATTEMPTS_MAX: usize = 10;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 
@@ -34,7 +39,8 @@ struct OldLog {
     start: Offset,
     end: Offset,
     fork: Offset,
-    /// As in [`Split::starts`].
+    /// The offset from which readers may see different records in the two clusters: the fork, or
+    /// the start of a transaction that the failover aborted. It comes from [`Split::starts`].
     differs_from: Option<Offset>,
     /// The end of its remote tier, if it is tiered.
     uploaded: Option<Offset>,
@@ -42,10 +48,11 @@ struct OldLog {
 }
 
 impl OldLog {
-    /// The offset below which it has the same records as the other site.
+    /// The offset at which to truncate the log, so that it keeps only records that the other
+    /// cluster has too.
     fn kept_below(self) -> Offset {
-        // An uploaded block fixes the outcome of its transactions, so no later marker can abort
-        // one.
+        // A tiered log is also cut below the transactions that the failover aborted. An upload
+        // fixes their outcome, so the abort markers that are copied back could not change it.
         let end = match (self.uploaded, self.differs_from) {
             (Some(_), Some(offset)) => offset.min(self.fork),
             (Some(uploaded), None) if uploaded > self.fork => Offset::ZERO,
@@ -54,7 +61,8 @@ impl OldLog {
         if end < self.start {
             Offset::ZERO
         } else if self.is_compacted && self.end > self.fork {
-            // Records above the fork may have replaced some below it.
+            // Nothing is kept, because compaction may have removed records below the fork in favour
+            // of later ones that are now truncated.
             self.start
         } else {
             end
@@ -97,7 +105,7 @@ pub(crate) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
         Vec::from_iter(split.forks.iter().filter_map(|(id, _)| image.topic_by_id(*id).cloned()));
     let log_ends = calls::ends(task, &topics, false).await;
     let ends = topics.iter().map(|topic| {
-        // A leader that does not respond may have records beyond the fork.
+        // If a leader does not respond, its log is assumed to extend beyond the fork.
         let end = |index| {
             log_ends
                 .get(&PartitionId::new(topic.id, index))
@@ -214,7 +222,8 @@ async fn truncate(
     ))
 }
 
-/// The tiers that are truncated in their middle, each with its new end and its present generation.
+/// The partitions whose new end falls inside their tier, each with that end and the generation of
+/// its current manifest.
 fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(PartitionId, Offset, u64)> {
     let mut all = Vec::new();
     for Return { origin, ends } in returns {
@@ -231,7 +240,8 @@ fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(PartitionId, Offset, u
     all
 }
 
-/// Gives `tiers` a current manifest for each tier that is truncated in its middle.
+/// Writes a truncated manifest for each partition whose new end falls inside its tier, and records
+/// it in `tiers`. Entries from an earlier attempt are reused unless the tier has changed since.
 async fn shorten_tiers(
     task: &Task,
     returns: &[Return],
@@ -266,7 +276,8 @@ where
 {
     let stopped = || Error("the node is starting or stopping".to_owned());
     let tiering = task.node.tiering.get().and_then(Weak::upgrade).ok_or_else(stopped)?;
-    // Connections to the bucket must outlive this command's thread.
+    // The work runs on the tiering runtime, because the connections to the bucket that it opens
+    // must outlive this command's thread.
     let runtime = tiering.runtime()?;
     Ok(spawn::run_on(&runtime, "mirror", work(tiering)).await.ok_or_else(stopped)??)
 }

@@ -1,4 +1,6 @@
-//! Records what a failover leaves behind, so that `purlin mirror describe` can show it later.
+//! Records what a mirror had not copied from its source when it failed over, so that `purlin mirror
+//! describe` can show it later. Each such thing, such as a topic's last records or an ACL, is a
+//! gap.
 
 use crate::api::items::{Item, ItemState, NamePatterns};
 use crate::error::Result;
@@ -7,7 +9,7 @@ use crate::readiness::{notes, rewrite, scope};
 use crate::status;
 use purlin_metadata::state::mirror::{Intake, NoteKind};
 
-/// Stores what a failover of these topics leaves behind.
+/// Stores the gaps that a failover of the topics matching `patterns` leaves. No patterns means all.
 pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> {
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
@@ -29,7 +31,8 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
         };
         new.insert(format!("topic:{}", row.topic), cause);
     }
-    // While other topics are mirrored, the gaps that concern all of them can still be closed.
+    // A failover of only some topics does not record the gaps that concern all topics, because the
+    // mirror keeps running and may still close them.
     let is_permanent = |gap: &&Item| {
         gap.name != crate::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
     };

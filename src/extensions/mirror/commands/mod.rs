@@ -1,4 +1,8 @@
 //! Authorises and serves the requests of `purlin mirror`.
+//!
+//! A mirror copies topics from a source cluster until a cut-over makes them writable here: a
+//! promotion if it is planned, and otherwise a failover. The director is the mirror's task on the
+//! controller. It creates topics and copies groups in periodic rounds, and carries out promotions.
 
 pub(crate) mod failback;
 pub(crate) mod failover;
@@ -118,13 +122,15 @@ async fn authorise_and_run(
     outcome.map_err(|error| (ErrorCode::InvalidRequest, error.0))
 }
 
+/// Runs an authorised command. `changes` says whether the command changes any state.
 async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
     if changes {
         task.node
             .call_controller(async |controller| controller.alter_access(Vec::new()).await)
             .await?;
     } else if !task.name.is_empty() && task.mirror(&task.node.image()).is_err() {
-        // Another node may just have created the mirror. Without a quorum, this node's view stands.
+        // This node catches up with the metadata, because another node may just have created the
+        // mirror. If that fails, the command uses the metadata that this node has.
         drop(task.node.host.catch_up(ROUND_INTERVAL).await);
     }
     let image = task.node.image();
@@ -151,7 +157,8 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             task.mirror(&image)?;
             let controller = image.controller().unwrap_or(task.node.host.node);
             let problems = calls::call(task, controller, Call::Sync).await?;
-            // The caller goes on to ask this node about the topics that the round has created.
+            // This node catches up with the controller, because the client will next ask it about
+            // the topics that the round has created.
             if controller != task.node.host.node {
                 task.node.host.catch_up(STALL_TIMEOUT).await.map_err(Error)?;
             }
@@ -217,7 +224,8 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
                 schemas::prepare_release(task).await?;
             }
             fence::order(task, topics.as_deref(), fences_source).await?;
-            // This checkpoint keeps the last known lag after the copiers have stopped.
+            // Each partition's progress is stored first, so that its last known lag can still be
+            // shown after the copying has stopped.
             task.commit(status::gather(task).await.checkpoint()).await?;
             Step::Failover(topics)
         }
@@ -225,8 +233,8 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
     task.commit(step).await.map(|()| Value::Null)
 }
 
-/// The director learns only which copies to promote. So this refuses patterns that also match a
-/// topic of the source without a copy.
+/// Refuses a promotion whose patterns match a topic of the source that has no copy here. This is
+/// checked now, because the director gets only the ids of existing copies, and not the patterns.
 async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> Result<()> {
     if patterns.is_empty() || mirror.intake == Intake::Closed {
         return Ok(());
@@ -250,7 +258,7 @@ async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> R
     checked.map(drop).map_err(|Error(cause)| Error(format!("nothing was promoted: {cause}")))
 }
 
-/// Checks the settings, and connects with them.
+/// Checks the settings, connects to the source with them, and runs `work` on its own thread.
 async fn with_source(
     task: &Task,
     settings: Settings,

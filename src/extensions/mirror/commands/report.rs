@@ -1,4 +1,9 @@
-//! The migration report: what a mirror would copy, and what it would leave behind.
+//! The report of `purlin mirror create`: what a mirror would copy from its source cluster, and what
+//! it would leave behind. The same preview decides whether a failback, which reverses a mirror, may
+//! begin.
+//!
+//! An item is one thing to copy, such as a topic or an ACL, and a gap is an item that is not
+//! copied. A waiver is the operator's acceptance of a gap.
 
 use crate::api::items::{Item, ItemState, Readiness, Scope, join_first_names};
 use crate::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
@@ -22,7 +27,8 @@ use purlin_client_core::bulk::{self, Bound, Offsets, or_empty};
 use std::collections::BTreeMap;
 use tokio::time::timeout;
 
-/// Broker settings that show a feature which Purlin lacks, if their value contains the text.
+/// The features that Purlin lacks, each as a broker setting, a text, and the feature's name. The
+/// source uses the feature if it has set that setting to a value that contains the text.
 const FEATURES: [(&str, &str, &str); 7] = [
     ("sasl.enabled.mechanisms", "GSSAPI", "Kerberos logins"),
     ("delegation.token.secret.key", "", "delegation tokens"),
@@ -33,8 +39,8 @@ const FEATURES: [(&str, &str, &str); 7] = [
     ("metric.reporters", "", "metric reporters"),
 ];
 
-/// The items that a mirror would have after its first round. This also fills in the report's
-/// counts.
+/// The items that a mirror would have after its first pass over the source. This changes nothing,
+/// apart from filling in the report's counts.
 async fn preview(
     task: &Task,
     source: &Source,
@@ -77,8 +83,9 @@ async fn preview(
     Ok(items)
 }
 
-/// Refuses a failback while the reversed mirror would have a gap, other than that the `returning`
-/// topics already exist here. Returns the old mirror's waivers, which go on applying.
+/// Runs on the old source, and refuses a failback if the mirror in the reverse direction would have
+/// a gap. It is no gap that the `returning` topics already exist here. Returns the old mirror's
+/// waivers, which also apply to the new one.
 pub(crate) async fn check_failback(
     task: &Task,
     source: &Source,
@@ -94,11 +101,11 @@ pub(crate) async fn check_failback(
     items.retain(|item| {
         item.kind() != "topic" || !item.topics.iter().any(|topic| returning.contains(topic))
     });
-    // Settings and quotas can wait: no client uses this cluster before its promotion, which checks
-    // them.
+    // Differences in settings and quotas are ignored. No client uses this cluster until it is
+    // promoted again, and the promotion checks them.
     items.retain(|item| !item.name.starts_with("setting") && !item.name.starts_with("quota"));
-    // The operator's commands go to the live cluster, where the same advice would delete what is in
-    // use.
+    // A suggested command gets a flag that directs it to the old source. The operator is connected
+    // to the live cluster, where the same command would delete what is in use.
     for item in &mut items {
         if item.cause.contains("run purlin ") {
             item.cause += &format!(" {OLD_SOURCE_FLAG}, after a backup of it");

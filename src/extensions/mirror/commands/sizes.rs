@@ -1,4 +1,5 @@
-//! How much of a topic lies beyond given offsets, for the plan of a failback.
+//! Measures how much of a topic lies beyond given offsets, for the plan of a failback, which
+//! truncates a mirror's old source and copies the later records back to it.
 
 use crate::error::{Error, Result, fail};
 use crate::node::calls::{self, Call};

@@ -1,4 +1,8 @@
-//! The steps after a cut-over or failback is decided. Each can be repeated.
+//! The controller's steps once a mirror's cut-over or failback is decided. Each can be repeated.
+//!
+//! A cut-over ends the copying of a topic and makes it writable, and a promotion is a planned
+//! cut-over. A partition's fork is the offset at which its copy ended. A failback turns the old
+//! source's topic into a copy.
 
 use super::pauses;
 use crate::api::{Command, Lineage};
@@ -88,7 +92,8 @@ async fn end(task: &Task) -> Result<()> {
     })
 }
 
-/// Lets the source accept writes again for the topics in `phase`, after a promotion has failed.
+/// Lets the source accept writes again for the topics in `phase`, if a promotion made it refuse
+/// them and then failed.
 pub(crate) async fn release(
     task: &Task,
     source: &Source,

@@ -1,4 +1,6 @@
-//! The controller's work for one mirror: rounds that copy all but the records, and cut-overs.
+//! The director, which is the controller's task for one mirror. It runs rounds, which are periodic
+//! passes that copy everything except records from the source cluster. It also carries out
+//! cut-overs, which end the copying and make topics writable. A promotion is a planned cut-over.
 
 use super::cutover;
 use crate::api::items::Item;
@@ -24,8 +26,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// The state that the controller's loops for one mirror share.
 pub(crate) struct Director {
     pub(crate) task: Task,
-    /// This lock is held during a round, so that the round cannot overwrite what a promotion has
-    /// read later.
+    /// A round holds this lock, and so does a promotion while it copies from the source. A slow
+    /// round could otherwise overwrite the promotion's newer data.
     pub(crate) round_lock: tokio::sync::Mutex<()>,
     /// This lock is held while schemas are copied.
     pub(crate) registry: tokio::sync::Mutex<()>,
@@ -58,7 +60,8 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
         mirror_progress.rounds_requested += 1;
         mirror_progress.rounds_requested
     });
-    // A large registry takes longer than a command may. Its subjects are then listed as behind.
+    // The round of schemas is awaited only for `RETRY_TIMEOUT`, because a large registry could
+    // outlast the command's timeout. Its subjects are then listed as behind.
     let began = Instant::now();
     let mut last_as_director = began;
     while task.with_progress(|mirror_progress| {
@@ -66,7 +69,8 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
             || (mirror_progress.schema_rounds_completed < rounds_requested
                 && began.elapsed() < RETRY_TIMEOUT)
     }) {
-        // A busy controller can lose its lease for a moment and regain it.
+        // The wait fails only after this node has not been the director for a while, because a busy
+        // controller can lose its lease for a moment and regain it.
         if task.node.is_director(&task.node.image()) {
             last_as_director = Instant::now();
         } else if last_as_director.elapsed() > ROUND_INTERVAL {
@@ -88,8 +92,8 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         Box::pin(broker_settings::compare(task, source)),
         Box::pin(quotas::compare(task, source))
     );
-    // Some services that speak Kafka's protocol cannot report these at all, so a failure can be
-    // waived.
+    // The operator may waive any of these items, even a failure to read them, because some services
+    // that speak Kafka's protocol cannot report settings or quotas at all.
     let items = [
         failure_as_gap(source, "settings", settings).await?,
         failure_as_gap(source, "quotas", quotas).await?,
@@ -97,8 +101,8 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     Ok(items.concat().into_iter().map(|finding| Item { is_waivable: true, ..finding }).collect())
 }
 
-/// When the next round is due. Rounds take at most a fifth of the time, unless that would make them
-/// rare.
+/// When the next round is due. The pause is four times as long as the last round took, within fixed
+/// bounds.
 fn next_round(began: Instant) -> Instant {
     Instant::now() + (4 * began.elapsed()).clamp(ROUND_INTERVAL, 15 * ROUND_INTERVAL)
 }
@@ -151,7 +155,8 @@ impl Director {
                     Ok(Vec::new())
                 }
                 .await;
-                // After a cut-over, the source is expected to go away.
+                // After the whole mirror is cut over, a failure is not reported, because the source
+                // is expected to go away.
                 if is_open {
                     self.record_problems(DirectorJob::Source, outcome);
                 }
@@ -168,6 +173,7 @@ impl Director {
         }
     }
 
+    /// Runs one round. `is_open` is false once the whole mirror is cut over.
     async fn round(&self, source: &Source, is_open: bool) -> Result<()> {
         let task = &self.task;
         source.cluster.forget_topics();
@@ -198,8 +204,9 @@ impl Director {
                 Kind::Groups => {
                     (DirectorJob::Groups, "groups", groups::copy(task, source, &[]).await)
                 }
-                // Queues and groups' configs go with the groups, quotas with the settings, and
-                // memberships with the rights. Schemas have their own rounds.
+                // These need no step of their own: share groups are copied with the groups, quotas
+                // are compared with the settings, and users' memberships are copied with the ACLs.
+                // Schemas have their own rounds.
                 Kind::Memberships | Kind::Queues | Kind::Quotas | Kind::Schemas => continue,
             };
             publish(task, job, failure_as_gap(source, plural, outcome).await?).await?;
@@ -218,7 +225,8 @@ impl Director {
             if self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed)
                 && self.schema_round(&mut connected).await.is_err()
             {
-                // The other rounds report a lost source.
+                // The schemas' results are dropped as outdated. The error is not recorded, because
+                // `rounds` already reports an unreachable source.
                 task.with_progress(|mirror_progress| {
                     mirror_progress.sections.remove(&DirectorJob::Schemas)
                 });
@@ -255,7 +263,8 @@ impl Director {
         publish(&self.task, DirectorJob::Schemas, items.clone()).await.map(|()| items)
     }
 
-    /// Records when the source's topics are written, from the end offsets that the copiers report.
+    /// Records when the source's topics are written, from the end offsets that the leaders here
+    /// have fetched. A promotion uses this to tell whether producers are still running.
     async fn watch_ends(&self) {
         let task = &self.task;
         while self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed) {

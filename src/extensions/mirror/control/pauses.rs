@@ -1,7 +1,10 @@
-//! Pauses the retention of mirrored topics for the time that their source was down.
+//! At a mirror's failover, extends the retention of its topics by the time that their source was
+//! down. The outage is stored in a topic config as a pause: a period that does not count towards
+//! the age of records.
 //!
-//! A copy deletes nothing while its source is gone. Without a pause, a failover after eight days
-//! would delete the only copy of every record.
+//! A mirrored topic deletes nothing while its source is gone, but its own retention applies once it
+//! fails over. Without a pause, a failover after an outage longer than `retention.ms` would delete
+//! the only copy of every record.
 
 use crate::error::Result;
 use crate::node::Task;
@@ -21,7 +24,7 @@ use std::collections::BTreeMap;
 /// Extends the retention of each topic that fails over by the time since it last had all records of
 /// its source. It must run before the topics accept writes, and can be repeated.
 ///
-/// Returns the topics for which that was refused, with the causes. They must not be opened.
+/// Returns the topics whose config change was refused, with the causes. They must stay read-only.
 pub(crate) async fn record_outages(
     task: &Task,
     ending: &[Topic],
@@ -53,9 +56,9 @@ fn outage(state: &State, topic: &Topic, now: TimestampMs) -> Option<ConfigAltera
     Some(ConfigAlteration { resource, change: ConfigChange::Incremental(vec![set]) })
 }
 
-/// The raised `retention.ms` that replaces a pause while the metadata version has no pauses. A copy
-/// has both configs from its source. A repeated call adds the outage again, which only keeps
-/// records for longer.
+/// `retention.ms` plus the outage, which is set instead of a pause if the metadata version does not
+/// support pauses. A mirrored topic always has `cleanup.policy` and `retention.ms` from its source.
+/// A repeated call adds the outage again, which only keeps records for longer.
 fn raised_retention(configs: &ConfigMap, outage_ms: i64) -> Option<i64> {
     let deletes = configs.get(CLEANUP_POLICY.name)?.contains("delete");
     let retention = RetentionTime::of(configs.get(RETENTION_MS.name)?.parse().ok()?, deletes)?;

@@ -1,5 +1,9 @@
-//! Decides a planned cut-over. Until its last step, it changes nothing that clients of this cluster
-//! see.
+//! Checks and decides a promotion: the planned end of mirroring, after which topics accept writes
+//! here. Until its last step, it changes nothing that clients of this cluster see.
+//!
+//! An item is one thing to copy from the source, such as a topic or an ACL. A gap is an item that
+//! is left out or behind, and blocks the promotion unless the operator has waived it. To fence the
+//! source is to make it refuse writes, which only a Purlin source supports.
 
 use super::cutover;
 use super::director::{self, Director};
@@ -35,7 +39,8 @@ pub(crate) async fn run(director: &Director) -> Result<()> {
     match Box::pin(attempt(director, &source)).await {
         Ok(step) => task.commit(step).await,
         Err(error) => {
-            // If this fails, a later round makes the source writable again.
+            // The source is made writable again. An error is ignored, because the director's
+            // periodic sync repeats this.
             let _ = async {
                 cutover::release(task, &source, &source.lineages().await?, Phase::Promoting).await
             }
@@ -146,7 +151,8 @@ impl Promotion<'_> {
             source.admin.features().is_purlin()
         );
         items.extend(groups?);
-        // A large registry is slow to read, so it is read twice only if it had a gap.
+        // Schemas are copied again after the fencing, and a large registry is slow to read. So they
+        // are read now only if the last result is missing or has a gap.
         let schema_items = task.with_progress(|mirror_progress| {
             mirror_progress.sections.get(&DirectorJob::Schemas).cloned()
         });
@@ -158,7 +164,8 @@ impl Promotion<'_> {
             Some((topic.clone(), director.end_offset_history.borrow().write_activity(topic)?))
         });
         let mut activities = Vec::from_iter(probed.into_iter().flatten().chain(observed));
-        // A Purlin source is fenced, so a producer that was missed gets an error there.
+        // Another source cannot be fenced, so the wait also allows for a slow producer that was not
+        // detected. At a fenced Purlin source, such a producer would get an error.
         if !is_purlin? {
             activities.iter_mut().for_each(|(_, activity)| activity.assume_hidden_producer());
         }

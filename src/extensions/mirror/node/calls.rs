@@ -1,4 +1,4 @@
-//! The calls that nodes make to each other about a mirror.
+//! The calls that this cluster's nodes make to each other about a mirror.
 
 use super::Task;
 use super::logs::LogEnd;
@@ -31,19 +31,27 @@ pub(crate) struct GroupPositions {
 /// What one node asks of another. Each variant carries the type of its reply.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
+    /// Asks for the progress of the mirror's work on the node.
     Status(Reply<MirrorProgress>),
+    /// Asks the controller to copy topics and groups now. The reply lists what was not copied.
     Sync(Reply<Vec<String>>),
+    /// Asks a leader where its logs end. With `aborts`, it first aborts open transactions.
     Ends {
         led: Vec<(PartitionId, LeaderEpoch)>,
         aborts: bool,
         reply: Reply<Vec<(PartitionId, LogEnd)>>,
     },
+    /// Asks a coordinator to store a group's positions. The reply is the cause of a refusal.
     Group(GroupPositions, Reply<Option<String>>),
+    /// Starts or polls the comparison with this id between these partitions and their source.
     Verify(i32, Vec<PartitionId>, Reply<Verification>),
+    /// Asks a leader how much of each partition lies beyond the given offset.
     Sizes(Vec<(PartitionId, Offset)>, Reply<Vec<(PartitionId, Size)>>),
     /// Asks whether a rate limit or quota has recently delayed the node's reads.
     Held(Reply<bool>),
+    /// Asks the controller which topics, groups, ACLs and other items still differ from the source.
     Items(Scope, Reply<Readiness>),
+    /// Like `Group`, for a group whose type at the source is known.
     TypedGroup(GroupPositions, GroupType, Reply<Option<String>>),
 }
 

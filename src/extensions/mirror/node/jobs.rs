@@ -1,4 +1,4 @@
-//! The verifications that run on one node.
+//! The comparisons with a mirror's source that `purlin mirror verify` has started on this node.
 
 use crate::api::Verification;
 use crate::limits::STALL_TIMEOUT;
@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 #[derive(Debug)]
 pub(crate) struct VerificationJob {
+    /// When the command last polled this job.
     pub(crate) requested_at: Instant,
     pub(crate) outcome: watch::Receiver<Verification>,
 }

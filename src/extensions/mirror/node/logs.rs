@@ -1,4 +1,4 @@
-//! The mirrored logs that this node leads.
+//! Reads and inspects the logs that a mirror copies into, for the partitions that this node leads.
 
 use super::Node;
 use crate::error::Result;
@@ -18,13 +18,14 @@ use tokio::time::sleep;
 pub(crate) struct LogEnd {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) committed: Offset,
-    /// Every record is committed.
+    /// Whether the high watermark has reached the log end.
     pub(crate) is_settled: bool,
     /// The first offsets of the open transactions.
     pub(crate) open: Vec<Offset>,
 }
 
-/// A rewriter that continues the partition's log from its end, with its open transactions.
+/// Creates the `Rewriter` that prepares the source's batches for appending to this partition. It
+/// starts at the log's end, and knows the transactions that are open there.
 pub(crate) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let end = partition.offsets()?.log_end;
     let open =
@@ -42,8 +43,8 @@ pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId])
         Some(node.image().topic_by_id(id)?.partition(index)?.leader)
     };
     if partition_ids.iter().any(|partition_id| leader(*partition_id).is_none()) {
-        // A topic that is still unknown after this was deleted. Without a quorum, the comparison
-        // reports the unknown partition.
+        // This node may not have heard of the topic yet, so it catches up with the metadata. An
+        // error is ignored, because the caller's comparison then reports the unknown partition.
         let _ = node.host.catch_up(STALL_TIMEOUT).await;
     }
     let is_leadership_settled = |partition_id: PartitionId| {

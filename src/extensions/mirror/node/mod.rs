@@ -27,8 +27,8 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
-/// The handler of calls between nodes. It is passed in, because it uses the modules that make
-/// calls.
+/// The function that serves mirror calls between nodes. It is passed in to avoid a module cycle: it
+/// depends on modules that depend on this one.
 pub(super) type ServeCall =
     for<'a> fn(&'a Arc<Node>, &'a Payload) -> BoxFuture<'a, Result<Payload, Declined>>;
 
@@ -39,6 +39,7 @@ pub struct Node {
     pub(super) registry: Arc<purlin_registry::Registry>,
     progress_by_mirror: Mutex<BTreeMap<String, MirrorProgress>>,
     pub(super) verifications: VerificationJobs,
+    /// Limits how many commands connect to a source at once.
     pub(super) jobs: Semaphore,
     pub(super) rate_limits: RateLimits,
     /// The node's tiered storage, which is set once the node has partitions.
@@ -77,8 +78,8 @@ impl Node {
         self.progress_by_mirror.lock()
     }
 
-    /// Whether this node is the controller and is sure of its lease, so that it may act as
-    /// director.
+    /// Whether this node is the controller and is sure of its lease, so that it may run the
+    /// mirrors' directors, the tasks that copy metadata and carry out cut-overs.
     pub(super) fn is_director(&self, image: &Image) -> bool {
         image.controller() == Some(self.host.node) && !self.host.metadata.may_be_fenced()
     }

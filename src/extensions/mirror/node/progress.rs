@@ -1,4 +1,6 @@
-//! What a mirror's threads on one node report about their work.
+//! What a mirror's threads on one node report about their work. The copier fetches the records of
+//! the partitions that the node leads. The director, on the controller, copies everything else in
+//! periodic rounds, and carries out cut-overs, which end the copying.
 
 use crate::api::items::Item;
 use purlin_base::types::{LeaderEpoch, PartitionId};
@@ -12,7 +14,7 @@ use std::sync::Arc;
 pub(crate) struct PartitionProgress {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) checkpoint: Checkpoint,
-    /// Whether the source's log is known to continue the copied one.
+    /// Whether the copier has checked that the source's log has not diverged from the copy.
     pub(crate) is_current: bool,
     pub(crate) problem: Option<String>,
 }
@@ -32,8 +34,9 @@ pub(crate) enum DirectorJob {
     Watch,
 }
 
-/// The director's items, by the job that produced them. Once the whole mirror is cut over, only
-/// the section `DirectorJob::Watch` is kept current.
+/// The director's latest results, by the job that produced them. Each item tells how one topic,
+/// group, ACL or the like compares with the source. Once the whole mirror is cut over, only the
+/// entry for `DirectorJob::Watch` is kept current.
 pub(crate) type Sections = BTreeMap<DirectorJob, Arc<[Item]>>;
 
 /// What a mirror's threads on one node have last reported.
@@ -41,8 +44,9 @@ pub(crate) type Sections = BTreeMap<DirectorJob, Arc<[Item]>>;
 pub(crate) struct MirrorProgress {
     pub(crate) partitions: BTreeMap<PartitionId, PartitionProgress>,
     pub(crate) problems: BTreeMap<DirectorJob, Vec<String>>,
+    /// The bytes of records that this node has fetched from the source.
     pub(crate) bytes: u64,
-    /// The number of requests for a round of the director.
+    /// How many times a command has asked the director for an immediate round.
     pub(crate) rounds_requested: u64,
     /// How many of those requests a round has served.
     pub(crate) rounds_completed: u64,

@@ -1,4 +1,4 @@
-//! The state of each mirror's rate limit on one node.
+//! The state of each mirror's `--max-rate` on one node, which limits reading from its source.
 
 use purlin_base::env::sync::Mutex;
 use purlin_metadata::Image;
@@ -12,7 +12,8 @@ pub(crate) struct RateLimits(pub(crate) Mutex<BTreeMap<String, RateLimit>>);
 
 #[derive(Debug, Default)]
 pub(crate) struct RateLimit {
-    /// The count of applied metadata entries for which `limit` holds.
+    /// The number of applied metadata entries when `limit` was computed. It is recomputed after
+    /// more.
     pub(crate) applied: u64,
     /// This node's share of the rate in bytes per second, and the throttle that enforces it.
     pub(crate) limit: Option<(u64, Throttle)>,

@@ -1,4 +1,8 @@
-//! Compares the positions that groups have here with those that the mirror has sent. Pure.
+//! Compares the positions that groups have here with those that a mirror has sent from its source
+//! cluster. This module does no I/O.
+//!
+//! Each difference becomes an item in the mirror's report. An item that is `LeftOut` is a gap, and
+//! blocks a planned cut-over, while one that is `Noted` does not.
 
 use crate::api::items::{Item, ItemState};
 use purlin_base::ordered::Tree as _;
@@ -14,9 +18,10 @@ pub(crate) fn name(group: &str) -> String {
     format!("group:{group}")
 }
 
-/// One item for each topic in which the group's positions here differ from those that were sent. A
-/// group that is ahead here has either moved early or was used in a rehearsal. It counts as
-/// rehearsed only if it also ran at the source.
+/// One item for each topic in which the group's `stored` positions differ from those that were
+/// `sent`. If the group is ahead here, either its application has already moved to this cluster, or
+/// it was used here in a test. That is a gap only with `ran_at_source`, which says that the group
+/// was also in use at the source, and so has not moved.
 pub(crate) fn diverged(
     group: &str,
     sent: &Offsets<'_>,
@@ -49,8 +54,8 @@ pub(crate) fn diverged(
     worst.into_iter().map(item).collect()
 }
 
-/// The stored gaps of the groups that a round could not compare. They are kept, because nothing
-/// else records that a group was used in a rehearsal.
+/// The stored gaps of the groups that could not be compared this time. They are kept, because
+/// nothing else records that such a group was used here in a test.
 pub(crate) fn uncompared_gaps(stored: &Notes, items: &[Item]) -> Notes {
     let pending =
         items.iter().filter(|finding| finding.state == ItemState::Behind || !finding.is_waivable);

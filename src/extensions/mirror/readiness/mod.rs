@@ -1,5 +1,10 @@
-//! Keeps a mirror's list of items. The director has the current one in memory, and the metadata has
-//! the waivers and the gaps that have to outlast a controller.
+//! Keeps a mirror's list of items, which tells whether it is ready for a cut-over. An item is one
+//! thing to copy from the source, such as a topic or an ACL. A gap is an item that is left out or
+//! behind, and a waiver is the operator's acceptance of a gap.
+//!
+//! The director, the mirror's task on the controller, has the current list in memory. The waivers
+//! and the last known gaps are stored in the metadata as notes, so that they survive a change of
+//! controller.
 
 pub(crate) mod group_items;
 
@@ -14,7 +19,7 @@ use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;
 use purlin_metadata::state::mirror::{Intake, NOTES_MAX, NoteKind, Notes, Step};
 
-/// The parts of the list, which the director replaces one at a time, and the kinds in each.
+/// The sections of the list, each with the job that replaces it and the kinds of item in it.
 const SECTIONS: [(DirectorJob, &[&str]); 5] = [
     (DirectorJob::Topics, &["topic"]),
     (DirectorJob::Configs, &["setting", "quota"]),
@@ -23,8 +28,9 @@ const SECTIONS: [(DirectorJob, &[&str]); 5] = [
     (DirectorJob::Schemas, &["subject"]),
 ];
 
-/// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the
-/// source is lost. A waiver accepts what the login cannot see, so it does not cover such a failure.
+/// Turns the failure to copy a whole kind of item into one gap named `plural`, so that the other
+/// kinds are still copied. Fails if the source is unreachable. The gap cannot be waived, because a
+/// waiver of `plural` only accepts that the mirror's login may not see those items.
 pub(super) async fn failure_as_gap(
     source: &Source,
     plural: &str,
@@ -39,7 +45,7 @@ pub(super) fn notes(task: &Task, note_kind: NoteKind) -> Notes {
     task.node.image().state().mirrors().notes(&task.name, note_kind).clone()
 }
 
-/// Commits the difference between two states of one of the mirror's lists in the metadata.
+/// Changes the mirror's notes of this kind from `old` to `new`, by committing their difference.
 pub(super) async fn rewrite(
     task: &Task,
     note_kind: NoteKind,
@@ -81,7 +87,8 @@ pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) ->
     rewrite(task, NoteKind::Waivers, &old, &new).await
 }
 
-/// Removes the waivers for producers, because they must not carry over to the next promotion.
+/// Removes the waivers for producers that seemed to be running at the source, because they must not
+/// carry over to the next promotion.
 pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     let old = notes(task, NoteKind::Waivers);
     let new =
@@ -89,8 +96,8 @@ pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     rewrite(task, NoteKind::Waivers, &old, &new).await
 }
 
-/// Fails with the gaps that are in the state `least_severe` or a worse one. A refusal is stored,
-/// and shown to all who may describe the mirror.
+/// Fails with the gaps that are in the state `least_severe` or a worse one. The message omits the
+/// values of settings, because it is stored and shown to all who may describe the mirror.
 pub(super) fn require(
     task: &Task,
     items: &[Item],
@@ -121,7 +128,8 @@ pub(super) async fn publish(task: &Task, job: DirectorJob, items: Vec<Item>) -> 
     {
         purlin_base::warn!(mirror = task.name, cause = gap.to_string(), "a mirror is incomplete");
     }
-    // A gap keeps its first cause, so that a changing figure in it costs no commits.
+    // A stored gap keeps its first cause, so that a number that changes in the text does not cause
+    // a metadata commit each time.
     let gaps = readiness.with(ItemState::LeftOut).chain(readiness.with(ItemState::Waived));
     new.extend(
         gaps.map(|gap| (gap.name.clone(), old.get(&gap.name).unwrap_or(&gap.cause).clone())),
@@ -138,7 +146,7 @@ fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
     })
 }
 
-/// Adds the gaps to the reported problems, which health reads.
+/// Adds the gaps to the problems in `mirror_progress`, from which the health findings are built.
 pub(super) fn add_problems(task: &Task, mirror_progress: &mut MirrorProgress) {
     let scope = scope(task, Vec::new());
     for (job, items) in &mirror_progress.sections {
@@ -156,8 +164,8 @@ fn is_closed(task: &Task) -> bool {
     task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.intake == Intake::Closed)
 }
 
-/// The items that this node has, without those for records. A section that it has not compared yet
-/// counts as behind.
+/// The director's items as this node knows them, which excludes the items about topics' records. A
+/// section that this node has not compared yet counts as behind.
 pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     let (mut sections, awaits_schemas) = task.with_progress(|mirror_progress| {
         (
@@ -206,7 +214,8 @@ pub(super) async fn gather(
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
     if mirror.intake == Intake::Closed {
-        // A topic that still has a copy needs no stored gap, because its records can be compared.
+        // The whole mirror is cut over, so the gaps stored at its failover are added. Those of
+        // topics that exist here are left out, because their records can be compared directly.
         let has_copy =
             |name: &str| topics.binary_search_by(|status| status.topic.as_str().cmp(name)).is_ok();
         let mut gaps = failover_gaps(task);

@@ -1,4 +1,5 @@
-//! Reads, hashes and trims the records of a batch, however a cluster has packed them. Pure.
+//! Reads, hashes and trims record batches for a mirror. Records are hashed one by one, so that two
+//! clusters' logs can be compared even if they are batched differently. This module does no I/O.
 
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
@@ -77,7 +78,8 @@ pub(crate) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, B
 /// The first batch of `bytes`, or `None` if that batch is incomplete.
 pub(crate) fn first(bytes: &Bytes) -> Result<Option<(BatchHeader, Bytes)>, BatchError> {
     const MAGIC_AT: usize = 16;
-    // An old message can be shorter than a batch's header.
+    // The magic byte is checked first, because a message in format 0 or 1 can be shorter than a
+    // batch's header, and would look like an incomplete batch.
     if let Some(&magic @ (0 | 1)) = bytes.get(MAGIC_AT) {
         return Err(BatchError::Magic(magic.cast_signed()));
     }

@@ -1,4 +1,4 @@
-//! Compares what readers of committed records see in a partition and in its source.
+//! Compares the committed records of a mirrored partition (the copy) with those of its source.
 //!
 //! Both logs are read side by side. In a compacted topic, a record that only one log has is no
 //! difference if a later record has the same key.
@@ -24,8 +24,8 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The most unmatched keys that a comparison holds. With more, it reads the partition in several
-/// passes.
+/// The most unmatched keys, whose latest record is in only one log, that a comparison keeps in
+/// memory. With more, it reads the partition in several passes, each for a range of key hashes.
 const UNMATCHED_KEYS_MAX: usize = 200_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -102,7 +102,8 @@ impl Log<'_> {
                 timeout(STALL_TIMEOUT, read).await.unwrap_or_else(|_| unreadable(offset))
             }
             Self::Source(task, source, topic, index) => {
-                // Several comparisons run at once, and must leave the copy a part of the rate.
+                // A read takes only a sixteenth of the mirror's bytes per second, because several
+                // comparisons run at once and share that limit with the copying.
                 let bytes = (rate_limit::rate(task) / 16).clamp(2, BYTES);
                 let row =
                     source.read(topic, index, offset, bytes, Isolation::ReadCommitted).await?;
@@ -179,7 +180,8 @@ impl<'a> Reader<'a> {
             }
             if self.fetched == from {
                 empty_since.get_or_insert_with(RunningInstant::now);
-                // Retention has passed the reader, or a download goes on.
+                // The read returned nothing. Either retention has deleted the offset, so the reader
+                // skips to the log start, or remote data is still loading, so it retries.
                 self.offsets.start = self.offsets.start.max(self.log.bounds().await?.start);
                 self.fetched = from.max(self.offsets.start);
                 sleep(Duration::from_millis(20)).await;
@@ -311,7 +313,8 @@ impl Comparison<'_> {
                 keys.end = key;
             }
         }
-        // Compaction may have used records that arrived meanwhile.
+        // Both logs are read beyond the compared range. A later record with an unmatched key
+        // explains the mismatch, because compaction may have removed the earlier one.
         for log in self.logs.into_iter().rev() {
             if unmatched.is_empty() {
                 break;

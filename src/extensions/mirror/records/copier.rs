@@ -1,4 +1,7 @@
-//! Copies the partitions of one mirror that this node leads.
+//! Copies records from a mirror's source cluster, for the partitions that this node leads.
+//!
+//! A slot is the state of copying one partition, and a checkpoint is its progress as stored in the
+//! metadata. To copy a partition afresh is to discard its log and start again.
 
 use super::compare::{self, Difference};
 use super::fetcher::{self, FetcherContext};
@@ -52,12 +55,12 @@ pub(crate) async fn run(task: Task) {
     );
 }
 
-/// Whether copying a partition afresh would delete records that only the topic's protection has
-/// kept.
+/// Whether copying a partition afresh would lose records that the source has deleted, and that are
+/// still here only because the topic is protected from deletion.
 fn would_lose_protected(image: &Image, topic: &Topic, slot: &Slot) -> bool {
     let start = topic.bounds(slot.partition.topic_partition().partition).start();
-    // A topic that is not compacted is copied afresh only if the source's log start has passed the
-    // copy's end.
+    // An uncompacted topic always counts as having such records, because it is copied afresh only
+    // if the source's log start has passed the copy's end.
     let is_behind =
         start < slot.follower.source_start() || compare::tombstone_ms(image, topic).is_none();
     is_behind && !image.follows_source_start(topic)
@@ -69,7 +72,8 @@ impl Copier {
         let mut slots_applied_count = None;
         for tick in 0..=u64::MAX {
             let image = task.node.image();
-            // A replica can also be reopened without a change of the metadata.
+            // The slots are also updated every 50 ticks, because a replica can be reopened without
+            // a change of the metadata.
             if slots_applied_count != Some(image.applied_count()) || tick % 50 == 0 {
                 slots_applied_count = self.update_slots(&image).then_some(image.applied_count());
             }
@@ -239,7 +243,8 @@ impl Copier {
         Ok(())
     }
 
-    /// Stores the ids that the source has given to its topics since their copies began.
+    /// Stores the source's id for each topic that had none when its copying began, as with a Kafka
+    /// from before topic ids.
     async fn save_source_ids(&self) -> Result<()> {
         let task = &self.shared.task;
         let image = self.shared.task.node.image();
@@ -295,8 +300,9 @@ impl Copier {
         Ok(())
     }
 
-    /// Compares the partitions in which a gap in the fetched offsets may hide a removed tombstone
-    /// or marker. A partition is copied afresh only if it differs.
+    /// Compares a compacted partition with its source if the fetched offsets had a gap, where the
+    /// source may have removed a tombstone or transaction marker before it was copied. The
+    /// partition is copied afresh only if it differs.
     async fn verify_gaps(&self) {
         let FetcherContext { task, slots, .. } = &self.shared;
         loop {

@@ -1,4 +1,5 @@
-//! The client's side of an incremental fetch session (KIP-227). Pure.
+//! The client's side of the incremental fetch session (KIP-227) that a mirror has with one broker
+//! of its source. This module does no I/O.
 
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
@@ -38,7 +39,8 @@ impl FetchSession {
             .filter(|(partition_id, partition)| self.sent.get(partition_id) != Some(partition))
             .map(|entry| entry.1)
             .collect();
-        // Without a session, the broker always serves the first partitions first.
+        // Without a session, the partitions are rotated between requests. The broker serves them in
+        // request order, so the last ones could otherwise starve.
         if self.id == 0
             && let Some(first) = self.rotation.checked_rem(changed.len())
         {
@@ -69,6 +71,8 @@ impl FetchSession {
         &self.sent
     }
 
+    /// Advances the session after a response with this session id. Zero means that there is no
+    /// session.
     pub(crate) fn responded(&mut self, id: i32) {
         self.id = id;
         self.rotation = self.rotation.wrapping_add(1);

@@ -1,4 +1,7 @@
-//! Fetches a mirror's partitions from one broker of the source.
+//! Fetches a mirror's partitions from one broker of the source cluster, and appends the records.
+//!
+//! A round is one fetch and its appends. A slot is the state of copying one partition, and a row is
+//! one partition's entry in a request or response.
 
 use super::fetch_session::{FetchSession, FetchTarget};
 use super::follower::{Effect, FetchedBatches, Follower};
@@ -25,7 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a fetcher delays all its partitions while one of them waits for its replicas.
+/// How long a round waits for this cluster's replicas to commit the previous round's appends. The
+/// wait delays all of the fetcher's partitions.
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
 /// The least time between small fetches, so that a trickle of records is appended in batches.
 const LINGER: Duration = Duration::from_millis(20);
@@ -92,7 +96,8 @@ impl Fetcher<'_> {
             .collect_tree();
         let names = Vec::from_iter(ids.keys().filter_map(|name| name.as_deref()));
         let response = self.connection.call(&metadata(Some(&names), false)).await?;
-        // While the source's protocol is being raised, this broker may not know an id yet.
+        // A topic that is listed without an id and without an error is accepted. While the source's
+        // `inter.broker.protocol.version` is being raised, this broker may not know ids yet.
         let mut reporting = response
             .topics
             .iter()
@@ -174,7 +179,8 @@ impl Fetcher<'_> {
         }
         let deadline = Instant::now() + COMMIT_WAIT;
         for (partition, appended) in earlier {
-            // A partition that does not commit in time is left out of the next fetches.
+            // A timeout is ignored, because the partition is then left out of the next fetches
+            // until its replicas catch up.
             let _ = partition.committed(&appended, deadline).await;
         }
         if bytes < fetch_bytes.get().min(PARTITION_BYTES_MAX) / 2 {
@@ -228,7 +234,8 @@ impl Fetcher<'_> {
         }
     }
 
-    /// The log starts of the partitions that are out of range, which Kafka's response lacks.
+    /// Looks up the source's log start for each partition that got OFFSET_OUT_OF_RANGE, because
+    /// Kafka's fetch response does not include it then.
     async fn starts(&self, rows: &BTreeMap<PartitionId, PartitionData>) -> Result<Offsets> {
         let requested: Vec<_> = rows
             .iter()
@@ -245,6 +252,8 @@ impl Fetcher<'_> {
         self.confirm(requested.into_iter()).await.map(|()| starts)
     }
 
+    /// The local batch at the fetch offset, if it has to be compared with the source's. Otherwise
+    /// empty.
     async fn last_batch(&self, partition_id: &PartitionId, wanted: &FetchTarget) -> Result<Bytes> {
         let partition = self
             .shared
@@ -263,8 +272,9 @@ impl Fetcher<'_> {
     }
 }
 
-/// Whether the row has idempotency keys while the copy has fewer partitions than its source. After
-/// a failover, a retry would be divided among fewer partitions, and miss its first attempt.
+/// Whether the row has batches of HTTP writes with idempotency keys, while the topic has fewer
+/// partitions here than at the source. They must not be copied yet: after a failover, a client's
+/// retry would be divided among fewer partitions, miss its first attempt, and be stored twice.
 fn has_keys_for_missing_partitions(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
     let lacks = |count| {
         task.node.image().topic_by_id(topic).is_some_and(|topic| topic.partition_count() < count)

@@ -1,11 +1,14 @@
-//! Decides what one partition fetches from its source, and what it appends. Pure.
+//! Decides what one mirrored partition fetches from its source cluster, and what it appends. This
+//! module does no I/O.
 //!
 //! ```text
 //! Epoch --> Overlap --> Copy        any interruption starts again at the left
 //! ```
 //!
-//! The first stage asks whether the last known epoch still reaches as far (KIP-320). The second
-//! compares the last copied batch, since a source that lost its disk can use an epoch again.
+//! The first two stages check that the source has not diverged from the copy. `Epoch` asks whether
+//! the source's log still reaches as far in the last copied leader epoch (KIP-320). `Overlap`
+//! fetches the last copied batch again and compares it, since a source that lost its disk can reuse
+//! an epoch.
 //!
 //! Invariant: only `Copy` appends, or learns the source's log start.
 
@@ -16,8 +19,8 @@ use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_metadata::state::mirror::Checkpoint;
 use purlin_records::copying::{Rewriter, select};
 
-/// The most offsets that a copy may skip at once. Every 2^31 skipped offsets take a segment until
-/// the log start passes them.
+/// The most offsets that a copy may skip at once. It is limited, because every 2^31 skipped offsets
+/// need a local segment, which stays until the log start passes it.
 const GAP_MAX: i64 = 1 << 44;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +30,8 @@ enum Stage {
     Copy,
 }
 
-/// A response for the wanted offset.
+/// The source's response for the offset that `wanted` returned, with its log start and high
+/// watermark.
 pub(crate) struct FetchedBatches {
     pub(crate) batches: Bytes,
     pub(crate) start: Offset,
@@ -39,6 +43,7 @@ pub(crate) struct FetchedBatches {
 pub(crate) enum Effect {
     None,
     Append(Vec<u8>),
+    /// Discard the log, and copy the partition again from the source's start.
     CopyAfresh,
 }
 
@@ -51,9 +56,10 @@ pub(crate) struct Follower {
     /// `delete.retention.ms`, if the topic is compacted.
     tombstone_ms: Option<i64>,
     source_start: Offset,
-    /// An end of the source that is not reached yet, and when it was seen.
+    /// A high watermark of the source that the copy has not reached yet, and when it was seen.
     pending_source_end: Option<(Offset, TimestampMs)>,
-    /// The log end after the last gap that may hide a tombstone or marker.
+    /// The log end after the latest gap in the fetched offsets in which the source's compaction may
+    /// have removed a tombstone or a transaction marker before it was copied.
     last_gap: Offset,
 }
 
@@ -68,8 +74,8 @@ impl Follower {
     ) -> Self {
         let end = rewriter.end();
         let has_records = start < rewriter.end();
-        // Gaps in the offsets that were copied after the checkpoint were not recorded, so they may
-        // hide a removed tombstone.
+        // A compacted copy that is ahead of its stored checkpoint is marked for comparison with the
+        // source. Any offset gaps in that part were not recorded, and may hide a removed tombstone.
         checkpoint.is_doubted |= has_records
             && tombstone_ms.is_some()
             && checkpoint.copied != end
@@ -120,7 +126,8 @@ impl Follower {
         }
     }
 
-    /// Whether the source's log is known to continue the copied one.
+    /// Whether both checks have passed and the copy is not stopped, so that records may be
+    /// appended.
     pub(crate) fn is_current(&self) -> bool {
         self.stage == Stage::Copy && self.checkpoint.stopped.is_none()
     }
@@ -150,7 +157,8 @@ impl Follower {
         self.checkpoint.stopped.get_or_insert(cause);
     }
 
-    /// The offset to fetch, and the epoch that has to reach it.
+    /// The offset to fetch, and the last fetched epoch against which the source checks for
+    /// divergence. `None` if the copy is stopped.
     pub(crate) fn wanted(&self) -> Option<(Offset, LeaderEpoch)> {
         let end = self.checkpoint.copied;
         let (epoch, next) = self.checkpoint.tail.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
@@ -175,7 +183,7 @@ impl Follower {
         }
     }
 
-    /// Notes records that were fetched and are not copied yet, so that they count as lag.
+    /// Records the source's end when fetched records are not appended, so that they count as lag.
     pub(crate) fn hold_back(&mut self, source_end: Offset) {
         self.checkpoint.source_end = Some(source_end);
     }
@@ -188,8 +196,8 @@ impl Follower {
             .map(|pending_source_end| pending_source_end.1);
         if let Some(at) = (source_end <= copied).then_some(now).or(reached) {
             self.checkpoint.synced_at = Some(at);
-            // Only half of `delete.retention.ms` counts, to allow for differences between the
-            // clocks and for changes of the config.
+            // The source keeps later tombstones for `delete.retention.ms`. Only half of that is
+            // relied on, to allow for differences between the clocks and changes of the config.
             self.checkpoint.safe_until =
                 self.tombstone_ms.map(|ms| TimestampMs(at.0.saturating_add(ms / 2)));
         }
@@ -207,9 +215,10 @@ impl Follower {
         } else if self.stage != Stage::Copy {
             self.next_stage();
         } else if self.can_reach(start) {
-            // The markers of the open transactions may be gone, and each abort needs one of the
-            // skipped offsets. A transaction that goes on at the source begins again with its next
-            // batch.
+            // The source has deleted records that were never copied, possibly with the markers of
+            // the transactions that are open here. Those are aborted, with each marker at one of
+            // the skipped offsets. If there are too few offsets, the partition is copied afresh. A
+            // transaction that continues at the source begins again with its next batch.
             if self.rewriter.open_transactions() as i64 > start.since(end) {
                 return Effect::CopyAfresh;
             }
@@ -286,7 +295,8 @@ impl Follower {
         let Some((_, local)) = batches::first(last)? else { return Ok(true) };
         let local = batches::digests(&local)?;
         let at_source = batches::digests(at_source)?;
-        // The source may have deleted the first records of the batch, or compacted any.
+        // A record that the source lacks is no mismatch if compaction may have removed it, or if it
+        // is not the batch's last, because the source may have deleted the batch's start.
         Ok(local.iter().all(|record| {
             match at_source.binary_search_by_key(&record.offset, |candidate| candidate.offset) {
                 Ok(at) => at_source[at] == *record,
@@ -324,7 +334,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Names the unverified gap that a comparison from now on would settle.
+    /// If an offset gap requires a comparison with the source, returns the offset that identifies
+    /// the latest such gap. Pass it to `mark_verified` once the comparison has found no difference.
     pub(crate) fn unverified_gap(&self) -> Option<Offset> {
         (self.checkpoint.is_doubted && self.is_current()).then_some(self.last_gap)
     }

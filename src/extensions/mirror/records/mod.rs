@@ -1,4 +1,5 @@
-//! Copies the records of the partitions that this node leads, and compares them with the source's.
+//! Copies a mirror's records into the partitions that this node leads, and compares them with those
+//! of the source cluster.
 
 pub(crate) mod batches;
 pub(crate) mod compare;

@@ -1,5 +1,6 @@
-//! Paces a mirror's reading on one node by its `--max-rate`, which copies and comparisons share,
-//! and by the source's quota. Code that waits for a copy allows more time while either delays it.
+//! Paces one node's reads from a mirror's source cluster, by the mirror's `--max-rate` and by the
+//! source's quota. Copying and comparing records share the rate. This module also decides when
+//! copying has stalled, and allows more time while either limit delays it.
 
 use crate::limits::STALL_TIMEOUT;
 use crate::node::Task;
@@ -17,8 +18,9 @@ use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// This node's share of the rate, which the nodes that lead the mirror's partitions divide equally.
-/// Topics that are cut over count only once all are, since comparisons still read them then.
+/// This node's share of the rate, which is divided equally among the leaders of the partitions that
+/// are still being copied. Once none is, it is divided among the leaders of all the mirror's
+/// partitions, because comparisons still read from the source.
 fn node_rate(task: &Task, image: &Image) -> Option<u64> {
     let total = task.mirror(image).ok()?.settings.max_rate?;
     let topics = || image.state().mirrored(&task.name);
@@ -78,7 +80,7 @@ pub(crate) fn note_delay(task: &Task, delay: Duration) {
     });
 }
 
-/// Whether reading was held back on this node so lately that a copy may not have advanced since.
+/// Whether a limit has delayed this node's reads recently enough to explain a lack of progress.
 pub(crate) fn was_throttled(task: &Task) -> bool {
     with_rate_limit(task, |rate_limit, _| {
         rate_limit.throttled_until.is_some_and(|until| until.elapsed() < STALL_TIMEOUT)
@@ -102,8 +104,9 @@ pub(crate) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Dur
     is_stall(idle, is_working && was_throttled(task))
 }
 
-/// Whether the copy of partitions on any node has stalled. `is_failing` says that one of them has a
-/// problem, or no copier.
+/// Whether copying that may run on any node has stalled, after `idle` without progress.
+/// `is_failing` says that a partition has an error or is not being copied, and so gets no extra
+/// time.
 pub(crate) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -> bool {
     if is_failing || was_throttled(task) || idle <= STALL_TIMEOUT {
         return is_stall(idle, !is_failing);

@@ -1,5 +1,6 @@
-//! The copier's state for one partition in one leader epoch: its follower, and the source's broker
-//! that it fetches from.
+//! A slot is the state of copying one partition from a mirror's source cluster, in one local leader
+//! epoch. It has the `Follower`, the state machine that decides what to fetch and append, and the
+//! source's broker to fetch from.
 
 use super::fetch_session::FetchTarget;
 use super::follower::{Effect, Follower};
@@ -27,19 +28,20 @@ pub(crate) struct Slot {
     pub(crate) partition: Arc<Partition>,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) follower: Follower,
+    /// Whether the log has to be discarded, and copied again from the source's start.
     pub(crate) must_copy_afresh: bool,
     name: Str,
     source_id: TopicId,
     /// The topic id that the source lists. It is zero while the source lists no id, as some brokers
-    /// do while its protocol is being raised.
+    /// do while its `inter.broker.protocol.version` is being raised.
     listed_id: TopicId,
     /// The source's leader.
     route: Option<(NodeId, LeaderEpoch)>,
     problem: Option<String>,
     retry_at: Instant,
     backoff: Duration,
-    /// The high watermark that the next fetch waits for, so that two responses are in flight at
-    /// most.
+    /// The local high watermark that the next fetch waits for, so that at most two responses are
+    /// appended but not yet committed.
     awaited: Option<Offset>,
 }
 
@@ -95,8 +97,8 @@ impl Slot {
             .then(|| self.name.clone())
     }
 
-    /// The id of the source's topic, once it has one and its log is known to continue the copied
-    /// one.
+    /// The id of the source's topic, once it has one and its log is known not to have diverged from
+    /// the copy.
     pub(crate) fn confirmed_id(&self) -> Option<TopicId> {
         Some(self.source_id).filter(|id| !id.is_zero() && self.follower.is_current())
     }
@@ -117,7 +119,8 @@ impl Slot {
                 self.route = partition.leader.zip(Some(partition.leader_epoch))
             }
             Ok(_) => self.fail(&Error("the source's partition has no leader".to_owned())),
-            // A broker with old metadata may still list an earlier topic of this name.
+            // The source's topic has another id. The copy stops only once that has persisted up to
+            // the longest backoff, because a broker with old metadata may list an earlier topic.
             Err(Error(cause))
                 if topics.contains_key(&*self.name)
                     && self.backoff == BACKOFF_MAX
@@ -145,7 +148,7 @@ impl Slot {
         self.awaited = Some(self.follower.checkpoint().copied);
     }
 
-    /// The partition's row in the next fetch, or `None` while its replicas here are behind.
+    /// The partition's entry in the next fetch, or `None` while its replicas here are behind.
     pub(crate) fn wanted(&mut self) -> Option<FetchTarget> {
         self.awaited.take_if(|end| {
             self.partition.offsets().is_ok_and(|offsets| offsets.high_watermark >= *end)
@@ -154,8 +157,8 @@ impl Slot {
         let (_, current_leader_epoch) = self.route.filter(|_| self.awaited.is_none())?;
         let index = self.partition.topic_partition().partition.0;
         let mut row = fetch_row(index, current_leader_epoch, fetch_offset, PARTITION_BYTES_MAX);
-        // A source that was rolled back does not know the epoch. Comparing the last batch decides
-        // then.
+        // The last fetched epoch is left out if it is newer than the source's, as after the source
+        // was rolled back. The comparison of the last batch then detects any divergence.
         if last_epoch <= current_leader_epoch {
             row.last_fetched_epoch = last_epoch;
         }
@@ -175,7 +178,8 @@ impl Slot {
             self.awaited = Some(before.copied);
             self.partition.in_epoch(self.epoch).append_from_upstream(batches).map(Some).map_err(
                 |error| {
-                    // Without the leadership, this slot appends nothing more anyway.
+                    // The follower is reset to the log's actual state. If that cannot be read, this
+                    // node has lost the leadership, and the slot appends nothing more anyway.
                     if let (Ok(offsets), Ok(rewriter)) =
                         (self.partition.offsets(), logs::rewriter(&self.partition))
                     {

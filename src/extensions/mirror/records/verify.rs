@@ -1,5 +1,5 @@
-//! Serves `purlin mirror verify`. Each node compares the partitions that it leads, for as long as
-//! the command keeps polling.
+//! Serves `purlin mirror verify`. Each node compares the partitions that it leads with those of the
+//! source cluster, for as long as the command keeps polling.
 
 use super::compare;
 use crate::api::Verification;
@@ -59,6 +59,7 @@ pub(crate) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Resul
     Ok(all)
 }
 
+/// Returns the progress of the verification `id` on this node, and starts it if it is new.
 pub(crate) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Result<Verification> {
     let mut jobs = task.node.verifications.live();
     if let Some(job) = jobs.get_mut(&id) {
@@ -99,7 +100,8 @@ async fn run(
     let source = Source::of(task).await?;
     let image = task.node.image();
     let records = Cell::new(0_u64);
-    // After a cut-over, the source's topic may have been deleted, which leaves nothing to compare.
+    // A topic is skipped if its mirroring has ended and the source has since deleted it, because
+    // there is nothing to compare.
     let listed = source.topics(None).await?;
     let is_cleaned_up = |id: &mut PartitionId| {
         let lookup = image.topic_by_id(id.topic_id).zip(image.state().mirrors().link(id.topic_id));

@@ -1,4 +1,4 @@
-//! The connection to a mirror's source.
+//! The connection to a mirror's source, the cluster that it copies from.
 
 pub(crate) mod source_sizes;
 pub(crate) mod visibility;
@@ -37,8 +37,8 @@ pub(super) struct Source {
     quota: Quota,
 }
 
-/// Parses a login. It refuses settings that would send a node's own files or variables to the
-/// source.
+/// Parses a login into the settings for the source's brokers and for its schema registry. It
+/// refuses settings that would send a node's own files or environment variables to the source.
 fn parse(login: &Login) -> Result<(Security, ExternalSettings)> {
     let mut registry = ExternalSettings::default();
     let mut others = Vec::new();
@@ -104,6 +104,7 @@ impl Source {
         Self::reach(&mirror.settings).await?.expecting(&mirror.source)
     }
 
+    /// Fails unless the connected cluster has this id.
     pub(super) fn expecting(mut self, id: &str) -> Result<Self> {
         let actual = std::mem::replace(&mut self.id, id.to_owned());
         self.check_id(Some(&actual)).map(|()| self)
@@ -139,7 +140,8 @@ impl Source {
         Ok(snapshot.topics)
     }
 
-    /// Confirms that what was read so far came from the source.
+    /// Checks that the address still leads to the source's cluster id. Callers use it after
+    /// reading, so that they never apply data from another cluster.
     pub(super) async fn confirm(&self) -> Result<()> {
         self.topics(Some(&[])).await.map(drop)
     }
@@ -151,8 +153,9 @@ impl Source {
         Ok(Box::pin(self.session().retry_offsets(&all, bound)).await?)
     }
 
-    /// Fetches batches of one partition. It waits for the source's quota, and for records if
-    /// `bytes` exceeds 1. The row has no error, unless the offset is out of range.
+    /// Fetches up to `bytes` of one partition. It waits out the source's quota. If `bytes` exceeds
+    /// 1, it also waits briefly for new records. The only error code that the result can have is
+    /// OFFSET_OUT_OF_RANGE.
     pub(super) async fn read(
         &self,
         topic: &TopicInfo,
@@ -205,6 +208,8 @@ impl Source {
         }
     }
 
+    /// For each topic of a Purlin source that has been mirrored or moved, where it came from or
+    /// went.
     pub(super) async fn lineages(&self) -> Result<BTreeMap<TopicId, Lineage>> {
         let all: Option<Vec<Lineage>> = self.send_command("", Command::Lineages).await?;
         Ok(all.into_iter().flatten().map(|lineage| (lineage.topic, lineage)).collect_tree())

@@ -19,7 +19,7 @@ use purlin_replication::partition::Isolation;
 use std::collections::BTreeMap;
 use tokio::time::{Instant, timeout_at};
 
-/// The most that is read of a topic whose local records are too few to give a mean.
+/// The bytes that are read to find a topic's mean record size, if its local logs have fewer.
 const SAMPLE_BYTES: usize = 256 * 1024;
 const TOPICS_AT_ONCE: usize = 8;
 
@@ -42,7 +42,7 @@ impl Extent {
     }
 }
 
-/// Some of a topic's records.
+/// The number of offsets and bytes in a part of a topic, from which a mean record size follows.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {
     offsets: u64,
@@ -127,7 +127,8 @@ async fn reported(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Opt
         if extent.evicted() == 0 {
             return Some(extent.local_bytes);
         }
-        // The tiers overlap, so the local log counts only with what is not uploaded.
+        // Only the local bytes that are not uploaded yet are added, because the others are already
+        // counted in the remote tier.
         let tier = tiers.get(&index)?;
         Some(tier.remote_bytes? + tier.pending_bytes?)
     };

@@ -1,5 +1,6 @@
-//! Finds out what the source hides from the mirror's login, because its listings silently omit such
-//! items.
+//! Finds out which topics and groups a source cluster's ACLs hide from the mirror's login, because
+//! the source's listings silently omit them. Each finding is reported as a gap: something that the
+//! mirror does not copy.
 
 use super::{Source, is_denied};
 use crate::api::items::{Item, ItemState};
@@ -16,7 +17,7 @@ use purlin_security::access::{
 };
 use std::collections::BTreeMap;
 
-/// Stands for the unknown part of a name.
+/// The text that replaces `*` when a topic name is made up to test a pattern.
 const ANY: &str = "purlin-mirror-probe";
 
 /// The ACLs that deny something on topics, or `None` if the login may not describe the cluster.
@@ -32,8 +33,8 @@ async fn denials(source: &Source) -> Result<Option<Vec<Acl>>> {
     }
 }
 
-/// A gap if the source's list of groups may be incomplete. Only a login that may describe the
-/// cluster is also shown the groups that it may not describe.
+/// Returns a gap if the source's list of groups may be incomplete. ListGroups shows all groups only
+/// to a login that has Describe on the cluster.
 pub(crate) async fn groups(source: &Source) -> Result<Option<Item>> {
     let cause = "the source lists only the groups that the mirror's user may describe; allow it Describe on the source cluster";
     Ok(denials(source).await?.is_none().then(|| Item::left_out("groups", cause)))
@@ -60,7 +61,8 @@ fn example(pattern: &str) -> String {
     name
 }
 
-/// The names to ask the source for, each with the name or pattern that it stands for.
+/// The topic names to request from the source to see whether it denies them. Each maps to the
+/// pattern that it was made from: one of the mirror's, a deny ACL's, or the wildcard.
 fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
     let hiding =
         denials.iter().filter(|acl| matches!(acl.operation, Operation::All | Operation::Describe));
@@ -78,7 +80,8 @@ fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
         .collect_tree()
 }
 
-/// The selected topics that the login may not describe, whether or not they exist.
+/// Returns gaps for the topics that the mirror selects but its login may not describe, whether or
+/// not they exist.
 pub(crate) async fn topics(source: &Source) -> Result<Vec<Item>> {
     let probes = probes(&source.settings, &denials(source).await?.unwrap_or_default());
     let names = Vec::from_iter(probes.keys().map(String::as_str));

@@ -1,8 +1,10 @@
-//! Infers from a topic's recent writes whether a producer may still be running at the source.
+//! Infers from a topic's recent writes whether a producer may still be running at a mirror's
+//! source. A promotion, the planned switch to this cluster, waits until the topics are quiet.
 //!
-//! A topic is quiet once it has been silent for longer than its producers used to pause. The
-//! records' timestamps show those pauses. Producers can choose any timestamp, so the director also
-//! records when the topics' end offsets move.
+//! A topic is quiet once it has been silent for longer than its producers used to pause. Probes,
+//! which are ListOffsets lookups by timestamp, show those pauses. Producers can choose any
+//! timestamp, so the mirror's task on the controller (the director) also records when end offsets
+//! move.
 
 use super::{Source, Topics};
 use crate::api::items::{Item, ItemState};
@@ -16,22 +18,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How far back writes are considered. Older writes say nothing about a running producer.
 const WINDOW_MS: i64 = 900_000;
-/// A single pause up to this long is waited out. Longer pauses count only if they recur.
+/// A pause up to this long counts as a producer's usual pause even if it was seen only once. Longer
+/// pauses count only if they recur.
 const SHORT_PAUSE_MS: i64 = 12_000;
-/// The distance between the most recent probes, by which a pause can be underestimated.
+/// The step between the probed times in the recent past. A pause can be underestimated by this
+/// much.
 const PROBE_STEP_MS: i64 = 1_000;
 /// The pause that is assumed for a slow producer whose writes a faster one may have hidden.
 const HIDDEN_PAUSE_MS: i64 = 4_600;
 const PAUSES_MAX: usize = 8;
+/// The number of pauses from which writes count as regular.
 const REGULAR_PAUSES_MIN: usize = 4;
 /// A promotion waits this long for a topic to become quiet. Beyond that, it refuses.
 pub(crate) const WAIT_MS_MAX: i64 = 20_000;
 
-/// What is known of one topic's writes. Each figure is a lower bound.
+/// What is known of one topic's writes. The true pauses and silence may be longer than these.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WriteActivity {
     /// The silences between writes, the latest first.
     pauses_ms: VecDeque<i64>,
+    /// The time since the last write.
     silence_ms: i64,
 }
 
@@ -61,7 +67,8 @@ impl WriteActivity {
         let mut sorted = Vec::from(self.pauses_ms.clone());
         sorted.sort_dyn();
         let usual = (sorted.len() >= REGULAR_PAUSES_MIN).then(|| sorted[(sorted.len() - 1) / 2]);
-        // Probes underestimate most pauses, so the longest counts, unless it is an outlier.
+        // The longest pause is used, because probes underestimate most of them. Outliers, which
+        // exceed both `SHORT_PAUSE_MS` and four times the median, are ignored.
         let longest = usual.map_or(0, |pause_ms| 4 * pause_ms).max(SHORT_PAUSE_MS);
         sorted.into_iter().filter(|pause_ms| *pause_ms <= longest).max().unwrap_or(0)
     }
@@ -76,7 +83,8 @@ impl WriteActivity {
         (needed - self.silence_ms).max(0)
     }
 
-    /// Writes that never paused may have hidden those of a slower producer, so this assumes one.
+    /// If the topic was written frequently, adds the pause of an assumed slower producer, whose
+    /// writes would not have stood out among the others.
     pub(crate) fn assume_hidden_producer(&mut self) {
         if self.pauses_ms.iter().filter(|pause_ms| **pause_ms < HIDDEN_PAUSE_MS).count()
             >= REGULAR_PAUSES_MIN

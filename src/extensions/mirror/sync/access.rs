@@ -1,9 +1,10 @@
-//! Copies ACLs, and the users and memberships of a Purlin source. It changes only those that it has
-//! added.
+//! Copies a mirror's ACLs from its source cluster. From a Purlin source, it also copies users and
+//! their memberships in ACL groups. It changes only the entries that this mirror has added. Each
+//! entry's result is reported as an item.
 //!
-//! If the source revokes an entry that an earlier mirror or the operator added, it is reported and
-//! not removed: its applications may have moved here, and their owners be cleaning up at the
-//! source.
+//! If the source revokes an entry that an earlier mirror or the operator added here, the entry is
+//! reported and not removed. The applications that use it may have moved here, and their owners may
+//! only be cleaning up at the source.
 
 use super::memberships;
 use crate::api::items::{Item, ItemState};
@@ -42,7 +43,8 @@ fn exclusion(acl: &Acl) -> Option<&'static str> {
     }
 }
 
-/// Whether the source may have ACLs other than its administrators' and its fences.
+/// Whether the source may have ACLs for applications. Those for administering the cluster, and
+/// those that deny all writes to a topic (fences), do not count.
 pub(crate) async fn has_acls(source: &Source) -> Result<bool> {
     match or_empty(source.admin.acls().list(&AclFilter::default()).await) {
         Err(error) if is_denied(&error) => Ok(true),
@@ -69,11 +71,12 @@ fn names_any_topic(acl: &Acl, all: &BTreeSet<&str>) -> bool {
     })
 }
 
-/// Decides the changes, and each item's state after them. Pure.
+/// Decides the changes, and each item's state after them, without I/O.
 struct Plan<'a> {
     mirror: &'a Mirror,
     rules: &'a Rules,
-    /// The items that both clusters have had.
+    /// The names of the entries that both clusters have had at some time. They tell an entry that
+    /// the source has revoked from one that only this cluster ever had.
     shared: Notes,
     changes: Vec<Change>,
     items: Vec<Item>,
@@ -96,8 +99,9 @@ impl<'a> Plan<'a> {
         self.items.push(item);
     }
 
-    /// Plans the changes to ACLs. Those of the `opened` topics are left alone: these are cut over,
-    /// and their owners may clean up or fence the source.
+    /// Plans the changes to ACLs. `selected` has the topics that the mirror copies, and `opened`
+    /// those whose mirroring has ended. The ACLs of `opened` topics are left alone, because their
+    /// owners may now remove them at the source, or deny writes there.
     fn acls(
         &mut self,
         source_acls: &BTreeSet<Acl>,
@@ -117,7 +121,8 @@ impl<'a> Plan<'a> {
             PatternType::Literal => acl.name == WILDCARD || mirror.settings.selects(&acl.name),
             PatternType::Prefixed => names_any_topic(acl, selected),
         };
-        // Denials are added first, because a long list takes several metadata entries.
+        // Denials are added first. A long list takes several metadata entries, and between them an
+        // allow must not apply without its denial.
         let mut wanted = Vec::from_iter(source_acls.iter().filter(follows).filter(is_relevant));
         wanted.sort_dyn_by_key(|acl| acl.permission == Permission::Allow);
         for acl in wanted {
@@ -223,7 +228,8 @@ impl<'a> Plan<'a> {
                 })
             }));
         }
-        // No application depends on the mirror's own login.
+        // A problem with the mirror's own user is only noted and blocks nothing, because no
+        // application depends on that user.
         let gap = match visibility::is_login(&self.mirror.settings, user) {
             true => Item::noted,
             false => Item::left_out,

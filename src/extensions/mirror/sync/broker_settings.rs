@@ -1,5 +1,6 @@
-//! Compares the broker settings that applications depend on. They apply to a whole cluster, so a
-//! mirror reports differences and copies nothing.
+//! Compares the broker settings that applications depend on between this cluster and a mirror's
+//! source. They apply to a whole cluster, so a mirror copies none of them. It reports each as an
+//! item, which blocks a planned cut-over if it is `LeftOut`, but not if it is `Noted`.
 
 use super::access;
 use crate::api::items::{AUTHORIZER_ITEM, Item, ItemState};
@@ -19,6 +20,7 @@ const DEFAULT: i8 = 5;
 
 const ACL_GROUPS: &str = purlin_settings::broker::ACL_GROUPS_ENABLE.name;
 const CONFLUENT_BYTES: &str = purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.name;
+/// The setting that lists the old defaults that an upgrade has stored, and that no user has set.
 const KEPT: &str = purlin_settings::broker::KEPT_SETTINGS.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
@@ -26,7 +28,7 @@ const RETENTION: &str = "log.retention.ms";
 /// The older forms of `log.retention.ms`, each with the milliseconds in its unit.
 const RETENTION_UNITS: [(&str, i64); 2] =
     [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)];
-/// Before Kafka 3.6, this one setting is both bounds.
+/// Before Kafka 3.6, this setting takes the place of both settings in `BOUNDS`.
 const DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
 const BOUNDS: [&str; 2] =
     ["log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms"];
@@ -127,6 +129,7 @@ const RULES: &[(&str, Requirement, &str)] = &[
 #[derive(Clone)]
 struct Value {
     text: String,
+    /// Whether someone chose the value, as opposed to a default.
     is_set: bool,
     /// Whether `text` is a guess. Kafka shows that its authoriser's settings are set, but not to
     /// what.
@@ -173,7 +176,8 @@ fn with_current_names(mut values: Values) -> Values {
             }
         }
     }
-    // Release 0.1.3 has Confluent's routes, but not this setting.
+    // A cluster with an HTTP port but without this setting is release 0.1.3, which behaves as if it
+    // were false.
     if values.contains_key(purlin_settings::broker::HTTP_IDEMPOTENCY_MS.name) {
         let unset = Value { text: "false".to_owned(), is_set: false, is_guessed: false };
         values.entry(CONFLUENT_BYTES.to_owned()).or_insert(unset);
@@ -206,9 +210,10 @@ fn may_deny_by_default(values: &Values) -> bool {
         .is_none_or(|value| value.is_guessed || !value.text.eq_ignore_ascii_case("true"))
 }
 
-/// Returns an item for each compared setting. A difference between two products' defaults is only
-/// noted, since nobody has asked for either value. So is a value that is less strict here, since
-/// every application works with it.
+/// Returns an item for each compared setting. A difference between two defaults is only noted,
+/// since nobody has asked for either value. So is a value that is less strict here, since every
+/// application works with it. `exposes_data` says that the source's ACLs protect data that would be
+/// open to all here.
 fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<Item> {
     let local = with_current_names(local);
     let mut at_source = with_current_names(at_source);
@@ -234,7 +239,8 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
     }
     for (key, requirement, effect) in RULES {
         let is_on = |values: &Values| values.get(*key).is_some_and(|value| value.text == "true");
-        // Turning groups off here would take the rights of this cluster's own members.
+        // If only this cluster applies ACLs for groups of users, that is only noted. Matching the
+        // source would take those rights from this cluster's own users.
         if *key == ACL_GROUPS && is_on(&local) && !is_on(&at_source) {
             let cause = "only this cluster applies ACLs for groups, and so also any that it copies; see purlin acl list";
             items.push(Item::new(ItemState::Noted, format!("setting:{key}"), cause.to_owned()));
@@ -243,7 +249,8 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
         let Some((local, at_source)) = local.get(*key).zip(at_source.get(*key)) else { continue };
         let name = format!("setting:{key}");
         let is_met = requirement.is_met(&local.text, &at_source.text);
-        // Someone chose a limit at the source, which would be gone after the move.
+        // A laxer value here is reported if someone chose the source's limit, because that limit
+        // would be gone once applications move here.
         let is_laxer =
             is_met && at_source.is_set && !requirement.is_met(&at_source.text, &local.text);
         if (is_met && !is_laxer) || (*key == ALLOW_EVERYONE && !authorises[1]) {
@@ -313,7 +320,8 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let layers = image.config_layers(None, host.node, &host.statics);
     let local = keys.iter().filter_map(|key| {
         if *key == CONFLUENT_BYTES {
-            // Until the upgrade is finalised, its default can differ from the table's.
+            // The value comes from the metadata, because until an upgrade is finalised, the
+            // effective default can differ from the one in the table of settings.
             let text = image.state().has_confluent_bytes().to_string();
             let is_set =
                 purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&layers).is_some();

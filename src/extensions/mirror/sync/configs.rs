@@ -1,4 +1,4 @@
-//! Which of a source topic's configs its copy gets.
+//! Decides which configs of a source cluster's topic a mirror sets on its copy of that topic.
 
 use crate::error::Result;
 use crate::limits::ROWS_MAX;
@@ -47,8 +47,9 @@ pub(crate) async fn read(
         )?;
         for (name, topic_configs) in listed {
             let mut configs = classify(topic_configs, state);
-            // Offsets are kept, so dead letters and sinks' positions from before a restore hold for
-            // the copy too.
+            // Purlin's hidden configs, which DescribeConfigs returns only by name, are copied too.
+            // The copy has the source's offsets, so what they record about the topic's history,
+            // such as a restore, is also true of the copy.
             let hidden_values = hidden.remove(&name).into_iter().flat_map(|configs| configs.own);
             configs.copied.extend(hidden_values.filter(|(key, value)| {
                 HIDDEN_CONFIGS.contains(&key.as_str()) && state.accepts_topic_config(key, value)
@@ -69,8 +70,8 @@ async fn describe(
     Ok(described(Resource::Topic, response)?)
 }
 
-/// Before Kafka 3.6, one config bounds timestamps both ways. Until 4.0, it applies where the others
-/// have no limit.
+/// Converts `message.timestamp.difference.max.ms` to the `after` and `before` bounds that replaced
+/// it in Kafka 3.6. Until 4.0, Kafka applies it wherever those two have no limit.
 fn split_timestamp_bound(effective: &mut ConfigMap) {
     let Some(both) = effective.remove("message.timestamp.difference.max.ms") else { return };
     for key in [MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS] {

@@ -1,6 +1,7 @@
-//! Copies the configs of groups, on which a queue's delays, key order and dead letters depend.
+//! Copies the configs of groups from a mirror's source cluster. For a share group (a queue), they
+//! control delays, ordering by key and the dead-letter topic.
 //!
-//! Invariant: a value that was set in this cluster stays.
+//! Invariant: a value that a user has set in this cluster is never overwritten.
 
 use super::groups::SourceGroups;
 use crate::api::items::Item;
@@ -22,8 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The topics in which each of the source's groups has a position.
 pub(crate) type TopicsByGroup<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
-/// Copies the configs of the groups that read the topics `copying`, and returns items for those
-/// that are not copied. With a `preview` of a mirror that does not exist yet, it changes nothing.
+/// Copies the configs of the groups that read any topic in `copying`, and returns a report item for
+/// each config that is not copied. With a `preview` of a mirror that does not exist yet, it changes
+/// nothing.
 pub(crate) async fn copy(
     task: &Task,
     source: &Source,
@@ -103,7 +105,8 @@ fn copied(task: &Task, group: &str) -> ConfigMap {
         .unwrap_or_default()
 }
 
-/// The group's change, and why some values were refused.
+/// Plans one group's update. `copied` has the values that the mirror has set so far. Returns the
+/// update, if any, with the new `copied`, and the causes for the values that were refused.
 fn plan(
     task: &Task,
     group: &str,
@@ -118,8 +121,9 @@ fn plan(
     let before = Configs { own, copied };
     let broker = image.config_layers(None, host.node, &host.statics);
     let validate = |values: &ConfigMap| {
-        // A source does not report with whose rights it writes dead letters. So with ACLs enabled,
-        // the mirror copies no config that would write records with a user's rights.
+        // Dead letters are written with the rights of the user who configured them, and the source
+        // does not report who that is. So with ACLs enabled, the mirror refuses the configs that
+        // would cause such writes.
         let copies = DEAD_LETTER_COPY.get(&SingleLayer(Some(values)));
         let has_topic = values.get(DEAD_LETTER_TOPIC.name).is_some_and(|topic| !topic.is_empty());
         let is_new =
@@ -144,13 +148,15 @@ fn plan(
 /// One group's configs in this cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Configs {
+    /// All values that are set on the group, by a user or by the mirror.
     own: ConfigMap,
     /// The values that the mirror has set.
     copied: ConfigMap,
 }
 
 impl Configs {
-    /// Takes as many of the source's values as `refuse` allows.
+    /// Returns these configs with as many of the source's values as are valid, and the errors for
+    /// the rest. `refuse` validates a set of configs, and returns an error if it is invalid.
     fn follow<E>(
         &self,
         at_source: &ConfigMap,
@@ -170,7 +176,7 @@ impl Configs {
             }
             configs
         };
-        // Some values are valid only together.
+        // All changes are tried at once first, because some values are valid only together.
         let all = keys.iter().copied().fold(self.clone(), take);
         if keys.is_empty() || refuse(&all.own).is_none() {
             return (all, Vec::new());

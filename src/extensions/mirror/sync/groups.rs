@@ -1,4 +1,9 @@
-//! Copies the positions of consumer groups and share groups, never beyond the copied records.
+//! Copies the positions of consumer groups and share groups from a mirror's source cluster. A
+//! position is never set beyond its partition's limit, which is the end of the copied records.
+//!
+//! Each group's result is reported as an item, and a gap is an item that is left out or behind. A
+//! cut-over ends a topic's mirroring, and a promotion is a planned cut-over. A queue is a share
+//! group, and its redrive is a share group that sends its dead letters back to it.
 
 use super::group_configs;
 use super::group_configs::TopicsByGroup;
@@ -167,7 +172,8 @@ impl SourceGroups {
         groups.chain(shares).collect_tree()
     }
 
-    /// The positions in the partitions that have a limit, lowered to it.
+    /// The source's positions, each lowered to its partition's limit. Partitions without a known
+    /// limit are left out.
     fn positions(&self, limits: &PositionLimits) -> Positions {
         let limit =
             |topic: &str, index: i32| *limits.get(topic)?.get(usize::try_from(index).ok()?)?;
@@ -219,7 +225,8 @@ async fn limits(
     let source_topics = source.topics(None).await?;
     let followed = || -> Vec<Topic> {
         let image = task.node.image();
-        // Consumers may stay on the source for a while after a promotion.
+        // Positions in promoted topics are still copied, because consumers may stay on the source
+        // for a while after a promotion.
         let is_followed = |(topic, link): &(&Topic, &Link)| {
             (link.phase.copies() || link.is_promoted)
                 && (required.is_empty()
@@ -246,7 +253,8 @@ async fn limits(
     let topics = followed();
     let image = task.node.image();
     let limit = |partition_id: PartitionId| {
-        // If the source's log does not continue the copy, its offsets refer to other records.
+        // A partition gets no limit until the source's log is known not to have diverged from the
+        // copy, because the source's offsets could otherwise refer to other records.
         let is_current = !required.is_empty()
             || mirror_progress
                 .partitions
@@ -273,8 +281,8 @@ async fn limits(
 }
 
 /// Copies the groups' positions and configs, and returns items for the groups of the topics that
-/// are not cut over. If topics are `required`, it copies only the positions in those, and fails
-/// unless all of their leaders respond.
+/// are not cut over. A promotion passes its topics as `required`. This then copies only the
+/// positions in those, and fails unless all of their leaders respond.
 pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
     let source_groups = SourceGroups::read(source).await?;
     let image = task.node.image();
@@ -294,8 +302,9 @@ pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> 
     Ok(items)
 }
 
-/// Sends the source's positions to the coordinators here. In a promoted topic, only a group that is
-/// in use at the source gets new positions, so that one which is deleted here stays deleted.
+/// Sends the source's positions to the coordinators here. In a promoted topic, missing positions
+/// are added only for groups that are in use at the source, so that a group which was deleted here
+/// stays deleted. `is_all` says that `limits` covers all topics, and not only those of a promotion.
 async fn write(
     task: &Task,
     source_groups: &SourceGroups,
@@ -367,7 +376,8 @@ fn offsets_of<'a>(
     rows.collect_tree()
 }
 
-/// This cluster's positions, unless a coordinator is unavailable.
+/// Reads the positions of this cluster's groups, including share groups if `with_shares` is set.
+/// Returns `None` if a coordinator is unavailable.
 async fn export(task: &Task, with_shares: bool) -> Result<Option<Positions>> {
     let coordinators = Arc::clone(&task.node.host.coordinators);
     let export = async move {
@@ -423,7 +433,8 @@ async fn compare_stored(
         if let Some(cause) = failed.get(group) {
             items.push(item(ItemState::LeftOut, cause));
         } else if !redrives::is_redrive_group(group) {
-            // Stopping the source's consumers for the cut-over must not close the gap.
+            // A group that was a gap still counts as in use at the source. Otherwise, stopping its
+            // consumers there for the cut-over would make the gap disappear.
             let was_gap =
                 image.state().mirrors().notes(&task.name, NoteKind::Gaps).contains_key(&name);
             let [sent, stored] =
@@ -459,13 +470,15 @@ fn clamp_share_position(position: SharePosition, end: Offset) -> SharePosition {
 }
 
 /// Lowers the positions of this cluster's groups to where the topics were last truncated. With
-/// `follows_source`, the groups follow the source again.
+/// `follows_source`, as after a failback, every position is rewritten as the mirror's own, so that
+/// later copies from the source may replace it.
 pub(crate) async fn clamp_positions(
     task: &Task,
     topics: &[Topic],
     follows_source: bool,
 ) -> Result<()> {
-    // A share group cannot pass the end of a log, unless that is truncated.
+    // Share groups are included only after a failback. Their positions can lie beyond the end of a
+    // log only if a failback has truncated it.
     let Some(mut positions) = export(task, follows_source).await? else {
         return fail("a group coordinator is unavailable");
     };
@@ -520,7 +533,8 @@ async fn send(
             .on_data_runtime(async move { Ok(coordinators_handle.ensure_topic().await?) })
             .await?;
     }
-    // The topic may be new, or a coordinator may be loading.
+    // Each call is retried for a while, because the offsets topic may have just been created, or a
+    // coordinator may still be loading.
     let deadline = Instant::now() + RETRY_TIMEOUT;
     let send = async |copy: GroupPositions| loop {
         let leader = coordinators.partition_of(&copy.group).and_then(|index| {
@@ -601,8 +615,9 @@ async fn store_shares(task: &Task, copy: GroupPositions) -> Result<(), Refusal> 
         let has_moved = (has_joined || is_redrive)
             && stored_position.is_some()
             && copy.mode != CopyMode::Override;
-        // After a failback, every group has had members here. Records that either cluster has
-        // finished stay finished.
+        // A group that has had members here normally keeps its own position. After a failback that
+        // is true of every group, so the positions are merged instead: records that either cluster
+        // has finished stay finished. The same goes for a redrive.
         let merges =
             is_redrive || image.state().mirrors().link(topic).is_some_and(|link| link.is_failback);
         let has_progress = !finished.is_empty()
