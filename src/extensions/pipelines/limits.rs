@@ -1,4 +1,4 @@
-//! The limits that this crate uses.
+//! The size and time limits of pipelines and their connectors.
 
 use purlin_client_core::limits::CLIENT_RESPONSE_BYTES_MAX;
 use purlin_settings::limits::FETCH_BYTES_MAX;

@@ -1,4 +1,6 @@
-//! Checks a pipeline before it runs, rewrites its files, and deletes its state afterwards.
+//! The commands `purlin connect check`, `rewrite` and `delete`. They test a pipeline before it
+//! runs, rewrite the data files of its sink, and delete its stored state. An *instance* is one
+//! process that runs the pipeline.
 
 use super::connector::{Context, Rewrite, Rewritten};
 use super::error::{Error, shorten};
@@ -22,7 +24,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The result of one test.
+/// The result of one test that `check` makes.
 #[derive(Debug, Clone, Serialize)]
 pub struct Finding {
     /// `file`, `source`, `sink`, `schemas`, `dead_letter` or `state`.
@@ -134,8 +136,9 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
     findings
 }
 
-/// Runs the source's preview through the steps, and fails at the first record that would stop a
-/// run. With dead letters, it counts the bad records, and fails only if all are bad.
+/// Passes the records that the source's check has read through the decode, transform and encode
+/// `steps`, and fails at the first that would stop the pipeline. With a dead-letter topic, it
+/// counts the bad records, and fails only if all are bad.
 async fn dry_run(
     steps: Option<&mut Steps<'_>>,
     mut records: mpsc::Receiver<Vec<Record>>,
@@ -191,6 +194,7 @@ async fn check_ages(
     expired.map_or(Ok(()), |(_, error)| Err(error))
 }
 
+/// Tests an existing topic with `verify`, or else tests that the topic could be created.
 async fn check_topic(
     cluster: &Arc<Cluster>,
     topic: &NewTopic,
@@ -206,6 +210,7 @@ async fn check_topic(
     Ok(vec![format!("topic {} will be created{with}{}", topic.name, configs.join(", "))])
 }
 
+/// Returns the finding for a topic that exists.
 fn exists(topic: &str, partitions: usize) -> Vec<String> {
     let plural = if partitions == 1 { "" } else { "s" };
     vec![format!("topic {topic} has {partitions} partition{plural}")]
@@ -219,8 +224,8 @@ fn require_stopped(name: &str, statuses: &[Status]) -> Result<(), Error> {
     )))
 }
 
-/// Writes again the sink's files that some readers refuse. `force` skips the test for live
-/// instances.
+/// Rewrites the sink's data files that earlier releases wrote in a form that some readers refuse.
+/// `force` skips the test for live instances.
 pub async fn rewrite(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,

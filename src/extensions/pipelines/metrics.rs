@@ -1,4 +1,4 @@
-//! An instance's metrics, served over HTTP in the Prometheus format.
+//! The metrics of one process that runs a pipeline, served over HTTP in the Prometheus format.
 
 use super::report::{Report, State};
 use axum::Router;

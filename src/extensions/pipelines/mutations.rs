@@ -1,4 +1,5 @@
-//! Seeded input for the tests of this module's parsers.
+//! Randomly corrupted input for the tests of this crate's parsers. The seed is fixed, so runs
+//! repeat.
 
 use purlin_base::env::rng::Seeded;
 

@@ -1,4 +1,5 @@
-//! The pipeline file: one source, an optional transform, and one sink.
+//! Parses and validates the pipeline file: one source, an optional transform, and one sink. A
+//! *keyed* sink is one that keeps one row for each key.
 
 use super::connector::{CommitInterval, Parse, SinkConnector, Sinks, SourceConnector};
 use super::error::Error;
@@ -27,13 +28,14 @@ const KEYED_BAD_RUN_DEFAULT: u64 = 100;
 
 /// A valid pipeline.
 pub struct Pipeline {
-    /// The key of its stored state.
+    /// The pipeline's name, under which its state is stored.
     pub name: String,
     pub(super) route: Route,
     pub(super) transform: Option<jq::Program>,
     pub(super) schemas: Schemas,
+    /// The topic that receives the records which the pipeline cannot process.
     pub(super) dead_letter: Option<String>,
-    /// The most records in a row that become dead letters.
+    /// The most consecutive records that may become dead letters before the pipeline stops.
     pub(super) bad_run_max: Option<u64>,
     pub(super) record_bytes_max: usize,
     pub(super) commit_interval: Duration,
@@ -41,9 +43,13 @@ pub struct Pipeline {
 
 /// Source and sink. At least one is a topic.
 pub(super) enum Route {
+    /// From another system to a topic.
     Import(Box<dyn SourceConnector>, TopicSink),
+    /// From topics to a topic.
     Copy(TopicSource, TopicSink),
+    /// From topics to another system.
     Export(TopicSource, Box<dyn SinkConnector>),
+    /// From topics to an HTTP endpoint.
     Post(TopicSource, Box<Webhook>),
 }
 
@@ -52,15 +58,17 @@ pub(super) struct TopicSource {
     pub(super) topics: Vec<String>,
     /// Whether to continue after records that were deleted before they were read.
     pub(super) skips_deleted: bool,
-    /// Whether a sink continues at an offset that may be from another history of the log.
+    /// Whether a sink continues at its stored offset even without proof that the log still has the
+    /// same records before it, which a failover or restore may have changed.
     pub(super) trusts_offsets: bool,
     /// Where a new pipeline begins. `None` means the earliest offsets.
     pub(super) start: Option<Start>,
     pub(super) moved_keys: MovedKeys,
-    /// What to do with rows that the source sends again. `None` leaves it to the kind of sink.
+    /// What to do with rows that a PostgreSQL source has written to the topic again, in a new
+    /// snapshot. With `None`, the kind of sink decides.
     pub(super) repeated_rows: Option<RepeatedRows>,
-    /// What to do with rows that may or may not be repeats. With `None`, such a row stops a
-    /// pipeline that skips repeats.
+    /// What to do with rows of such a snapshot that the topic may or may not have had before. With
+    /// `None`, such a row stops a pipeline that skips repeated rows.
     pub(super) doubtful_rows: Option<RepeatedRows>,
 }
 
@@ -77,8 +85,8 @@ pub(super) enum MovedKeys {
     Stop,
     /// The sink orders the key's records by their timestamps.
     Continue,
-    /// The sink does not look for such keys. It only respects the end offsets that were recorded
-    /// when partitions were added.
+    /// The sink does not look for such keys. It only orders the records from before an increase of
+    /// the partition count ahead of later ones, by the end offsets that were recorded then.
     Ignore,
 }
 
@@ -106,7 +114,7 @@ enum End<T, C: ?Sized> {
     Other(Box<C>),
 }
 
-/// Parses a source or sink that is built into the runner.
+/// Parses a topic or a webhook, which the pipeline handles itself, and not through a connector.
 type ParseBuiltIn<T, C> = fn(&mut Settings<'_>) -> Result<End<T, C>, Error>;
 
 const BUILT_IN_SOURCES: &[(&str, ParseBuiltIn<TopicSource, dyn SourceConnector>)] =
@@ -118,8 +126,8 @@ const BUILT_IN_SINKS: &[(&str, ParseBuiltIn<TopicSink, dyn SinkConnector>)] = &[
 ];
 
 impl Pipeline {
-    /// Reads a pipeline file, with the secrets that it refers to. `sinks` are those of other
-    /// crates.
+    /// Reads a pipeline file, with the secrets that it refers to. `sinks` has the additional sink
+    /// types that other crates implement.
     pub fn load(path: &Path, sinks: Sinks) -> Result<Self, Error> {
         let file = path.display().to_string();
         let text = settings::read_text(path).map_err(|error| {
@@ -392,7 +400,8 @@ fn parse_dead_letter(
     if route.topics().contains(&topic) || route.topic_sink().is_some_and(|to| to.topic == topic) {
         return Err(settings.invalid("topic", "must differ from the source and the sink"));
     }
-    // A keyed copy that skips a run of changes differs from its source.
+    // A keyed sink has a limit by default, because its table would differ more from the source with
+    // each skipped change.
     let is_keyed = matches!(route, Route::Export(_, sink) if sink.is_keyed());
     Ok((topic, run_max.or(is_keyed.then_some(KEYED_BAD_RUN_DEFAULT))))
 }

@@ -7,6 +7,7 @@
 use super::settings::Secret;
 use std::path::Path;
 
+/// The advice that ends an error about a refused placeholder.
 const LITERAL: &str = "if the $ is meant as text, write $$";
 
 /// What a string may contain.
@@ -50,8 +51,9 @@ pub(super) fn resolve(text: &str, kind: Kind) -> Result<String, String> {
     Ok(value)
 }
 
-/// The `${…}`, `$(NAME)` or `$NAME` with which `text` starts. Passwords and patterns contain `$`
-/// too, so the last two need a name in capitals.
+/// Returns the `${…}`, `$(NAME)` or `$NAME` with which `text` starts. `$NAME` counts only if
+/// `may_be_bare`. The last two forms need a name in capitals, because passwords and patterns
+/// contain `$` too.
 fn placeholder(text: &str, may_be_bare: bool) -> Option<&str> {
     let is_name = |name: &str| {
         name.len() > 1

@@ -1,4 +1,5 @@
-//! Limits of connectors.
+//! Limits of pipelines (`purlin connect`). An *instance* is one process that runs a pipeline, and
+//! the *runner* is its main loop.
 
 /// The largest size of a pipeline file.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -9,19 +10,19 @@ pub(crate) const NAME_CHARS_MAX: usize = 100;
 /// The largest `max_record_bytes`.
 pub(crate) const RECORD_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Bytes of one batch from a source, and of one batch to a topic.
+/// The target size of one batch from a source, and of one batch to a topic.
 pub(crate) const BATCH_BYTES: usize = 256 * 1024;
 
 /// The most records in one batch from a source.
 pub(crate) const BATCH_RECORDS_MAX: usize = 4_096;
 
-/// Unacknowledged bytes of a producer, besides one record of the largest size.
+/// The most unacknowledged bytes of a producer, besides one record of the largest size.
 pub(crate) const PRODUCER_BYTES: usize = 2 * 1024 * 1024;
 
-/// Bytes of one fetch from one broker.
+/// The bytes that one fetch requests from one broker.
 pub(crate) const FETCH_BYTES: usize = 2 * 1024 * 1024;
 
-/// Memory of the records in one write to a sink.
+/// The target size in memory of the records in one write to a sink.
 pub(crate) const WRITE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The most topics that one pipeline writes to.
@@ -51,7 +52,7 @@ pub(crate) const BEST_EFFORT_MS: u64 = 5_000;
 /// How often an instance stores its status.
 pub(crate) const STATUS_MS: u64 = 2_000;
 
-/// An instance without a newer status counts as lost.
+/// An instance whose last status is older than this counts as lost.
 pub(crate) const STATUS_STALE_MS: i64 = 20_000;
 
 /// The most characters in a stored error, or in a dead letter's cause.
@@ -60,7 +61,8 @@ pub(crate) const CAUSE_CHARS_MAX: usize = 1_000;
 /// The number of consecutive bad records at which the log and `describe` warn.
 pub(crate) const BAD_RUN_WARNING_LENGTH: u64 = 10;
 
-/// With `--exit-at-end`: how long a group must be stable before other members' offsets count.
+/// How long the consumer group must be stable before a run with `--exit-at-end` uses the other
+/// members' offsets to decide that all input has been read.
 pub(crate) const GROUP_SETTLE_MS: u64 = 3_000;
 
 /// The most files that one source follows, rotated ones included.
@@ -69,7 +71,8 @@ pub(crate) const FILES_MAX: usize = 10_000;
 /// The shortest time between two scans for files.
 pub(crate) const POLL_MS: u64 = 50;
 
-/// A file is recognised by a checksum of this many bytes at its start, and before its position.
+/// A file is recognised by checksums of this many bytes at its start, and of this many before the
+/// position up to which it was read.
 pub(crate) const FINGERPRINT_BYTES: usize = 1024;
 
 /// How long a jq filter may run on one record.

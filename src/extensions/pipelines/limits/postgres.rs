@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-/// The most tables of one source or sink. The source's position lists them.
+/// The most tables of one source or sink. It is limited because a source's stored position lists
+/// all its tables.
 pub(crate) const TABLES_MAX: usize = 1_000;
 
 /// The number of known tables above which a source forgets those that it no longer captures.
 pub(crate) const KNOWN_TABLES_MAX: usize = 2 * TABLES_MAX;
 
-/// The pause between readings of a catalog that does not show a commit yet.
+/// How long the source waits before it reads the system catalog again, if a transaction that the
+/// replication stream has reported as committed is not visible there yet.
 pub(crate) const CATALOG_PAUSE: Duration = Duration::from_millis(50);
 
 /// The most dimensions of an array in PostgreSQL.
@@ -26,15 +28,16 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
 /// Time that a statement waits for a lock.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most transactions that are remembered as writers of a new partition. It is meant to exceed
-/// the number that write to one table at once.
+/// The most transactions that the source remembers as having written to a new partition of a table.
+/// It is meant to exceed the number that write to one table at once.
 pub(crate) const PARTITION_WRITERS_MAX: usize = 1_024;
 
 /// Time within which the server flushes an asynchronous commit: three times its default
 /// `wal_writer_delay`.
 pub(crate) const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
 
-/// How long the probe of a possibly truncated partition waits for a lock. It tries again later.
+/// How long the source waits for a lock when it queries whether a table's partition was truncated.
+/// After a timeout, it tries again later.
 pub(crate) const PROBE_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Time after which the server ends the open transaction of a frozen sink, and frees its locks.

@@ -1,4 +1,5 @@
-//! Tables, columns and types, as the server's catalog describes them.
+//! Tables, columns and types as PostgreSQL's system catalog describes them, for the PostgreSQL
+//! source and sink of pipelines.
 
 use super::database::OrCannot;
 use super::values::{Format, Kind, numeric_size};
@@ -64,8 +65,8 @@ impl Column {
             "timestamp without time zone",
             "timestamp with time zone",
         ];
-        // A declared scale or length gives all values one form, but `1 day` stays apart from
-        // `24:00:00`.
+        // A declared scale or length (`modifier`) gives equal values one text, except in an
+        // interval, where `1 day` equals `24:00:00` but is stored differently.
         self.is_loosely_collated
             || self.format.kind == Kind::Interval
             || (self.modifier.is_none() && !CANONICAL.contains(&self.type_sql.as_str()))
@@ -188,7 +189,8 @@ impl Table {
         format!("{}.{}", quote(&self.schema), quote(&self.name))
     }
 
-    /// The quoted name, with partitions but without tables that inherit from it.
+    /// Returns the quoted name for a statement that is to cover the table's partitions, but not the
+    /// tables that inherit from it.
     pub(super) fn only_sql(&self) -> String {
         if self.is_partitioned { self.sql() } else { format!("ONLY {}", self.sql()) }
     }
@@ -209,7 +211,8 @@ impl Table {
         list(self.key_columns().map(|column| quote(&column.name)))
     }
 
-    /// A row value of the key's types and collations. `text` gives the SQL for each part's text.
+    /// Returns a SQL row constructor whose parts are cast to the key's types and collations. `text`
+    /// gives the SQL expression for the text of the key column with that index.
     pub(super) fn key_from(&self, text: impl Fn(usize) -> String) -> String {
         let parts = self.key_columns().enumerate().map(|(part, column)| {
             let value = column.cast(&text(part));

@@ -1,4 +1,5 @@
-//! The address of a database, connections to it, and the meaning of its errors.
+//! The address of a pipeline's PostgreSQL database, connections to it, and the classification of
+//! its errors as temporary (outages) or fatal.
 
 use super::tls::Mode;
 use super::transport::{Endpoint, EstablishedTls, Transport};
@@ -60,7 +61,8 @@ impl Database {
             return Err(form());
         }
         let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
-        // tokio-postgres knows neither the verifying modes nor `sslrootcert`.
+        // The TLS parameters are taken out and parsed here, because tokio-postgres knows neither
+        // the verifying modes nor `sslrootcert`.
         let mut mode = None;
         let mut root_file = None;
         let mut others = Vec::new();
@@ -120,7 +122,8 @@ impl Database {
             config.connect_raw(transport, EstablishedTls).await.or_cannot(&action)
         };
         let (client, driver) = with_connect_timeout(&action, log_in).await?;
-        // The client's calls report the driver's failure.
+        // The driver's result is ignored, because calls on the client fail if the driver has
+        // failed.
         let driver = Task::spawn("postgres connection", async move { drop(driver.await) });
         let version = client.query_one("SELECT current_setting('server_version_num')::int", &[]);
         if version.await.or_cannot(&action)?.get::<_, i32>(0) < SERVER_VERSION_MIN {
@@ -141,14 +144,16 @@ impl Database {
             let (mut transport, config) =
                 Transport::open(&self.endpoint, &self.config, action).await?;
             transport.request_replication();
-            // The server now waits for a command, so nothing is left in the driver's buffer.
+            // The driver is used only to log in, and is dropped. That loses no buffered input,
+            // because the server now waits for a command.
             drop(config.connect_raw(&mut transport, EstablishedTls).await.or_cannot(action)?);
             Ok(transport)
         };
         with_connect_timeout(action, log_in).await
     }
 
-    /// A finding for `check`: the server's version, and the protection of the connection.
+    /// Returns a line for `purlin connect check`, with the server's version and the connection's
+    /// TLS protection.
     pub(super) async fn describe(&self, client: &Client) -> Result<String, Error> {
         let query = "SELECT current_setting('server_version'), \
                      coalesce((SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()), false)";
@@ -227,8 +232,9 @@ impl<T> OrCannot<T> for Result<T, tokio_postgres::Error> {
             if let Some(error) = error.as_db_error() {
                 let code = error.code().code();
                 let message = error.message();
-                // Errors are stored in the cluster. One about data, or from a trigger, may quote a
-                // row.
+                // The message of an error about data, or from a trigger, is only logged. It may
+                // quote a row, and the returned error is stored in the cluster, where others can
+                // read it.
                 let is_about_data = matches!(code.get(..2), Some("22" | "23" | "P0"));
                 if is_about_data || error.where_().is_some() {
                     purlin_base::warn!("the database said: {message:?}");

@@ -1,5 +1,8 @@
-//! Stops where a table still has columns or a key that its source no longer has, and says how to
-//! alter it.
+//! Stops the PostgreSQL sink if a target table still has columns or a key that its source table no
+//! longer has, and says how to alter the target.
+//!
+//! After an `ALTER TABLE`, the source sends a truncate event and then all rows again. Those records
+//! have an `Alteration` in a header, which describes the change.
 
 use super::changes::{Cell, Change};
 use crate::columns::Alteration;
@@ -16,6 +19,7 @@ use tokio_postgres::types::Type;
 /// A column of the sink's table.
 struct Target {
     name: String,
+    /// The column's type, as SQL spells it.
     kind: String,
     is_generated: bool,
 }
@@ -23,13 +27,15 @@ struct Target {
 /// How a table differs from its source, and the statements that make them equal.
 #[derive(Default)]
 struct Repair {
+    /// The differences, in words.
     causes: Vec<String>,
+    /// The clauses of `ALTER TABLE` that remove the differences.
     clauses: Vec<String>,
     /// Whether a clause could fail on the old rows, or erases their values.
     needs_empty_table: bool,
 }
 
-/// A record whose alteration its table lacks.
+/// A record that reports an alteration which has not been made to its target table.
 pub(super) struct SchemaMismatch<'a> {
     pub(super) index: usize,
     pub(super) table: &'a Table,
@@ -37,8 +43,9 @@ pub(super) struct SchemaMismatch<'a> {
     repair: Repair,
 }
 
-/// Finds the first record whose alteration its table lacks. `table_of` gives a record's table.
-/// With `transforms`, only rows tell which columns arrive.
+/// Finds the first record that reports an alteration which its target table lacks. `table_of` gives
+/// the target table for a record's index. If a jq filter `transforms` the rows, truncate events are
+/// not checked, because only the rows show which columns arrive.
 pub(super) async fn check<'a>(
     client: &Client,
     records: &[Record],
@@ -140,12 +147,14 @@ impl Repair {
         constraint: Option<&str>,
     ) {
         let Some(new) = alteration.table.as_ref().map(|table| &table.key) else { return };
-        // A copy of a table without a key may have one of its own.
+        // Nothing changes if the keys are equal, or if the source has no key, since the target may
+        // then have one of its own.
         if new.is_empty() || (new.len() == key.len() && new.iter().all(|part| key.contains(part))) {
             return;
         }
         self.causes.push(format!("the key is now ({})", new.join(", ")));
-        // The constraint is already gone if one of its columns was dropped.
+        // `IF EXISTS` is needed, because an earlier clause that drops a key column drops the
+        // constraint too.
         self.clauses
             .extend(constraint.map(|name| format!("DROP CONSTRAINT IF EXISTS {}", quote(name))));
         self.clauses
@@ -155,8 +164,8 @@ impl Repair {
 }
 
 impl SchemaMismatch<'_> {
-    /// Returns the error with the SQL that repairs the table. `truncated` selects the rows that a
-    /// truncation is about to delete anyway, if there are any.
+    /// Returns the error with the SQL that repairs the table. `truncated` is the SQL condition for
+    /// the rows that a truncation would delete anyway, which the repair may therefore delete first.
     pub(super) fn into_error(self, truncated: Option<&str>) -> Error {
         let Self { table, is_truncation, repair, .. } = self;
         let sql = table.sql();

@@ -1,6 +1,8 @@
-//! Reads records as changes to tables: change events, plain JSON rows and tombstones.
+//! Decodes the records that the PostgreSQL sink receives into changes to its tables. A record is a
+//! change event, a plain JSON row or a tombstone.
 //!
-//! Names in a record only select among the configured tables and their columns.
+//! A table or column name in a record never reaches SQL. It only selects among the configured
+//! tables and their columns.
 
 use super::debezium::Producer;
 use crate::events::{
@@ -68,12 +70,15 @@ pub(super) struct Change<'a> {
     /// The cells of the old row, or none.
     pub(super) before: Vec<Cell<'a>>,
     pub(super) source_position: Option<SourcePosition<'a>>,
+    /// The record with what orders it relative to the table's truncations.
     pub(super) sequenced: SequencedRecord<'a>,
-    /// Whether a database has made this change, with its own triggers and foreign keys.
+    /// Whether the change comes from a source database, where triggers and foreign keys have
+    /// already acted on it.
     pub(super) is_replicated: bool,
     /// Whether the change was an update in the source database.
     pub(super) is_update: bool,
-    /// Whether it lacks unchanged values.
+    /// Whether the event omits large values that the update left unchanged, so that the stored ones
+    /// must be kept.
     pub(super) is_partial: bool,
     /// Whether the record is bad if the row that it changes does not exist.
     pub(super) needs_row: bool,
@@ -81,11 +86,12 @@ pub(super) struct Change<'a> {
     pub(super) is_followed_by_rows: bool,
     /// Whether a tombstone under its record's key would not delete its row.
     pub(super) has_other_key: bool,
-    /// Whether a row whose key is equal, but spelled differently, may belong to a change that has
-    /// overtaken this one in another partition.
+    /// Whether the stored key must have the same text as this change's key. Equal keys with
+    /// different text, such as 1.0 and 1.00, go to different partitions, so a row with the other
+    /// text may come from a later change that has overtaken this one.
     pub(super) needs_spelling: bool,
-    /// The scales of the key's numbers, which reveal such an overtaking change where the table does
-    /// not keep the spelling.
+    /// How many decimal places the key's numbers have. They reveal the same kind of overtaking in a
+    /// column that stores 1.0 and 1.00 alike.
     pub(super) scales: Scales,
 }
 
@@ -125,14 +131,16 @@ pub(super) struct Decoder {
     pub(super) mode: Mode,
     /// Whether deletes, tombstones and truncations are applied.
     pub(super) deletes: bool,
-    /// See [`Producer::DeclaredDebezium`].
+    /// The setting `debezium_types`: whether times and decimals have Debezium's default encodings.
     pub(super) has_debezium_types: Option<bool>,
     pub(super) dialect: Dialect,
 }
 
 impl Decoder {
-    /// `None` for a deletion that the settings leave out, or a tombstone of another table. An error
-    /// is the record's fault. `sources` has each table's source table, which its first change sets.
+    /// Decodes the record at `index` of its batch. Returns `None` for a deletion that the settings
+    /// leave out, or a tombstone of another table. An error means that the record is bad. `sources`
+    /// has the name of the source table that each target table replicates. The first change to a
+    /// target sets it.
     pub(super) fn decode<'a>(
         &self,
         index: usize,
@@ -185,7 +193,7 @@ impl Decoder {
                     table.label()
                 ));
             }
-            // The name is stored as text.
+            // The source's name will be stored in a `text` column, which cannot hold NUL.
             (Some(name), None) if name.to_string().contains('\0') => {
                 return Err("its table's name contains NUL".to_owned());
             }
@@ -241,7 +249,8 @@ impl Decoder {
             if drops_marker && name == DELETED {
                 continue;
             }
-            // The setting `unchanged_values` has decided about the rows that are only added.
+            // A placeholder for an unchanged value is left out, except in insert mode, where the
+            // setting `unchanged_values` has already let it through to be stored.
             if self.mode == Mode::Insert || !stand_ins.omits(name, json)? {
                 fields.push(field);
             } else if keyless_event.is_some() {
@@ -252,8 +261,9 @@ impl Decoder {
         }
         let key_only = is_deletion && keyless_event.is_none();
         fill(table, fields.into_iter(), documents, producer, key_only, &mut change.cells)?;
-        // After a change of key, Purlin's source omits values only if a later event removes the
-        // row.
+        // A change that omits values needs an existing row to keep them from. The exception is the
+        // insert with which Purlin's source completes a change of key: it omits values only if a
+        // later event removes the row.
         change.needs_row =
             change.is_partial && (change.is_update || change.source_position.is_none());
         let lacking = |cells: &[Cell<'_>]| {
@@ -304,6 +314,9 @@ impl Decoder {
         Ok(Some(change))
     }
 
+    /// Decides whether the record's values are read in Debezium's encodings. `may_be_debezium`
+    /// tells whether the record's form allows that, and matters only if `debezium_types` is not
+    /// set.
     fn producer(&self, record: &Record, may_be_debezium: bool) -> Producer {
         match self.has_debezium_types {
             _ if Name::in_header(record).is_some() => Producer::Other,
@@ -326,8 +339,8 @@ impl Decoder {
         table.key.iter().all(|column| cells[*column].text().is_some()).then_some(cells)
     }
 
-    /// If the sink has one table without a source yet, prefers a source table of the same name in
-    /// the batch, even if another table's records come first.
+    /// If the sink's only table has no source table yet, assigns it one of the same name from the
+    /// batch. Otherwise, the table of the batch's first record would become its source.
     pub(super) fn prefer_same_name(&self, records: &[Record], sources: &mut [Option<String>]) {
         if let (Mode::Upsert, [table], [source @ None]) = (self.mode, &self.tables[..], sources) {
             let rows = records.iter().filter(|record| record.value.is_some());
@@ -337,7 +350,8 @@ impl Decoder {
         }
     }
 
-    /// The table that is, or is about to be, the copy of a record's source table.
+    /// Returns the target table that replicates the record's source table, or that has no source
+    /// yet and would take it.
     pub(super) fn target_table_for(
         &self,
         record: &Record,
@@ -395,6 +409,8 @@ fn check_key(table: &Table, key: Option<&[u8]>) -> Result<(), String> {
     ))
 }
 
+/// Converts JSON fields into the `cells` of their columns. `documents` tells how the values of JSON
+/// columns are written. With `key_only`, fields outside the key are ignored.
 fn fill<'a, 'b>(
     table: &Table,
     fields: impl Iterator<Item = &'b (Cow<'a, str>, &'a RawValue)>,

@@ -1,7 +1,9 @@
-//! Debezium's default encodings: times as numbers, and decimals as bytes.
+//! Lets the PostgreSQL sink decode Debezium's default encodings: times as numbers, and decimals as
+//! bytes.
 //!
-//! An event without a schema names neither a unit nor a scale. Those follow from the source column,
-//! for which the target column stands in. A value that suggests another source column is refused.
+//! An event without a schema names neither a time's unit nor a decimal's scale. Those depend on the
+//! source column's type, so the sink assumes that the target column has the same type. A value that
+//! is implausible under that assumption is refused.
 
 use crate::events::string;
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
@@ -45,7 +47,8 @@ struct VariableScale {
 }
 
 impl Producer {
-    /// The value in PostgreSQL's own notation; `None` if it is in that already.
+    /// Converts a value to PostgreSQL's own notation. Returns `None` if it needs no conversion.
+    /// `depth` counts the arrays around the value.
     pub(super) fn convert(
         self,
         column: &Column,
@@ -84,8 +87,8 @@ impl Producer {
             self == Self::Debezium && !is_millis && (1..most).contains(&number.unsigned_abs())
         };
         Ok(match column.format.kind {
-            // The server reads a number as seconds. A row that was taken from an event has
-            // microseconds.
+            // The server would read this number as seconds. A round or huge one is refused, because
+            // it may be in microseconds, in a row that was extracted from a Debezium event.
             Kind::Interval
                 if self == Self::Other
                     && number != 0
@@ -121,7 +124,10 @@ impl Producer {
             _ if INFINITIES.contains(&number) => {
                 Some(if number > 0 { "infinity" } else { "-infinity" }.to_owned())
             }
-            // Times before 1978 were not measured in fractions of a second.
+            // A number is refused if it may be milliseconds, and not microseconds. Read as
+            // microseconds, milliseconds up to the year 9999 give a time before 1978. Real times
+            // from then have no fractions of a second, so whole seconds are refused only in a
+            // narrower range.
             _ if may_be_millis(if number % 1_000_000 == 0 { USUAL_MILLIS } else { MILLIS_MAX }) => {
                 return Err(unclear());
             }
@@ -154,7 +160,9 @@ impl Producer {
             (Some(digits), Some(scale)) if self == Self::DeclaredDebezium => {
                 Ok(Some(scaled(digits, scale)))
             }
-            // Digits alone are base64 too, but the text of a column with a scale has a point.
+            // Text that may be base64 is refused, because it cannot be decoded safely. A string of
+            // only digits is valid base64 too. It passes as a number unless Debezium's types were
+            // declared, or the column has a scale, in which case real text would have a point.
             (Some(_), scale)
                 if text != "Infinity"
                     && (self == Self::DeclaredDebezium

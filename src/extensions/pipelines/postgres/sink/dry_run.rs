@@ -1,4 +1,5 @@
-//! Tries a sample for `check`. It writes nothing, so it tests types, but no constraint or trigger.
+//! Tries a sample of records against the PostgreSQL sink's tables, for `purlin connect check`. It
+//! writes nothing, so it tests types, but no constraint or trigger.
 
 use super::changes::{Cell, Decoder};
 use super::{is_data_error, keys, state};

@@ -1,7 +1,8 @@
-//! Compares the records' keys, which are all that tombstones have, with the rows' primary keys.
+//! Lets the PostgreSQL sink compare the records' Kafka keys with the primary keys of their rows. A
+//! tombstone has only the Kafka key, so it deletes the right row only if the two agree.
 //!
-//! Equal keys may be spelled differently, as `01` and `1` are, so the server compares those that
-//! differ.
+//! Equal keys may have different text (*spellings*), as `01` and `1` do. So the server compares
+//! those whose text differs.
 
 use super::changes::{Action, Cell, Change, Decoder};
 use super::is_data_error;
@@ -11,16 +12,17 @@ use crate::postgres::database::OrCannot;
 use crate::record::{KeyHistory, Record};
 use tokio_postgres::Client;
 
-/// The most keys of one table that are compared in one write. A single row with another key is
-/// evidence enough.
+/// The most keys of one table that are compared in one write. A sample is enough, because a single
+/// mismatch proves that the Kafka keys are not the primary keys.
 const COMPARED_MAX: usize = 100;
 
 /// A change's index, and a row with a key.
 type IndexedRow<'a> = (usize, &'a [Cell<'a>]);
 
-/// Sets [`Change::has_other_key`] for the first such row of each table. Gives a deletion and its
-/// rows one spelling, because changes are merged by their keys' text. No transaction
-/// may be open.
+/// Sets [`Change::has_other_key`] on each table's first row whose Kafka key is not its primary key.
+/// Also gives a deletion and the rows with an equal key the same spelling, because changes are
+/// later merged by their keys' text. No transaction may be open, because a failed comparison would
+/// abort it.
 pub(super) async fn compare<'a>(
     client: &Client,
     decoder: &Decoder,
@@ -75,9 +77,10 @@ pub(super) async fn compare<'a>(
     Ok(())
 }
 
-/// Pairs each index of the side `a` with the first of `b` that meets a condition on the SQL columns
-/// `key` and `place`, the row's ordinal. There are no pairs if a key is no value of its column's
-/// type, because its tombstone is then bad anyway.
+/// Joins two lists of rows on the server. For each row of the first list (`a`), returns its
+/// change's index with that of the first row of the second (`b`) that meets the SQL `condition`.
+/// The condition can use the columns `key` and `place`, the row's ordinal. The result is empty if a
+/// key is invalid for its column's type, because its tombstone is then a bad record anyway.
 async fn join(
     client: &Client,
     table: &Table,

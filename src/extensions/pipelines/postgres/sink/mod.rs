@@ -1,4 +1,8 @@
 //! The PostgreSQL sink: one database transaction for each batch, with its rows and its offsets.
+//!
+//! A change is *replicated* if it comes from a source database, where triggers and foreign keys
+//! have already acted on it. A *bad* record is one that cannot be applied, and is rejected by
+//! itself. An *instance* is one of the processes that share the pipeline's partitions.
 
 mod alterations;
 mod changes;
@@ -32,8 +36,8 @@ use std::collections::HashMap;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Statement};
 
-/// The most statements that a sink sends before it waits for their results. `join_all` polls up to
-/// this many in order.
+/// The most statements that a sink sends before it waits for their results. With more futures than
+/// this, `join_all` would no longer poll them in order, so they could be sent out of order.
 const PIPELINED_STATEMENTS_MAX: usize = 30;
 /// The most bad records that a sink isolates in one attempt. Each costs several statements.
 const REJECTED_MAX: usize = 50;
@@ -46,7 +50,9 @@ pub(super) struct Connector {
     database: Database,
     tables: Vec<String>,
     mode: Mode,
+    /// Whether deletes, tombstones and truncations are applied.
     deletes: bool,
+    /// Whether times and decimals have Debezium's default encodings, if the user has said so.
     has_debezium_types: Option<bool>,
     /// Whether triggers and foreign keys are to act on change events too.
     triggers: bool,
@@ -158,7 +164,8 @@ impl SinkConnector for Connector {
     fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
         Box::pin(async move {
             let connection = self.database.connect().await?;
-            // A cached plan would keep scanning a table that was small when it was made.
+            // Each execution is planned anew, because a cached plan would keep scanning a table
+            // that was small when the plan was made. Commits are also made synchronous.
             let settings = format!(
                 "SET plan_cache_mode = force_custom_plan; \
                  SET idle_in_transaction_session_timeout = {}; \
@@ -209,9 +216,12 @@ struct Writer {
     settings: Connector,
     connection: Connection,
     decoder: Decoder,
+    /// The triggers and cascading foreign keys of the tables.
     rules: Rules,
     bypass: TriggerBypass,
-    /// The partition of the first replicated change on which foreign keys acted.
+    /// The partition of the first replicated change that was applied with foreign keys on. A
+    /// cascading foreign key needs all such changes in order, so a second partition may stop the
+    /// sink.
     partition: Option<AssignedPartition>,
     /// Whether jq replaces the values, which then need not have their source's columns.
     transforms: bool,
@@ -247,7 +257,8 @@ impl Sink for Writer {
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
             let result = self.try_write(records, advances).await;
-            // A record is not at fault if the table has changed to fit it.
+            // Before a record is blamed, the tables are read again. If they were altered meanwhile,
+            // the record may now fit, so the write is retried.
             if matches!(result, Err(WriteError::Rejected(_) | WriteError::Stopped(..))) {
                 let decoder = self.settings.decoder(&self.connection).await?;
                 if decoder.tables != self.decoder.tables {
@@ -272,8 +283,9 @@ impl Sink for Writer {
 }
 
 impl Writer {
-    /// Writes the records, and leaves the transaction open if it succeeds. The offsets go first, so
-    /// that an instance which has lost a partition blames no record for its successor's rows.
+    /// Writes the records, and leaves the transaction open if it succeeds. The offsets are updated
+    /// first. An instance that has lost a partition thus fails there, instead of rejecting records
+    /// that conflict with its successor's rows.
     async fn try_write(
         &mut self,
         records: &[Record],
@@ -332,8 +344,8 @@ impl Writer {
             rejected = self.apply_or_isolate(&changes, records).await?;
         }
         if rejected.is_empty() {
-            // The transaction's locks ensure that these are the policies that applied to the
-            // changes.
+            // The row-level security policies are checked after the writes, when the transaction's
+            // locks ensure that they are the ones that applied to the changes.
             self.settings.check_policies(&self.connection, &self.decoder.tables).await?;
             return Ok(());
         }
@@ -406,8 +418,9 @@ impl Writer {
     }
 
     /// Applies the changes together. If the server rejects some data, applies each half in turn,
-    /// down to single changes, and returns the records of those that fail. That also resolves
-    /// constraints that hold only in the original order. A stop rolls the transaction back.
+    /// down to single changes, and returns the records of those that fail. Splitting also satisfies
+    /// constraints that hold only if the changes keep their original order. Before it returns
+    /// `WriteError::Stopped`, it rolls the transaction back.
     async fn apply_or_isolate(
         &mut self,
         changes: &[Change<'_>],
@@ -445,7 +458,8 @@ impl Writer {
                     continue;
                 }
             };
-            // The conflict may not arise once the bad records are left out.
+            // Bad records that were found so far are returned first, because the conflict may not
+            // arise once they are left out.
             if !rejected.is_empty() {
                 break;
             }
@@ -501,7 +515,8 @@ impl Writer {
                 self.execute(steps).await?;
             }
         }
-        // A deferred constraint would otherwise fail the commit, and no record could be blamed.
+        // Deferred constraints are checked now. Otherwise they would fail the commit, and no record
+        // could be blamed.
         Ok(self.connection.batch_execute("SET CONSTRAINTS ALL IMMEDIATE; RELEASE part").await?)
     }
 

@@ -1,4 +1,5 @@
-//! Turns a sequence of changes into a few statements with the same outcome.
+//! Turns a sequence of changes into a few SQL statements with the same outcome, for the PostgreSQL
+//! sink.
 //!
 //! Changes to one key are merged. Then come truncations, deletes and writes, each as one statement
 //! for each table and set of columns. Every parameter is a text array with one element for each
@@ -7,8 +8,9 @@
 //! Where foreign keys change rows, that order would give another outcome. Only neighbouring changes
 //! of one kind to one table are then merged.
 //!
-//! An update sets neither the key nor an identity column. Queries after the writes find the rows in
-//! which those differ from the change.
+//! An update sets neither the key nor an identity column. So queries after the writes look for rows
+//! whose identity column differs from the change, or whose key has another *spelling*: an equal
+//! value with different text, such as 1.00 for 1.0.
 
 use super::changes::{Action, Cell, Change};
 use crate::postgres::catalog::{Table, list, quote};
@@ -70,15 +72,17 @@ struct Effect<'a> {
     table: usize,
     /// Deletes the existing row first.
     deleted: Option<(Operation, &'a [Cell<'a>])>,
+    /// The row that is written after any deletion, and how.
     written: Option<(Operation, Vec<&'a Cell<'a>>)>,
-    /// See [`Change::needs_spelling`].
+    /// Whether the stored key must have the same spelling as the change's key.
     needs_spelling: bool,
 }
 
 /// A table's index, and the texts of a key or a row.
 type Identity<'a> = (usize, Vec<Option<&'a str>>);
 
-/// The statements for `changes`. A truncation deletes the rows that meet the condition `truncated`.
+/// Returns the statements for `changes`. With `keeps_order`, only neighbouring changes of one kind
+/// are merged. A truncation deletes the rows that meet the SQL condition `truncated`.
 pub(super) fn steps<'a>(
     tables: &[Table],
     changes: &'a [Change<'a>],
@@ -174,14 +178,16 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
             groups.add(effect.table, operation, columns, |column| row[column].text());
         }
     }
-    // A write may bring such a key back under another spelling, so this comes first.
+    // Looks for rows that a deletion has left because their key has another spelling. This precedes
+    // the writes, which may legitimately add the key again in another spelling.
     for effect in &effects {
         if let Some((Operation::DeleteSpelled, row)) = effect.deleted {
             let key = tables[effect.table].key.clone();
             groups.add(effect.table, Operation::FindSpelling, key, |column| row[column].text());
         }
     }
-    // The searches after the writes must not share that statement.
+    // The statements so far are closed to new rows, so that the spelling searches after the writes
+    // are not merged into the one above, which runs before the writes.
     groups.indexes.clear();
     for effect in &effects {
         if let Some((operation, row)) = &effect.written {
@@ -235,7 +241,8 @@ struct Groups<'a, 't> {
 }
 
 impl<'a> Groups<'a, '_> {
-    /// Adds the searches for the columns that a write could not set, if its row existed.
+    /// Adds the queries that check what a write cannot set in an existing row: the key's spelling,
+    /// and the identity columns.
     fn verify_write(&mut self, effect: &Effect<'a>) {
         let Some((Operation::Upsert | Operation::Update, row)) = &effect.written else { return };
         let table = &self.tables[effect.table];
@@ -259,7 +266,8 @@ impl<'a> Groups<'a, '_> {
         value: impl Fn(usize) -> Option<&'a str>,
     ) {
         let group = (table, operation, columns);
-        // A statement without parameters handles one row.
+        // A row without columns gets its own statement, because no parameter array could tell how
+        // many rows there are.
         let known = self.indexes.get(&group).copied().filter(|_| !group.2.is_empty());
         let index = known.unwrap_or_else(|| {
             self.steps.push(Step {
@@ -345,7 +353,8 @@ fn statement(table: &Table, operation: Operation, columns: &[usize]) -> String {
                 if set.is_empty() { "NOTHING".into() } else { format!("UPDATE SET {set}") };
             format!("{insert} SELECT {given} ON CONFLICT ({}) DO {resolution}", table.key_sql())
         }
-        // ON CONFLICT would reject the omitted NOT NULL column even if the row exists.
+        // The change omits a NOT NULL column, so this is an UPDATE and a conditional INSERT. ON
+        // CONFLICT would reject the missing value even if the row exists.
         Operation::Upsert => {
             let update = if set.is_empty() {
                 String::new()

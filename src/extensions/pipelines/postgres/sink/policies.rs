@@ -1,4 +1,4 @@
-//! Stops a sink if row-level security may hide rows from its role.
+//! Stops a pipeline's PostgreSQL sink if row-level security may hide rows from its role.
 //!
 //! An `UPDATE` or `DELETE` of a hidden row succeeds without effect, and no query tells that from a
 //! row that does not exist. So the policies themselves must show that they hide nothing.
@@ -30,7 +30,8 @@ pub(super) async fn require_all_rows(
         ) IS NOT TRUE END
         LIMIT 1";
     let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-    // Each batch runs this, and given types save the round trip that prepares it.
+    // `query_typed` saves the round trip that prepares the query, which matters because it runs for
+    // every batch.
     let rows = client.query_typed(QUERY, &[(&oids, Type::OID_ARRAY), (&deletes, Type::BOOL)]).await;
     let Some(row) = rows.or_cannot("read the policies")?.pop() else { return Ok(()) };
     let table: &str = row.get(0);

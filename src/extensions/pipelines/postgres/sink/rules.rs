@@ -1,8 +1,9 @@
-//! Triggers and foreign keys of the sink's tables.
+//! How the PostgreSQL sink deals with the triggers and foreign keys of its tables.
 //!
-//! The source database has already run its own, and sends their effects as events. So its changes
-//! are applied with `session_replication_role = replica`, which turns both off. Without that, they
-//! are applied in order, and the sink stops where the copy could come to differ.
+//! A source database has already run its own triggers and foreign keys, and sends their effects as
+//! events. So its changes, called *replicated*, are applied with `session_replication_role =
+//! replica`, which turns both off. If they stay on, a change is called *checked*. Checked changes
+//! are applied in order, and the sink stops where its table could come to differ from the source.
 
 use super::changes::{Action, Change};
 use crate::error::Error;
@@ -29,6 +30,8 @@ pub(super) enum TriggerBypass {
 }
 
 impl TriggerBypass {
+    /// Finds out what the session can do. `fires_triggers` tells that the settings ask to keep
+    /// triggers on.
     pub(super) async fn probe(client: &Client, fires_triggers: bool) -> Result<Self, Error> {
         let action = "read the role's privileges";
         let query = "SELECT current_setting('session_replication_role') = 'replica'";
@@ -56,7 +59,7 @@ impl TriggerBypass {
         }
     }
 
-    /// A finding for `check`.
+    /// Returns a line for `purlin connect check`.
     pub(super) fn describe(self) -> String {
         match self {
             Self::Possible | Self::Always => {
@@ -185,7 +188,8 @@ impl Rules {
                         table.label()
                     )));
                 }
-                // A missing row was deleted by a cascade that the source did not have.
+                // An update must find its row. If the row is missing, a cascade has deleted it here
+                // but not at the source, and an upsert would hide that.
                 change.needs_row |= change.is_update;
             }
             let empties_only_itself = change.action == Action::Truncate && *child == Some(*parent);

@@ -1,4 +1,10 @@
-//! The sink's own tables: its offsets, and the source and [`Truncations`] of each table.
+//! The tables in which the PostgreSQL sink keeps its own state, in the target database.
+//!
+//! `purlin_offsets` has each partition's offset and its *basis*, which is what was known of the log
+//! then, such as the leader epoch. `purlin_sources` names the source table of each target table.
+//! `purlin_truncations` has each target's *marks*: named pairs of numbers by which records from
+//! different partitions are ordered around truncations and deletions. An *instance* is one of the
+//! processes that share the pipeline's partitions.
 
 use super::changes::{Action, Change};
 use crate::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
@@ -19,12 +25,13 @@ pub(super) struct State {
     pipeline: String,
     insert_offset: Statement,
     update_offset: Statement,
+    /// Takes the pipeline's advisory lock on its marks in shared mode.
     share_truncations: Statement,
     read_truncations: Statement,
 }
 
-/// The JSON in the column `basis`. An earlier release, or an operator, may have moved the offset
-/// since.
+/// The JSON in the column `basis`. It repeats the offset that it belongs to, and is ignored if an
+/// earlier release or an operator has since moved the offset without it.
 #[derive(Serialize, Deserialize)]
 struct StoredBasis {
     offset: i64,
@@ -171,7 +178,8 @@ impl State {
         }))
     }
 
-    /// Moves an offset in the open transaction. The condition fences a former owner.
+    /// Moves an offset in the open transaction. Fails unless the stored offset is still
+    /// `advance.from`, which fences an instance that has lost the partition.
     pub(super) async fn advance(&self, client: &Client, advance: &Advance) -> Result<(), Error> {
         let Advance { partition, from, to, basis } = advance;
         let topic_id = topic_key(partition);
@@ -229,7 +237,8 @@ impl State {
         Ok(())
     }
 
-    /// Tells other pipelines that this one writes to the tables. Plain rows leave no other trace.
+    /// Stores a row that tells other pipelines that this one writes to the tables. A pipeline that
+    /// writes only plain rows, and no change events, would otherwise leave no sign of that.
     pub(super) async fn register_writer(
         &self,
         client: &Client,
@@ -254,9 +263,9 @@ impl State {
         Ok(other.or_cannot("read table purlin_truncations")?.is_some())
     }
 
-    /// Fails if a truncation of the whole table would delete the rows of another pipeline. That is
-    /// allowed if the other pipeline copies the same records and has not reached the truncation,
-    /// such as this one under a former name, because all its rows must go.
+    /// Fails if a truncation of the whole table would delete the rows of another pipeline. The
+    /// exception is a pipeline that copies the same records and has not reached the truncation,
+    /// such as this one under a former name, because the truncation applies to all its rows too.
     pub(super) async fn require_sole_writer(
         &self,
         client: &Client,
@@ -340,8 +349,9 @@ impl State {
         if !changes.iter().any(needs_marks) {
             return Ok(rejected);
         }
-        // Another instance may be writing the key in another spelling, which shows in its marks
-        // only after it commits.
+        // A key with trailing zeros, such as 1.0, needs the exclusive lock too. Another instance
+        // may be writing the equal key 1.00, which shows in the marks only after that instance
+        // commits.
         let needs_exclusive_lock =
             |change: &Change<'_>| change.action == Action::Truncate || change.scales.is_padded();
         if changes.iter().any(needs_exclusive_lock) {
@@ -358,7 +368,8 @@ impl State {
             let is_admitted = admit(&mut next[change.table], table, change, record);
             is_admitted.map_err(|cause| rejected.push((change.record, cause))) == Ok(true)
         });
-        // Without the exclusive lock, only the keys of this instance's partitions change.
+        // Only the changed marks are stored. Under the shared lock, those all belong to this
+        // instance's partitions, so instances do not overwrite each other's.
         for ((table, last), next) in tables.iter().zip(&last).zip(&next) {
             let changed = next.0.iter().filter(|(key, mark)| last.0.get(*key) != Some(mark));
             let (keys, (lsns, counts)): (Vec<_>, (Vec<_>, Vec<_>)) =
@@ -373,7 +384,8 @@ impl State {
     }
 }
 
-/// Whether a change is to be applied. An error is the record's fault.
+/// Whether a change is to be applied, given the table's `marks`, which it updates. An error means
+/// that the record is bad.
 pub(super) fn admit(
     marks: &mut Truncations,
     table: &Table,

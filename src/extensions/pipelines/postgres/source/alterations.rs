@@ -1,8 +1,13 @@
-//! Tracks the table definitions under which the topic's rows were published, and decides what an
-//! alteration leads to. The module does no I/O.
+//! Tracks the table definitions under which the PostgreSQL source published rows to its topic, and
+//! decides what an `ALTER TABLE` leads to. The module does no I/O.
 //!
 //! Invariant: unless a table is *stale*, its published rows are right under its stored definition.
 //! A stale table's changes are still published, until a new copy replaces its rows.
+//!
+//! A *copy* is a snapshot of all rows of a table, sent to the topic. A `label` is a table's name as
+//! `schema.table`. *Positions* are the key-value entries in which the source stores its progress.
+//! The WAL omits some changes to a table's partitions, such as attaching one, so those are
+//! *unverified* until the source has queried the partitions' rows.
 
 use super::definition::Definition;
 use super::position::Lsn;
@@ -20,7 +25,7 @@ use std::sync::Arc;
 /// entries seldom change.
 pub(crate) const DEFINITION_PREFIX: &str = "table:";
 
-/// The setting `on_alter`.
+/// The setting `on_alter`: what to do when an alteration has made the published rows wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnAlter {
     Copy,
@@ -32,9 +37,11 @@ pub(super) enum OnAlter {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Alterations(Arc<BTreeMap<String, Arc<Entry>>>);
 
+/// What is stored about one table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     definition: Definition,
+    /// All changes of the table's columns since its first copy.
     history: Alteration,
     /// Whether an alteration has ever made a new copy necessary.
     was_altered: bool,
@@ -42,10 +49,12 @@ struct Entry {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ignored: bool,
     is_stale: bool,
-    /// The changes to the table's partitions that are not verified yet. The field's name is stored.
+    /// The changes to the table's partitions that are not verified yet. The field keeps this name
+    /// because it is part of the stored JSON.
     #[serde(default, skip_serializing_if = "UnverifiedPartitions::is_blank")]
     doubts: UnverifiedPartitions,
-    /// The name of the later copy that is in progress. An attempt that replaces it keeps the name.
+    /// The LSN that identifies the copy in progress, if that replaces earlier rows. If the copy has
+    /// to start over, it keeps this LSN.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     copy: Option<Lsn>,
 }
@@ -99,8 +108,9 @@ impl Alterations {
         self.0.get(label).filter(|entry| entry.was_altered).map(|entry| &entry.history)
     }
 
-    /// Returns the former column names that rows with these `columns` lack, if sinks may not have
-    /// learned of them from a copy.
+    /// Returns the former column names that rows with these `columns` lack, each with its new name
+    /// unless it was dropped. It is empty if a new copy has already told the sinks about all
+    /// alterations.
     pub(super) fn unreported_names(
         &self,
         label: &str,
@@ -108,7 +118,8 @@ impl Alterations {
     ) -> BTreeMap<String, Option<String>> {
         let entry = self.0.get(label).filter(|entry| entry.has_ignored || !entry.was_altered);
         let mut gone = entry.map(|entry| entry.history.gone.clone()).unwrap_or_default();
-        // Changes from before the alteration still have the old columns.
+        // Names that the rows still have are left out, since changes from before the alteration
+        // have the old columns.
         gone.retain(|name, _| columns.column(name).is_none());
         gone
     }
@@ -153,13 +164,15 @@ impl Alterations {
         }
     }
 
-    /// Names the copy that begins after earlier rows of the table.
+    /// Sets the LSN that identifies a copy which replaces the table's earlier rows, unless an
+    /// unfinished copy has set one.
     pub(super) fn name_copy(&mut self, label: &str, lsn: Lsn) {
         if let Some(entry) = self.entry(label) {
             entry.copy.get_or_insert(lsn);
         }
     }
 
+    /// Returns the LSN that `name_copy` has set, while that copy is in progress.
     pub(super) fn copy(&self, label: &str) -> Option<Lsn> {
         self.0.get(label)?.copy
     }
@@ -178,11 +191,13 @@ impl Alterations {
         self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
     }
 
+    /// Whether the table's row changes must be passed to `write`, to help verify its partitions.
     pub(super) fn is_watching(&self, label: &str) -> bool {
         self.0.get(label).is_some_and(|entry| entry.doubts.is_watching())
     }
 
-    /// See [`UnverifiedPartitions::write`].
+    /// Records a change of a row, to help verify the table's partitions. `described` is the OID of
+    /// the row's partition, if the server described that partition just before the change.
     pub(super) fn write(&mut self, label: &str, write: Write, described: Option<u32>) {
         if let Some(entry) = self.entry(label) {
             entry.doubts.write(write, described, &entry.definition.tree);
@@ -203,8 +218,8 @@ impl Alterations {
         }
     }
 
-    /// Applies what was found about the `examined` partitions. Returns the cause if the table has
-    /// become stale.
+    /// Marks the `examined` partition changes as verified. `fault` says why they have made the
+    /// published rows wrong, if they have. Returns the cause if the table has become stale.
     pub(super) fn mark_verified(
         &mut self,
         label: &str,
@@ -281,6 +296,8 @@ impl Alterations {
         Ok(cause)
     }
 
+    /// Stops, makes the table stale, or only warns, as `on_alter` says. Returns a message if the
+    /// table has become stale.
     fn apply_policy(
         &mut self,
         label: &str,
@@ -309,6 +326,7 @@ impl Alterations {
 }
 
 impl Entry {
+    /// Says why the published rows may be wrong under the definition `now`, if they may.
     fn alteration(&self, now: &Definition) -> Option<String> {
         if now.table != self.definition.table {
             return Some("another table has taken its name".to_owned());
@@ -316,8 +334,11 @@ impl Entry {
         now.alteration_since(&self.definition, |name| self.history.gone.contains_key(name))
     }
 
+    /// Makes `now` the stored definition, and records how its columns and partitions differ.
     fn adopt(&mut self, now: &Definition, horizon: Option<u32>) {
-        // An earlier release, or another publication, has not shown the table as its own partition.
+        // An ordinary table may be listed as its own only partition (`is_leaf`), depending on the
+        // release and the publication. If the two definitions differ in that, their partitions
+        // cannot be compared.
         if self.definition.is_leaf() == now.is_leaf() {
             self.doubts.note(&self.definition.tree, &now.tree, horizon);
         }

@@ -1,9 +1,10 @@
-//! What decides the values of a table's rows besides its changes: its columns, their types and its
-//! key.
+//! A table's columns, their types and its key, as the PostgreSQL source compares them over time. A
+//! change to them can alter rows without any change event.
 //!
 //! The WAL has no record of `ALTER TABLE`. Two readings of the catalog tell whether one has made
-//! the published rows wrong. The stream's own descriptions reveal one that was undone between
-//! readings.
+//! the rows that were already published wrong. The replication stream also describes a table's
+//! columns, which reveals an alteration that was undone between two readings. A *copy* here is a
+//! table that a sink fills from the published rows.
 
 use super::tree::PartitionTree;
 use crate::columns::{ColumnType, Description, SourceColumn};
@@ -34,6 +35,7 @@ pub(super) struct Definition {
     key_constraint: u32,
     /// A hash of the files of the table and its partitions. Any rewrite changes it.
     storage: i32,
+    /// The table's partitions and their files.
     #[serde(default, skip_serializing_if = "PartitionTree::is_empty")]
     pub(super) tree: PartitionTree,
 }
@@ -43,9 +45,9 @@ struct Attribute {
     #[serde(flatten)]
     column: SourceColumn,
     type_oid: u32,
-    /// Changes with each `ALTER COLUMN … TYPE`, also to the same type, but not with `VACUUM FULL`.
-    /// It is the OID of the default, or else the transaction that wrote the column's row in the
-    /// catalog.
+    /// A number that changes with each `ALTER COLUMN … TYPE`, even to the same type, but not with
+    /// `VACUUM FULL`. It is the negated OID of the column's default, or else the id of the
+    /// transaction that wrote the column's row in the catalog.
     version: i64,
     /// Whether older rows have a value that was never in the WAL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -107,7 +109,8 @@ const QUERY: &str = "
     ORDER BY c.oid, a.attnum";
 
 impl Definition {
-    /// The definitions of those tables that exist, by OID. Each of the `leaves` is its own only
+    /// Returns the definitions of those tables that exist, by OID. `leaves` are ordinary tables
+    /// whose files are to be tracked like those of partitions, so each is listed as its own only
     /// partition.
     pub(super) async fn load(
         client: &Client,
@@ -160,7 +163,8 @@ impl Definition {
         slot: &str,
         oids: &[u32],
     ) -> Result<BTreeMap<u32, String>, Error> {
-        // A column that is as old as the table's row type has not been altered.
+        // A column is skipped if its catalog row was written by the same transaction as the table's
+        // row type, because it has then not been altered since the table was created.
         const QUERY: &str = "
             SELECT a.attrelid, CASE WHEN a.attisdropped THEN a.attnum::text ELSE a.attname::text END
             FROM pg_attribute a JOIN pg_replication_slots s ON s.slot_name = $1
@@ -188,9 +192,9 @@ impl Definition {
         self.tree.link(self.table).is_some()
     }
 
-    /// Returns the stored column names that are missing from the stream's `sent` columns, each with
-    /// its new name if it was renamed. `now` distinguishes them from columns that were added after
-    /// these changes.
+    /// Returns the stored column names that are missing from the columns that the stream has
+    /// `sent`, each with its new name if it was renamed. A column that still has its name in the
+    /// present table `now` is left out, because it was merely added after the streamed changes.
     pub(super) fn gone_from(
         &self,
         sent: &[ColumnInfo],
@@ -217,13 +221,14 @@ impl Definition {
         self.columns.iter().find(|attribute| attribute.column.number == number)
     }
 
-    /// The column that the stream describes in this way.
+    /// Returns the stored column with the name and type of `sent`.
     pub(super) fn column_like(&self, sent: &ColumnInfo) -> Option<&SourceColumn> {
         self.columns.iter().find(|stored| stored.is_like(sent)).map(|stored| &stored.column)
     }
 
-    /// Why rows that were published under `old` may now be wrong. A column's name is `is_former` if
-    /// an earlier column has had it, so that copies may have other values there.
+    /// Says why rows that were published under `old` may now be wrong, if they may. `is_former`
+    /// tells whether a dropped or renamed column once had a name, so that copies may still have its
+    /// values under that name.
     pub(super) fn alteration_since(
         &self,
         old: &Self,
@@ -256,7 +261,9 @@ impl Definition {
             if is_former(name) {
                 return Some(format!("column {name} was added again"));
             }
-            // A volatile default rewrites the table. An older number was a generated column's.
+            // Older rows may have values in an added column in three cases: it has a constant
+            // default, a volatile default has rewritten the table, or its number is old because it
+            // used to be a generated column.
             if added.is_backfilled || is_rewritten || *number <= old.last_number {
                 return Some(format!("column {name} was added, and older rows may have values"));
             }
@@ -267,7 +274,8 @@ impl Definition {
         is_new_key.then(|| format!("the key is now ({})", self.key_names().join(", ")))
     }
 
-    /// How the columns that the stream describes differ from these. It may lack the newest ones.
+    /// Says how the columns that the stream has `sent` differ from this definition, if they do. The
+    /// stream may lack the last columns, which were added after its changes.
     pub(super) fn mismatch(&self, sent: &[ColumnInfo], has_full_identity: bool) -> Option<String> {
         let mut stored = self.columns.iter();
         for column in
@@ -299,7 +307,8 @@ impl Attribute {
         }
         let kind = &self.column.kind;
         let old_kind = &old.column.kind;
-        // The name of a type may change, or depend on the search path.
+        // Only the sizes in parentheses are compared as text, because a type's name may change, or
+        // depend on the search path.
         let sizes =
             |kind: &ColumnType| kind.postgres.split_once('(').map(|(_, end)| end.to_owned());
         as_text(self.type_oid) == as_text(old.type_oid)
@@ -311,7 +320,7 @@ impl Attribute {
     }
 }
 
-/// `varchar` becomes `text` without any change to its values.
+/// Maps the OID of `varchar` to that of `text`, because a change between the two keeps all values.
 fn as_text(type_oid: u32) -> u32 {
     if type_oid == Type::VARCHAR.oid() { Type::TEXT.oid() } else { type_oid }
 }

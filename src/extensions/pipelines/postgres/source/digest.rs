@@ -1,16 +1,18 @@
-//! Identifies a row without storing its values. The source and the server compute the same digest.
+//! Identifies a row by a hash, so that the PostgreSQL source can remember it in its stored position
+//! without its values. The source computes the hash in Rust, and the server computes the same in
+//! SQL.
 
 use crate::postgres::catalog::{Table, quote};
 use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-/// Stands for a row's key, or for all its columns if it has none.
+/// A salted hash of a row's key, or of all its columns if it has no key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Digest(pub(super) i64);
 
-/// The salt of digests, which are stored where users without access to the rows can read them. It
-/// is the server's system identifier, which only a user with a database login can read, so those
-/// users cannot test a guess.
+/// The salt of digests. Digests are stored in the cluster, where users without access to the rows
+/// can read them. The salt is the server's system identifier, which needs a database login to read,
+/// so those users cannot test a guess at a row's values.
 pub(super) struct Salt(String);
 
 impl Salt {

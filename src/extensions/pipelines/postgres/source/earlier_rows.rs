@@ -1,5 +1,6 @@
-//! Decides what becomes of the rows that sinks have from an earlier capture of a table. The module
-//! does no I/O.
+//! Decides, when a PostgreSQL source starts, what becomes of the rows that sinks already have from
+//! an earlier *capture* of a table: another pipeline that wrote the table's events to the same
+//! topic, or this one writing to another topic. The module does no I/O.
 
 use super::position::{Position, PublishedTable};
 use crate::captures::CaptureHistory;
@@ -20,8 +21,9 @@ impl EarlierRows {
     }
 }
 
-/// Plans a truncation and a new copy for each table whose earlier events must be replaced. Returns
-/// the tables whose earlier pipeline and topic were both deleted.
+/// Changes `position` so that each table whose earlier events must be replaced gets a truncate
+/// event and a new snapshot. `histories` tells for each table who has written it to the topic.
+/// Returns the tables whose earlier pipeline and topic were both deleted.
 pub(super) fn plan(
     position: &mut Position,
     tables: &[Table],
@@ -50,7 +52,8 @@ pub(super) fn plan(
             | (_, Some(EarlierRows::Keep)) => false,
         };
         if replaces {
-            // The copy of a known table begins with a truncation.
+            // The table is entered as already known, because the snapshot of a known table begins
+            // with a truncate event.
             position.known.insert(label.clone(), PublishedTable::default());
             tables_of_deleted_topics.extend(
                 (history == CaptureHistory::Predecessor { is_topic_deleted: true })

@@ -1,4 +1,9 @@
-//! Change events in Debezium's JSON envelope. A schema's id may precede it.
+//! Encodes the PostgreSQL source's change events in Debezium's JSON envelope. If schemas are
+//! registered, the schema's id precedes the JSON.
+//!
+//! A *copy* is a snapshot of all rows of a table. After an `ALTER TABLE`, the source sends a
+//! truncate event and a new copy. Record headers tell sinks about that. An event is *superseded* if
+//! a coming copy will have its effect too, and *repeated* if the topic has already had its row.
 
 use super::position::{Lsn, Sequence};
 use crate::columns::{
@@ -33,8 +38,9 @@ pub(super) struct Layout {
     has_key: bool,
     /// The id of the events' schema, if it is registered.
     schema_id: Option<i32>,
-    /// Further headers for rows, and for truncations.
+    /// The header about alterations or superseding that row events get, if any.
     row_header: Option<Header>,
+    /// The corresponding header for truncate events.
     truncation_header: Option<Header>,
     neighbour: Option<Header>,
     repetition: Option<Repetition>,
@@ -99,8 +105,8 @@ impl Layout {
         self.truncation_header.clone_from(&self.row_header);
     }
 
-    /// Makes superseded rows list the column names that they lack, because sinks that only add rows
-    /// get them.
+    /// Makes superseded rows list the former column names that they lack. Append-only sinks do not
+    /// skip such rows, and so need to know.
     pub(super) fn set_superseded_gone_columns(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
             self.row_header = Some(Alteration::gone_header(SUPERSEDED_HEADER, gone));
@@ -120,12 +126,13 @@ impl Layout {
         self.neighbour = neighbour.as_ref().map(Neighbour::to_header);
     }
 
-    /// Says whether the next events belong to a copy, and hold no new change.
+    /// Sets whether the next events repeat rows that the topic has had. With `None`, they are new.
     pub(super) fn set_repetition(&mut self, repetition: Option<Repetition>) {
         self.repetition = repetition;
     }
 
-    /// Says to which later copy the next events belong.
+    /// Sets the LSN that identifies the copy to which the next events belong, if it replaces
+    /// earlier rows.
     pub(super) fn set_copy(&mut self, copy: Option<Lsn>) {
         self.copy = copy.map(copy_header);
     }
@@ -159,7 +166,8 @@ impl Layout {
         self.fields.iter().zip(a.iter().zip(b)).all(|(field, (a, b))| !field.is_key || a == b)
     }
 
-    /// Adds to `numbers` where the strings of `numeric` columns begin in `out`.
+    /// Writes a row to `out` as a JSON object, or `null`. Adds to `numbers` the offsets in `out` of
+    /// the strings that hold `numeric` values.
     fn write_row(
         &self,
         row: Option<&[ColumnData]>,
@@ -245,6 +253,7 @@ pub(super) struct Events {
     now_ms: i64,
 }
 
+/// One record of the batch: where its key and value are in the buffer, and its headers.
 struct Span {
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
@@ -322,7 +331,9 @@ impl Events {
             Some(xid) => drop(write!(out, r#","snapshot":"false","txId":{xid}"#)),
             None => out.extend_from_slice(br#","snapshot":"true","txId":null"#),
         }
-        // The list tells the stand-in from a real value with the same text.
+        // The WAL omits a large value that an update left unchanged, so the row has a stand-in text
+        // for it. Those columns are listed, so that sinks can tell the stand-in from a real value
+        // with the same text.
         let unchanged: Vec<&str> = std::iter::zip(&layout.fields, after.unwrap_or_default())
             .filter(|(_, cell)| cell.is_unchanged())
             .map(|(field, _)| field.name.as_str())
@@ -379,7 +390,7 @@ impl Events {
         self.spans[records].iter_mut().for_each(|span| span.is_discarded = true);
     }
 
-    /// Marks these records as those of rows that the copy in progress will hold.
+    /// Marks these records as superseded, because the copy in progress has yet to send their rows.
     pub(super) fn supersede(&mut self, records: Range<usize>, copy: Option<Lsn>) {
         for span in &mut self.spans[records] {
             span.alteration_header = Some(flag(SUPERSEDED_HEADER));
@@ -387,7 +398,8 @@ impl Events {
         }
     }
 
-    /// Marks these records as a part of the copy in progress, whose change other events have too.
+    /// Marks these records as repeated rows of the copy in progress. The change that caused them is
+    /// already published in another event.
     pub(super) fn repeat(&mut self, records: Range<usize>, copy: Option<Lsn>) {
         for span in &mut self.spans[records] {
             span.repetition = Some(Repetition::Certain);

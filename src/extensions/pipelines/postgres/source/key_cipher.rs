@@ -1,5 +1,6 @@
-//! Encrypts the key at which a snapshot resumes. It is a row's data, and positions are stored where
-//! users without access to that data can read them.
+//! Encrypts the primary key at which the PostgreSQL source resumes an interrupted snapshot. That
+//! key is a row's data, and the source's position is stored in the cluster, where users without
+//! access to that data can read it.
 //!
 //! The secret is the server's system identifier, which only a user with a database login can read.
 
@@ -17,6 +18,8 @@ const ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).expect("invariant: it is 
 pub(super) struct KeyCipher(LessSafeKey);
 
 impl KeyCipher {
+    /// Derives the cipher's key. The salt is `generation`, the random name that the source chose
+    /// when it started anew.
     pub(super) fn new(system_identifier: &str, generation: &str) -> Self {
         let mut key = [0; 32];
         let salt = generation.as_bytes();
@@ -37,7 +40,8 @@ impl KeyCipher {
         BASE64.encode([&nonce[..], &data].concat())
     }
 
-    /// Decrypts a key. Returns `None` if it was sealed for another server.
+    /// Decrypts a key. Returns `None` if it is malformed, or was encrypted with another server's
+    /// identifier.
     pub(super) fn decrypt(&self, sealed: &str) -> Option<Vec<String>> {
         let mut data = BASE64.decode(sealed).ok()?;
         let (nonce, data) = data.split_first_chunk_mut::<NONCE_LEN>()?;

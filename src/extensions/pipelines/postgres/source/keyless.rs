@@ -1,4 +1,6 @@
-//! The order in which a table without a key is copied, so that an interrupted copy can resume.
+//! The order in which the PostgreSQL source *copies* (takes a snapshot of) a table without a key,
+//! so that an interrupted copy can resume. Before it resumes, the replication stream publishes the
+//! changes to the rows that the topic already has.
 //!
 //! Rows are sorted by a digest of all their values, which the source can also compute for a row in
 //! the stream. Equal rows are interchangeable, so a count records how many duplicates of the last
@@ -21,7 +23,8 @@ pub(super) fn digest_sql(table: &Table) -> String {
     sql + ")"
 }
 
-/// Returns the same digest in hexadecimal, which keeps its order.
+/// Computes the digest of `digest_sql` for a row. It is in hexadecimal, which sorts as the bytes
+/// do.
 pub(super) fn digest<'a>(row: impl IntoIterator<Item = &'a ColumnData>) -> String {
     let mut hash = Context::new(&SHA256);
     for cell in row {
@@ -32,8 +35,8 @@ pub(super) fn digest<'a>(row: impl IntoIterator<Item = &'a ColumnData>) -> Strin
     String::from_iter(hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")))
 }
 
-/// How far a copy has come. The topic has all rows with a lower digest, and `copies` of the rows
-/// with this one.
+/// How far a copy has come. The topic has all rows with a digest below `digest`, and `copies`
+/// duplicates of the row with that digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CopyCursor {
     digest: String,
@@ -41,7 +44,8 @@ pub(super) struct CopyCursor {
 }
 
 impl CopyCursor {
-    /// Reads the `key` of a copy in progress.
+    /// Parses a cursor from the field of the stored position that, for other tables, holds the last
+    /// row's key.
     pub(super) fn from_key(key: &[String]) -> Option<Self> {
         let [digest, copies] = key else { return None };
         Some(Self { digest: digest.clone(), copies: copies.parse().ok()? })
@@ -73,8 +77,9 @@ impl CopyCursor {
 pub(super) struct DuplicateCounter {
     resumed: Option<CopyCursor>,
     last: Vec<ColumnData>,
-    /// How often the last row has occurred, and how many of those the topic had before.
+    /// How often the last row has occurred so far.
     seen: u64,
+    /// How many duplicates of the last row the topic had before the copy resumed.
     published: u64,
 }
 

@@ -7,6 +7,10 @@
 //! copied again. A table without a key is read in the order of its rows' digests. After
 //! `ALTER TABLE`, a table's changes are streamed up to a new snapshot, which then replaces its
 //! rows.
+//!
+//! Sending a table's rows from a snapshot is called a *copy*. A table is *stale* while it waits for
+//! a new copy. The *runner* drives the source and commits its batches. An *attempt* lasts until the
+//! source returns an outage error, after which the runner opens it again.
 
 mod alterations;
 mod definition;
@@ -82,12 +86,15 @@ pub(super) struct Connector {
     slot: Option<String>,
     /// A publication that the user manages.
     publication: Option<String>,
+    /// Whether a table's existing rows are copied before its changes are streamed.
     snapshot: bool,
+    /// Whether a tombstone follows each delete event.
     tombstones: bool,
     heartbeat: Option<Duration>,
     on_alter: Option<OnAlter>,
-    /// Whether copies keep the rows of a detached partition. With `None`, a detachment stops the
-    /// source, since a copy may either mirror the table or archive its old partitions.
+    /// Whether the sinks' tables keep the rows of a detached partition. With `None`, a detachment
+    /// stops the source, because only the user knows whether those tables mirror the source or
+    /// archive its old partitions.
     keeps_detached_rows: Option<bool>,
     omissions: Omissions,
     earlier_rows: Option<EarlierRows>,
@@ -125,8 +132,8 @@ impl Connector {
         self.publication.clone().unwrap_or_else(|| self.slot(context))
     }
 
-    /// Returns the setting `on_alter`. By default, a source without initial copies stops, and does
-    /// not copy.
+    /// Returns the setting `on_alter`. The default is to copy the table again, or to stop if
+    /// `snapshot` is off.
     fn on_alter(&self) -> OnAlter {
         self.on_alter.unwrap_or(if self.snapshot { OnAlter::Copy } else { OnAlter::Stop })
     }
@@ -165,6 +172,7 @@ impl Connector {
         Ok(Inspection { connection, system_identifier, free_slots, tables, published })
     }
 
+    /// Runs `purlin connect check`, and returns its lines.
     async fn findings(&self, context: &Context) -> Result<Vec<String>, Error> {
         let Inspection { connection, free_slots, tables, published, .. } =
             self.inspect(context).await?;
@@ -230,8 +238,9 @@ impl Connector {
             && let Err(loss) = Slot::resumable(slot, &name, lsn, &context.pipeline)
         {
             if !requests.is_for_all() {
-                // The user may delete the pipeline instead, and an earlier release has noted
-                // nothing.
+                // Before failing, the source records which tables it has captured. The user may now
+                // delete the pipeline, and a successor needs that record, which an earlier release
+                // did not write.
                 let published = labels.iter().filter(|label| position.known.contains_key(*label));
                 let published = Vec::from_iter(published.cloned());
                 captures.note(&published, &position.generation).await?;
@@ -385,6 +394,7 @@ impl Connector {
     }
 }
 
+/// What `Connector::inspect` has found on the server.
 struct Inspection {
     connection: Connection,
     system_identifier: String,
@@ -451,9 +461,11 @@ struct Reader {
     /// The last position that was handed to the runner, and when.
     returned: Option<Position>,
     returned_at: Instant,
+    /// Whether `prepare` has set up the publication and the slot.
     is_prepared: bool,
     snapshot: Option<Snapshot>,
     stream: Option<Stream>,
+    /// Looks for changes to partitions that the WAL omits.
     probe: Probe,
     /// The end of the WAL when the stream started. The source has not caught up before it.
     backlog_end: Lsn,
@@ -476,7 +488,8 @@ impl Reader {
             return Err(Error::Outage(cause));
         }
         if !self.is_prepared {
-            // The position names the slot and the tables before the server is changed to match.
+            // The position, which names the slot and the tables, is returned for committing first.
+            // Only then does `prepare` create or change them on the server.
             if self.returned.as_ref() != Some(&self.position) {
                 return Ok(self.batch(Vec::new()));
             }
@@ -562,6 +575,8 @@ impl Reader {
         self.next_request = Some((Task::spawn("postgres requests", work), receiver));
     }
 
+    /// Records in the position the OID and publication entry of each table that the topic has rows
+    /// of.
     fn record_started(&mut self) {
         for (table, member) in std::iter::zip(&self.source_context.tables, &self.members) {
             if self.position.has_started(table.oid) {
@@ -611,7 +626,8 @@ impl Reader {
         }
         let labels = Vec::from_iter(tables.iter().map(Table::label));
         self.captures.note(&labels, &position.generation).await?;
-        // The publication comes first: a slot decodes with the catalog as it was at each change.
+        // The publication is set up before the slot, because a slot decodes each change with the
+        // catalog as it was at that time.
         let is_current = self.published.as_ref().is_some_and(|oids| {
             oids.len() == tables.len() && tables.iter().all(|table| oids.contains(&table.oid))
         });
@@ -636,7 +652,9 @@ impl Reader {
             position.advance(slot.ok_or_else(|| foreign_slot(&position.slot))?.confirmed);
         }
         if !self.settings.snapshot {
-            // A stale table's copy was asked for, and must be finished once it has begun.
+            // With `snapshot = false`, tables are marked as copied without being read. The
+            // exception is a table for which a new copy was requested, or has begun and must be
+            // finished.
             let needs_copy = |table: &Table| {
                 let label = table.label();
                 position.alterations.is_stale(&label)
@@ -685,7 +703,8 @@ impl Reader {
     }
 }
 
-/// Reports lag and retained WAL, and writes the heartbeat. The reader notices outages.
+/// Reports lag and retained WAL, and writes the heartbeat. It continues after errors, because the
+/// `Reader` notices and reports an outage.
 async fn monitor(
     connection: Arc<Connection>,
     slot: String,

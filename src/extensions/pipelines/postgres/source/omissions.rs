@@ -1,5 +1,5 @@
-//! Stops a source whose tables show rows or columns that PostgreSQL does not publish under their
-//! names.
+//! Stops a PostgreSQL source if a `SELECT` from one of its tables shows data that the table's
+//! change events would lack: generated columns, or the rows of tables that inherit from it.
 
 use crate::error::Error;
 use crate::postgres::catalog::Table;
@@ -26,10 +26,12 @@ impl Omissions {
         })
     }
 
-    /// Fails if the events of `tables` would omit anything else.
+    /// Fails if the events of `tables` would omit something that the user has not agreed to leave
+    /// out.
     pub(super) async fn check(self, client: &Client, tables: &[Table]) -> Result<(), Error> {
-        // A child that is listed has its own children checked. A temporary one shows only in its
-        // session.
+        // The query finds generated columns, and direct child tables that the pipeline does not
+        // list. A listed child has its own children checked in turn. Temporary children are
+        // ignored, because their rows show only in their own session.
         const QUERY: &str = "
             SELECT given,
                 (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute

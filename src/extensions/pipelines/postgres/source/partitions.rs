@@ -1,4 +1,5 @@
-//! The replica identities of a table's partitions.
+//! Tracks the replica identities of a table's partitions, so that the PostgreSQL source can tell
+//! whether the old row of an update or delete is complete.
 //!
 //! The server describes a change by the identity of the partitioned table, but logs the old row by
 //! that of the partition. A new partition does not inherit `REPLICA IDENTITY FULL`, so its old rows
@@ -9,7 +10,7 @@ use pg_walstream::{ColumnData, ColumnInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A table that is not captured, as the stream described it.
+/// A partition, as a Relation message of the replication stream described it.
 pub(super) struct Partition {
     pub(super) oid: u32,
     /// Its quoted name.
@@ -19,6 +20,8 @@ pub(super) struct Partition {
 }
 
 impl Partition {
+    /// Returns the value of `identity` for a partition with these columns. `is_full` means `REPLICA
+    /// IDENTITY FULL`.
     pub(super) fn identity_of(is_full: bool, columns: &[ColumnInfo]) -> Option<Vec<Arc<str>>> {
         let key = columns.iter().filter(|column| column.is_key());
         (!is_full).then(|| key.map(|column| column.name.clone()).collect())
@@ -44,7 +47,8 @@ impl PartitionIdentities {
 
     /// Whether the NULLs of an old row may stand for values that were not logged.
     pub(super) fn may_be_partial(&self, columns: &[ColumnInfo], old: &[ColumnData]) -> bool {
-        // A partition without any identity allows no updates or deletes.
+        // The row may be partial if exactly the columns of some partition's identity are not NULL.
+        // Empty identities are skipped, because such a partition allows no updates or deletes.
         self.0.keys().filter(|identity| !identity.is_empty() && identity.len() < old.len()).any(
             |identity| {
                 std::iter::zip(columns, old)

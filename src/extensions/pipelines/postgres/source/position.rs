@@ -1,4 +1,5 @@
-//! The source's stored position.
+//! The stored position of the PostgreSQL source, which first *copies* each table from a snapshot,
+//! and then streams its changes from a replication slot.
 //!
 //! Invariant: the topic holds exactly the rows that `copied` and `copying` name, as they were at
 //! `lsn` and after the changes that `transaction` counts.
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+/// The key under which the position is stored among the pipeline's entries.
 const KEY: &str = "replication";
 
 /// A position in the WAL, stored in PostgreSQL's notation.
@@ -42,14 +44,16 @@ impl TryFrom<String> for Lsn {
 /// How far the source has read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
-    /// The replication slot. It is stored before it is created, so any other slot is foreign.
+    /// The replication slot's name. It is stored before the slot is created, so a slot that exists
+    /// without a stored position belongs to someone else.
     pub(super) slot: String,
     /// A random name for this history of the source. It changes when the pipeline is deleted, or
     /// starts anew after losing its slot. LSNs compare only within one generation.
     pub(super) generation: String,
-    /// Every transaction that committed before this is complete. `None` until the first record.
+    /// Every transaction that committed before this LSN has been published in full. It is `None`
+    /// until the slot has been created.
     pub(super) lsn: Option<Lsn>,
-    /// The part of the next transaction that is complete.
+    /// The last published change of the next transaction, if that is published only in part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) transaction: Option<Sequence>,
     /// The OIDs of the tables whose snapshot is complete.
@@ -60,7 +64,8 @@ pub(super) struct Position {
     /// The tables that the topic has had rows of, by `schema.table`, even if no longer captured.
     #[serde(default)]
     pub(super) known: BTreeMap<String, PublishedTable>,
-    /// Only release 0.1.4 reads this. After a rollback, it would ignore alterations without it.
+    /// A flag that only release 0.1.4 reads. It is still written, because after a downgrade that
+    /// release would otherwise ignore `ALTER TABLE`.
     #[serde(default)]
     checks_columns: bool,
     /// The oldest transaction that ran at the last reading of the catalog, if a table is
@@ -80,7 +85,8 @@ pub(super) struct PublishedTable {
     pub(super) table: u32,
     /// The OID of its entry in the publication. Leaving and joining again gives a new one.
     pub(super) membership: u32,
-    /// The publication's terms for the table. Releases before 0.2.0 did not store them.
+    /// The publication's other properties that affect the table. Releases before 0.2.0 did not
+    /// store them.
     #[serde(default)]
     pub(super) terms: Option<PublicationTerms>,
 }
@@ -138,17 +144,19 @@ pub(super) struct CopyProgress {
     pub(super) table: u32,
     /// See [`Self::columns_of`].
     pub(super) columns: Vec<i16>,
-    /// The key of the last row, or the `CopyCursor` of a table without one. Release 1691147 stored
-    /// it.
+    /// The key of the last copied row, or the `CopyCursor` of a table without a key. It is not
+    /// stored in clear, but is still read, because an earlier release (1691147) stored it so.
     #[serde(default, skip_serializing)]
     pub(super) key: Vec<String>,
     /// The encrypted form of `key`, which is what is stored.
     #[serde(default)]
     pub(super) sealed_key: Option<String>,
-    /// Whether the topic has all rows already. Their changes are then published throughout.
+    /// Whether this copy repeats an earlier complete one. Changes are then published for all rows,
+    /// and not only for those copied so far.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_repeat: bool,
-    /// Whether the topic has had some of the rows, and nothing tells which.
+    /// Whether the topic may have had some of the rows before this copy, and the source cannot tell
+    /// which.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_doubtful: bool,
 }

@@ -1,4 +1,10 @@
-//! Verifies [`UnverifiedPartitions`] by reading their rows, to find changes that the WAL omits.
+//! Lets the PostgreSQL source find changes to a table's partitions that the WAL omits, such as
+//! attaching, detaching or truncating one.
+//!
+//! The catalog shows only that such a change may have happened, so it is noted in
+//! [`UnverifiedPartitions`]. A *round* takes those notes, waits until the replication stream has
+//! caught up, and then queries the partitions' rows. If the published rows turn out to be wrong,
+//! the table becomes *stale*, and is *copied* again from a new snapshot.
 
 use super::alterations::OnAlter;
 use super::digest::Digest;
@@ -19,12 +25,13 @@ const DETACHED_CAUSE: &str = "a partition was detached or dropped";
 
 /// Why a table's published rows are wrong.
 enum Discrepancy {
-    /// A partition with rows has left the table. Old partitions are often removed because a copy
-    /// archives their rows.
+    /// A partition with rows has left the table. This is a separate case, because the user may want
+    /// a sink to keep those rows as an archive.
     Detachment,
     Other(String),
 }
 
+/// The state of the current round.
 #[derive(Default)]
 pub(super) struct Probe {
     /// The unverified partitions that wait for the stream, by the OID of their table.
@@ -51,8 +58,8 @@ struct RunningTransactions {
 }
 
 impl RunningTransactions {
-    /// An SQL condition for the rows of other transactions, and for those of savepoints in the
-    /// running ones.
+    /// Returns a SQL condition for the rows of transactions that had ended. It also matches rows
+    /// that the running transactions wrote in savepoints, which have ids of their own.
     fn others(&self) -> String {
         format!("{} AND NOT {}", older_than(self.next), written_by(&self.running))
     }
@@ -71,7 +78,8 @@ impl Probe {
             return Ok(None);
         }
         let connection = database.connect().await?;
-        // The stream waits meanwhile, and a rewrite may hold its lock for hours.
+        // The wait for locks is kept short, because the stream is not read during the check, and a
+        // table rewrite may hold its lock for hours.
         let setting = format!("SET lock_timeout = {}", limits::PROBE_LOCK_TIMEOUT.as_millis());
         connection.batch_execute(&setting).await.or_cannot("limit the wait for locks")?;
         self.end = None;
@@ -208,6 +216,7 @@ struct Partition {
     rows_sql: String,
 }
 
+/// A row at the start of a partition's file, with the transaction and command that wrote it.
 struct FirstRow {
     partition: u32,
     xid: u32,
@@ -286,8 +295,9 @@ impl Rows<'_> {
         self.find_lost_rows(changes).await
     }
 
-    /// Finds a partition that has lost rows because its file was replaced or truncated. Most
-    /// partitions are verified by their first rows alone.
+    /// Finds a partition that has lost rows because its file was replaced or truncated. The rows at
+    /// the start of its file usually show that it has not, and only otherwise is the whole
+    /// partition searched.
     async fn find_lost_rows(
         &self,
         changes: &PartitionChanges,
@@ -324,8 +334,8 @@ impl Rows<'_> {
                 continue;
             }
             let Some(partition) = self.partition(oid).await? else { continue };
-            // A partition that was never written must have no row, and any other must have an old
-            // one.
+            // A partition of which no row was ever published must be empty. Any other must still
+            // have a row from before its file changed, or it may have been truncated.
             let is_old = match is_unwritten {
                 true => self.pending.others(),
                 false => horizon.filter(|_| !is_published).map_or("false".to_owned(), older_than),
@@ -381,8 +391,9 @@ impl Rows<'_> {
             SELECT oid::regclass::text, relkind = 'r' AND relpersistence = 'u',
                 coalesce(pg_get_partition_constraintdef(oid), 'true')
             FROM pg_class WHERE oid = $1 AND $2::oid IN (SELECT pg_partition_ancestors(oid) UNION SELECT oid)";
-        // The role may read only the whole table. The bounds let the server skip the other
-        // partitions, unless they are hashed.
+        // The rows are selected through the parent table, because the role may have no privilege on
+        // the partition. The partition's bounds let the server skip the other partitions, unless
+        // the table is partitioned by hash.
         Ok(self.client.query_opt(QUERY, &[&oid, &self.table.oid]).await?.map(|row| Partition {
             name: row.get(0),
             is_unlogged: row.get(1),

@@ -1,9 +1,11 @@
-//! Tells the rows of a partition that the topic has had from those that it has not, by their
-//! transaction ids.
+//! Builds SQL conditions with which the PostgreSQL source tells the rows of a partition that it has
+//! published to its topic from those that it has not. This matters after changes that the WAL
+//! omits, such as attaching a partition with rows.
 //!
-//! `ATTACH PARTITION` locks the new partition, so any other transaction wrote to it either wholly
-//! before, or afterwards and in the stream. But a row has the id of its savepoint, which the stream
-//! does not report. A row that cannot be assigned to either case is doubtful.
+//! The conditions use the rows' transaction ids. `ATTACH PARTITION` locks the new partition, so any
+//! other transaction wrote to it either wholly before, and its rows are *unsent*, or afterwards,
+//! and its rows were in the replication stream. But a row has the id of its savepoint, which the
+//! stream does not report. A row that cannot be assigned to either case is *doubtful*.
 
 use super::digest::Salt;
 use super::unverified::{Detachment, PartitionChanges, UnverifiedPartitions};
@@ -20,7 +22,8 @@ pub(super) struct Provenance {
 }
 
 impl Provenance {
-    /// Loads the provenance of the partitions in `changes`, which are unverified.
+    /// Builds the conditions for the partitions that `changes` lists as attached, attached again or
+    /// rewritten. `unverified` has what the stream has shown about their writers.
     pub(super) async fn load(
         client: &Client,
         table: &Table,
@@ -51,6 +54,8 @@ impl Provenance {
         Ok(rows)
     }
 
+    /// Adds a partition. All its rows are unsent if none was ever published. Otherwise, those that
+    /// meet the SQL condition `doubtful` are doubtful.
     fn add(&mut self, changes: &PartitionChanges, partition: u32, doubtful: &str) {
         match changes.unwritten.contains(&partition) {
             true => self.unsent.push(format!("tableoid = {partition}")),
@@ -69,9 +74,10 @@ impl Provenance {
     }
 }
 
-/// The rows of a partition that `SET LOGGED` may have written. It writes them all anew, in the
-/// command that updates the partition's row in `pg_class`. After a `TRUNCATE`, they come in later
-/// commands.
+/// The transaction and commands in which `SET LOGGED` may have rewritten a partition, whose changes
+/// were not in the WAL while it was unlogged. It writes all rows anew, in the command that updates
+/// the partition's row in `pg_class`. That tells it from a `TRUNCATE`, after which rows come in
+/// later commands.
 pub(super) struct SetLoggedTrace {
     partition: u32,
     xid: u32,
@@ -84,7 +90,8 @@ impl SetLoggedTrace {
         client: &Client,
         changes: &PartitionChanges,
     ) -> Result<Vec<Self>, Error> {
-        // If a later command has updated that row, the link to a new TOAST table still shows the
+        // The query first takes the command that wrote the partition's row in `pg_class`. If a
+        // later command has updated that row, the link to a new TOAST table still shows the
         // rewrite. So may the indexes, which are rebuilt some commands later.
         const QUERY: &str = "
             SELECT c.oid, trace.* FROM pg_class c CROSS JOIN LATERAL (
@@ -115,8 +122,9 @@ impl SetLoggedTrace {
         Ok(all)
     }
 
-    /// The transaction that has rewritten the whole table. It leaves the same `traces`, and
-    /// replaces all older ones, except in partitions that were attached afterwards.
+    /// Returns the transaction that has rewritten the whole table, if one has. Such a rewrite
+    /// leaves traces like those of `SET LOGGED`. It overwrites all older traces, so its own is the
+    /// oldest, not counting partitions that were attached afterwards.
     fn table_rewrite(traces: &[Self], changes: &PartitionChanges) -> Option<u32> {
         let oldest = |was_attached: bool| {
             let matching =
@@ -142,7 +150,8 @@ impl SetLoggedTrace {
 /// The number of the command that wrote a row, within its transaction. Savepoints share the count.
 const COMMAND: &str = "cmin::text::int8";
 
-/// An update or delete overwrites the [`COMMAND`], even if it is rolled back.
+/// The SQL condition for rows whose [`COMMAND`] is reliable. An update or delete overwrites that
+/// number, even if it is rolled back.
 const IS_UNTOUCHED: &str = "xmax = '0'::xid";
 
 /// How a table became a partition.
@@ -159,14 +168,16 @@ pub(super) struct Attachment {
 }
 
 impl Attachment {
-    /// Loads how table `oid` was attached. Returns `None` if it is not a partition.
+    /// Loads how table `oid` was attached. `new` has all tables that have newly joined the
+    /// partitioned table. Returns `None` if `oid` is not a partition.
     pub(super) async fn load(
         client: &Client,
         oid: u32,
         new: &[u32],
     ) -> Result<Option<Self>, Error> {
-        // The row of a system column stays as it was created. Attaching rewrites those of all
-        // others.
+        // The `pg_attribute` row of a system column shows when the table was created, because it
+        // never changes. Attaching rewrites the rows of all other columns, which tells an attached
+        // table from one that was created as a partition.
         const QUERY: &str = "
             SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(h.inhrelid)
                     WHERE isleaf AND relid::oid = ANY($2)),
@@ -209,7 +220,8 @@ impl Attachment {
         let rows = self.leaves.iter().map(|&leaf| {
             let writers = unverified.writers(leaf);
             let mut sent = writers.map(|writers| self.rows_of(writers)).unwrap_or_default();
-            // No other transaction could see the table before it was attached.
+            // The table was created and attached in one transaction, so no other could write to it
+            // in between. Only rows from the commands between those two are suspect.
             if let Some(created) = self.creation {
                 let attached = self.command;
                 sent.push(format!(
@@ -225,8 +237,9 @@ impl Attachment {
     /// Returns SQL conditions for the rows that the stream has delivered.
     fn rows_of(&self, writers: &PartitionWriters) -> Vec<String> {
         let first = writers.first();
-        // The first writer may have attached the table in a savepoint, or written to it before it
-        // was detached.
+        // No row counts as delivered if the first writer in the stream is older than the
+        // attachment. It may have attached the table in a savepoint, or have written to it before
+        // an earlier detachment.
         if precedes(first, self.xid) && self.creation.is_none() {
             return Vec::new();
         }
@@ -246,9 +259,10 @@ impl Attachment {
     }
 }
 
-/// Returns a condition for streamed rows, which holds if the partition was empty before the
-/// stream's first row. The first row of a new file takes its first slot. `VACUUM` can free that
-/// slot, but only after the transactions that overlap the load have ended.
+/// Returns a condition that selects the streamed rows, provided that the partition was empty before
+/// the stream's first row for it. That is the case if this row is in the file's first slot, `ctid =
+/// '(0,1)'`. `VACUUM` could free that slot for reuse, but only after the transactions that overlap
+/// the partition's loading have ended.
 fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &PartitionWriters) -> Option<String> {
     Some(format!(
         "NOT ({}) AND EXISTS (SELECT FROM {} WHERE tableoid = {} AND ctid = '(0,1)' AND {})",

@@ -1,6 +1,8 @@
-//! Replication connections: creating slots, and receiving a slot's messages.
+//! The PostgreSQL source's replication connections: creating slots, and receiving a slot's
+//! messages.
 //!
-//! Only committed positions are confirmed to the server.
+//! The server is told that it may discard WAL only up to the LSN that the pipeline has committed
+//! together with its records.
 
 use super::position::{Lsn, Position};
 use super::walsender::WalSender;
@@ -77,7 +79,8 @@ pub(super) struct SlotReader {
 }
 
 impl SlotReader {
-    /// Starts with the first transaction that committed at or after `lsn`. The names are valid.
+    /// Starts with the first transaction that committed at or after `lsn`. `slot` and `publication`
+    /// must be validated names, because they are put into the command unescaped.
     pub(super) async fn start(
         database: &Database,
         slot: &str,
@@ -113,6 +116,8 @@ impl SlotReader {
     }
 }
 
+/// Passes the server's messages to `sender` in chunks, and periodically reports the committed LSN
+/// to the server.
 async fn forward_messages(
     mut connection: WalSender,
     committed: watch::Receiver<Positions>,

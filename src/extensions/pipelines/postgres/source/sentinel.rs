@@ -1,8 +1,10 @@
-//! Notices a `TRUNCATE` that leaves no trace in the catalog. The module does no I/O.
+//! Lets the PostgreSQL source notice a `TRUNCATE` of a single partition, which the replication
+//! stream does not report, even if it leaves no trace in the catalog. The module does no I/O.
 //!
-//! A transaction that has made a partition's file, by creating the partition or by truncating the
-//! whole table, truncates that file in place. The first row that it wrote there is the *sentinel*:
-//! if that row is gone, the file was truncated.
+//! `TRUNCATE` usually gives a partition a new file. But a transaction that has itself made the
+//! file, by creating the partition or by truncating the whole table, truncates it in place. The
+//! first row that the transaction wrote there is the *sentinel*: if that row is gone, the file was
+//! truncated. Rows are identified by a hash, their `Digest`.
 
 use super::digest::Digest;
 use serde::{Deserialize, Serialize};
@@ -20,8 +22,8 @@ pub(super) struct Write {
 struct SentinelRow {
     partition: u32,
     xid: u32,
-    /// Whether the row's own transaction has deleted it, or it was inserted again. Its existence
-    /// then proves nothing.
+    /// Whether the row's own transaction has deleted it, or an equal row was inserted later.
+    /// Finding the row or not then proves nothing.
     is_lost: bool,
 }
 
@@ -48,8 +50,8 @@ impl SentinelRows {
         let Some(mut sentinel) = self.0.remove(&row) else { return };
         sentinel.is_lost |=
             write.old.is_none() || (write.new.is_none() && write.xid == sentinel.xid);
-        // If a later transaction has found the row, it was not truncated, and the sentinel is
-        // dropped.
+        // The sentinel is dropped if a later transaction has updated or deleted the row, which
+        // proves that the file was not truncated.
         if sentinel.is_lost || write.xid == sentinel.xid {
             self.0.insert(write.new.unwrap_or(row), sentinel);
         }

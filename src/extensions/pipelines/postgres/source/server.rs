@@ -1,4 +1,5 @@
-//! What the source needs on the server: settings, usable tables, a publication and a slot.
+//! Checks and sets up what a pipeline's PostgreSQL source needs on the server: settings, usable
+//! tables, a publication and a replication slot.
 
 use super::position::{Lsn, PublicationTerms, PublishedTable};
 use crate::error::Error;
@@ -87,7 +88,8 @@ pub(super) async fn check_table(
     table.require(client, &["SELECT"]).await
 }
 
-/// A publication, by the tables whose changes it sends in full.
+/// A publication. `tables` has the OIDs of those tables that it publishes without a row filter or
+/// column list.
 pub(super) struct Publication {
     pub(super) tables: Vec<u32>,
 }
@@ -95,7 +97,8 @@ pub(super) struct Publication {
 impl Publication {
     /// `None` if it does not exist.
     pub(super) async fn load(client: &Client, name: &str) -> Result<Option<Self>, Error> {
-        // Row filters and column lists came with version 15; `to_jsonb` also works without them.
+        // The row filter and column list are read through `to_jsonb`, so that the query also works
+        // on PostgreSQL 14, which lacks those catalog columns.
         const QUERY: &str = "
             SELECT p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate, ARRAY(
                 SELECT t.relid FROM pg_get_publication_tables(p.pubname::text) t
@@ -120,8 +123,8 @@ impl Publication {
         name: &str,
         tables: &[Table],
     ) -> Result<Vec<PublishedTable>, Error> {
-        // `pg_publication_namespace` came with version 15; its rows' dependencies also work without
-        // it.
+        // A schema's entry in the publication is found through `pg_depend`, so that the query also
+        // works on PostgreSQL 14, which lacks `pg_publication_namespace`.
         const QUERY: &str = "
             SELECT coalesce(to_regclass(given.name)::oid, 0::oid), coalesce(r.oid, p.oid, 0::oid),
                 coalesce(p.xmin::text::oid, 0::oid), coalesce(p.pubowner, 0::oid),
@@ -221,6 +224,7 @@ pub(super) struct Slot {
     pub(super) is_lost: bool,
     /// The process that is using it.
     pub(super) holder: Option<i32>,
+    /// The slot's `confirmed_flush_lsn`, before which it can no longer deliver changes.
     pub(super) confirmed: Lsn,
     /// The WAL that the server keeps for it.
     pub(super) retained_bytes: u64,
@@ -251,8 +255,8 @@ impl Slot {
         }))
     }
 
-    /// Loads the slot once no session uses it. With `evict`, ends the session that does: it belongs
-    /// to an instance that is fenced or dead.
+    /// Loads the slot once no session uses it. With `evict`, it ends the session that does, which
+    /// belongs to an earlier process of this pipeline that is fenced or dead.
     pub(super) async fn load_idle(
         client: &Client,
         name: &str,

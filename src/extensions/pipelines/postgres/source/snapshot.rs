@@ -1,4 +1,6 @@
-//! Reads tables in key order, in one snapshot, so that an interrupted copy can resume at a key.
+//! *Copies* tables for the PostgreSQL source: reads all their rows from one database snapshot, and
+//! turns them into events. Rows are read in key order, so that an interrupted copy can resume at a
+//! key.
 
 use super::definition::Definition;
 use super::events::{Change, ChangeMetadata, Events, Field, Layout};
@@ -27,10 +29,11 @@ pub(super) struct Snapshot {
     tables: VecDeque<Table>,
     /// The tables' definitions by OID. The snapshot's locks keep them from changing.
     definitions: BTreeMap<u32, Definition>,
-    /// Reads the first of `tables`.
+    /// The read of the first of `tables`, once it has begun.
     scan: Option<Scan>,
 }
 
+/// The read of one table, by a running `COPY`.
 struct Scan {
     rows: Pin<Box<CopyOutStream>>,
     layout: Layout,
@@ -38,9 +41,9 @@ struct Scan {
     key: Vec<usize>,
     /// Counts equal rows, if the table has no key.
     duplicates: Option<DuplicateCounter>,
-    /// See [`CopyProgress::is_repeat`].
+    /// Whether the topic already has all rows of the table from an earlier copy.
     is_repeat: bool,
-    /// See [`CopyProgress::is_doubtful`].
+    /// Whether the topic may have had some of the rows before, and the source cannot tell which.
     is_doubtful: bool,
     /// Whether each row ends with a field that says if the topic has had it, or NULL if that is
     /// unknown.
@@ -65,7 +68,8 @@ impl Snapshot {
         let definitions = source_context.definitions(&oids).await?;
         let connection = database.connect().await?;
         let export = replication::export_snapshot(database).await?;
-        // Without `row_security`, a policy that would hide rows is an error.
+        // `row_security` is turned off, so that a policy that would hide rows causes an error
+        // instead.
         let begin = format!(
             "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT '{}'; \
              SET LOCAL row_security = off; LOCK TABLE {} IN ACCESS SHARE MODE",
@@ -75,7 +79,8 @@ impl Snapshot {
         connection.batch_execute(&begin).await.or_cannot(action)?;
         let lsn = export.lsn;
         export.connection.close().await;
-        // A table that was rewritten between snapshot and lock would look empty.
+        // The attempt fails if a table was altered between the snapshot and the lock. A table that
+        // was rewritten then would look empty.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
         if connection.query_opt(REWRITTEN, &[&oids]).await.or_cannot(action)?.is_some()
             || source_context.definitions(&oids).await? != definitions
@@ -165,7 +170,9 @@ impl Snapshot {
                     .await?;
                 if replaces_rows {
                     scan.layout.set_repetition(Some(Repetition::Certain));
-                    // Removes the earlier copy. It sorts after that copy's events, and before ours.
+                    // A truncate event removes the rows of the earlier copy. Its LSN is one below
+                    // the snapshot's, so that it sorts after the earlier events, and before this
+                    // copy's rows.
                     let sequence = Sequence { commit: Lsn(self.metadata.lsn - 1), change: 0 };
                     events.push(
                         &scan.layout,
@@ -222,6 +229,9 @@ impl Snapshot {
 }
 
 impl Scan {
+    /// Starts the `COPY` of a table. `after` is the progress of an interrupted copy to resume.
+    /// `unverified` has the changes to the table's partitions that the WAL omits, which decide
+    /// which rows the topic has had.
     async fn start(
         connection: &Connection,
         source_context: &SourceContext,
@@ -235,7 +245,8 @@ impl Scan {
         let mut order = if is_keyless { keyless::digest_sql(table) } else { table.key_sql() };
         let mut filter = String::new();
         if let Some(after) = after {
-            // COPY takes no parameters, so the key travels in settings.
+            // COPY takes no parameters, so the key to resume after is passed in custom session
+            // settings.
             for (part, value) in after.key.iter().enumerate() {
                 let name = format!("purlin.key{part}");
                 connection.execute("SELECT set_config($1, $2, true)", &[&name, value]).await?;
@@ -274,7 +285,8 @@ impl Scan {
                 rows.doubtful_rows()
             ));
             if is_keyless {
-                // Equal rows may differ in this field, and a resumed copy must skip the same ones.
+                // The rows are also sorted by the `was_sent` field, because equal rows may differ
+                // in it, and a resumed copy must skip the same ones that were sent before.
                 order += &format!(", {}", columns.len() + 1);
             }
         }

@@ -1,4 +1,8 @@
-//! The state that a source's snapshot and stream share, and how both describe a table to sinks.
+//! The state that the PostgreSQL source's snapshot and replication stream share, and how both
+//! describe a table to sinks.
+//!
+//! A table is *stale* if an alteration has made its published rows wrong, so that it must be
+//! *copied* again from a new snapshot. A `label` is a table's name as `schema.table`.
 
 use super::alterations::OnAlter;
 use super::definition::Definition;
@@ -16,13 +20,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_postgres::types::PgLsn;
 
-/// How many times the source reads the catalog for a change, because a commit is in the WAL before
-/// the catalog shows it.
+/// The most times that the source reads the catalog to find the columns that the stream has
+/// described. It retries because a commit is in the WAL before the catalog shows it.
 const CATALOG_ATTEMPTS: usize = 5;
 
 pub(super) struct SourceContext {
     pub(super) connection: Arc<Connection>,
+    /// The fields that all events of the pipeline share.
     pub(super) identity: Identity,
+    /// The salt of the hashes by which rows are remembered without their values.
     pub(super) salt: Salt,
     pub(super) tables: Vec<Table>,
     /// The ordinary tables that are published with their schema or database. `SET UNLOGGED` takes
@@ -31,9 +37,11 @@ pub(super) struct SourceContext {
     pub(super) implicitly_published: Vec<u32>,
     /// The names of all tables, unless each has its own topic.
     pub(super) sharing_topic: Vec<String>,
+    /// Whether a tombstone follows each delete event.
     pub(super) tombstones: bool,
     pub(super) on_alter: OnAlter,
-    /// The setting `detached_rows`. It is `None` until the user has chosen.
+    /// Whether sinks keep the rows of a detached partition, from the setting `detached_rows`. It is
+    /// `None` until the user has chosen.
     pub(super) keeps_detached_rows: Option<bool>,
     /// The tables whose earlier rows were published by a deleted pipeline, in a deleted topic.
     pub(super) tables_of_deleted_topics: Vec<String>,
@@ -49,7 +57,8 @@ impl SourceContext {
         table.expect("invariant: the position names only the source's tables")
     }
 
-    /// Whether the WAL may omit what happens to the table's files.
+    /// Whether the source must watch the table's data files, because the WAL may omit changes to
+    /// it, such as a truncated partition or a period without logging.
     pub(super) fn examines_files(&self, table: &Table) -> bool {
         table.is_partitioned || self.implicitly_published.contains(&table.oid)
     }
@@ -101,7 +110,8 @@ impl SourceContext {
         Ok(Lsn(row.get::<_, PgLsn>(0).into()))
     }
 
-    /// See [`Position::horizon`].
+    /// Returns the id of the oldest running transaction, or `None` if no table's files are
+    /// examined.
     async fn horizon(&self) -> Result<Option<u32>, Error> {
         const QUERY: &str = "SELECT pg_snapshot_xmin(pg_current_snapshot())::xid::text::oid";
         if !self.tables.iter().any(|table| self.examines_files(table)) {
@@ -141,8 +151,9 @@ impl SourceContext {
         alterations.compare_with_stream(&label, sent, has_full_identity, self.on_alter)
     }
 
-    /// Gives the events of the table `label` their schema, and what sinks must know of its
-    /// alterations.
+    /// Sets up `layout` so that the events of the table `label` have their schema id, and the
+    /// headers that tell sinks of its alterations. `is_copy` tells that the events are the rows of
+    /// a snapshot.
     pub(super) async fn describe(
         &self,
         layout: &mut Layout,
@@ -166,7 +177,9 @@ impl SourceContext {
         Ok(())
     }
 
-    /// The table that the truncations of the table `label` name.
+    /// Returns the other table of the same topic that truncate events of `label` name, so that
+    /// sinks can find all tables in it. `all_copied` tells that the snapshot covers all the
+    /// source's tables.
     pub(super) fn neighbour(&self, label: &str, all_copied: bool) -> Option<Neighbour> {
         Neighbour::among(&self.sharing_topic, label, all_copied)
     }

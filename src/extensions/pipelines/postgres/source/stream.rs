@@ -1,8 +1,10 @@
-//! Turns the messages of a replication slot into events.
+//! Turns the messages of a replication slot into the PostgreSQL source's change events.
 //!
-//! Only changes to rows that the topic already holds become events. The snapshot that follows has
-//! the other rows in their newer state. While it only repeats a table, the topic holds all its
-//! rows.
+//! A *copy* sends a table's rows from a snapshot, in key order. After an interrupted copy, the
+//! stream runs up to a new snapshot, from which the copy resumes. Until then, only changes to rows
+//! that the topic already holds become events, because the snapshot has the other rows in their
+//! newer state. If the copy only repeats an earlier one, the topic holds all rows, so all changes
+//! become events. A table is *stale* if it was altered, and must be copied again.
 
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
@@ -33,7 +35,8 @@ pub(super) struct Stream {
     messages: std::vec::IntoIter<Bytes>,
     parser: LogicalReplicationParser,
     relations: HashMap<u32, Relation>,
-    /// The table that was described since the last change, and the other table described after it.
+    /// The partitioned table that a Relation message has described since the last change, and the
+    /// partition that was described after it. The next change belongs to that partition.
     described: Option<(u32, Option<Partition>)>,
     /// The last change of the open transaction.
     transaction: Option<ChangeMetadata>,
@@ -67,11 +70,12 @@ struct Output<'a> {
     source_context: &'a SourceContext,
     position: &'a mut Position,
     events: &'a mut Events,
-    /// Records of the partly copied table, with the keys that decide whether they stay.
+    /// The ranges of records that belong to the partly copied table, each with its row's key.
+    /// `discard_uncopied` later compares those keys with the copy's progress.
     tentative: Vec<(Range<usize>, Vec<String>)>,
     /// The partition of the next change, if the server has described it.
     partition: Option<u32>,
-    /// The table and the transaction of the last change that was watched.
+    /// The table's OID and the transaction id of the last change that `watch` has recorded.
     writer: Option<(u32, u32)>,
 }
 
@@ -249,8 +253,9 @@ impl Stream {
         output: &mut Output<'_>,
     ) -> Result<(), Error> {
         let Output { source_context, position, .. } = output;
-        // The server describes a table again for each of its partitions, and the catalog lists them
-        // all.
+        // A repeated description needs no new reading of the catalog. The server describes a table
+        // again for each of its partitions, and the last reading, which is newer than this point of
+        // the WAL, has covered them all.
         if let Some(known) = self.relations.get(&oid)
             && (known.has_full_identity, &known.columns) == (is_full, &columns)
             && position.lsn < known.compared_at_lsn
@@ -271,7 +276,9 @@ impl Stream {
         let former = self.relations.remove(&oid);
         let Some(relation) = Relation::new(source_context, position, oid, is_full, columns).await?
         else {
-            // Only the new copy will have these changes, so no sink may leave it out.
+            // The changes identify no row and cannot be published, so only the new copy will have
+            // their effect. The table is reset, so that the copy is not marked as a repeat, which
+            // some sinks skip.
             position.reset(oid);
             return Ok(());
         };
@@ -281,6 +288,7 @@ impl Stream {
         Ok(())
     }
 
+    /// Limits an LSN to the one at which the stream ends.
     fn clamp(&self, lsn: u64) -> Lsn {
         self.end.map_or(Lsn(lsn), |end| end.min(Lsn(lsn)))
     }
@@ -350,7 +358,8 @@ impl Relation {
                 |name: &String| columns.iter().position(|column| *column.name == **name);
             names.iter().map(column_index).collect()
         });
-        // With a full identity, the server flags every column.
+        // With a full replica identity, the server flags every column as part of the key, so the
+        // key from the catalog is used instead.
         let is_key = |column_index: usize| match has_full_identity {
             true => key.as_ref().is_some_and(|key| key.contains(&column_index)),
             false => columns[column_index].is_key(),
@@ -458,8 +467,9 @@ impl Relation {
         ))
     }
 
-    /// Reads the values that the WAL omits from a row whose key changed: under its new key, no
-    /// consumer has them. They may be newer than the change, and then a later event repeats them.
+    /// Queries the large unchanged values that the WAL omits from an update, if the update has
+    /// changed the row's key. Consumers have no row under the new key to take them from. The values
+    /// may be newer than the change, in which case a later event repeats them.
     async fn read_unchanged(
         &self,
         connection: &Connection,
@@ -486,7 +496,8 @@ impl Relation {
             let key = table.key_from(|part| format!("(${parameter}::text[])[{}]", part + 1));
             format!("({}) = {key}", table.key_sql())
         };
-        // A commit can be in the WAL before it is visible; the row then still has its old key.
+        // The row is looked up under both keys, preferring the new one. A commit can be in the WAL
+        // before it is visible, and the row then still has its old key.
         let query = format!(
             "SELECT {values} FROM {} WHERE {new} OR {old} ORDER BY {new} DESC LIMIT 1",
             table.only_sql(),
@@ -546,7 +557,8 @@ impl Output<'_> {
         Ok(())
     }
 
-    /// Publishes as much of a change as concerns the rows that the interrupted copy has passed.
+    /// Publishes a change to a partly copied table without a key, as far as it concerns rows that
+    /// the copy has already sent.
     fn push_keyless(
         &mut self,
         relation: &Relation,
@@ -579,7 +591,8 @@ impl Output<'_> {
             self.events.push(&relation.layout, metadata, change);
             self.events.supersede(first..first + 1, copy);
         }
-        // An update can move a row across the copy's cursor, in either direction.
+        // Such a table is copied in the order of its rows' hashes, so an update can move a row into
+        // or out of the part that was already sent. It then becomes an insert or a delete.
         let deletion =
             copied_old.map(|row| Change::Delete { row, key_only: false, is_rekeyed: false });
         if let Some(half) = deletion.or(copied_new.map(Change::Create)) {
@@ -613,8 +626,9 @@ impl Output<'_> {
         }
     }
 
-    /// Publishes an update. `old` holds all columns if `is_whole`, and otherwise the key. It is
-    /// absent if neither is needed.
+    /// Publishes an update. `old` holds all columns if `is_whole`, and otherwise only the key. It
+    /// is `None` if the server sent no old row, as for an unchanged key without a full replica
+    /// identity.
     async fn update(
         &mut self,
         relation: &Relation,
@@ -649,8 +663,9 @@ impl Output<'_> {
         self.push(relation, metadata, Change::Create(new))
     }
 
-    /// Discards the records of rows that the snapshot has yet to copy. The server compares the
-    /// keys, since only it knows their order.
+    /// Discards the records of rows that the snapshot has yet to copy, or marks them as superseded
+    /// by the copy if that is a repeat. The server compares the keys, since only it knows their
+    /// order.
     async fn discard_uncopied(self) -> Result<(), Error> {
         let Some(copying) = self.position.copying.as_ref().filter(|_| !self.tentative.is_empty())
         else {
