@@ -39,15 +39,16 @@ const FRAME_PREALLOCATION_BYTES_MAX: usize = 1024 * 1024;
 /// Write buffer of one connection of the client.
 const CLIENT_WRITE_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Names the step in the errors of a login that was neither accepted nor refused.
+/// How error messages name the login step, when it times out or the connection ends during it.
 pub const LOGIN: &str = "the login";
 
 /// The buffer size for in-process pipes. It is small because a node may have thousands, and
 /// buffering them saves no system call.
 const PIPE_BUFFER_BYTES: usize = 512;
 
-/// The version of a connection's first request. Version 5 only adds the expected broker, and would
-/// cost a second round trip with a broker that lacks it.
+/// The version of a connection's first request. Version 5 of ApiVersions only adds the identity of
+/// the broker that the client expects, and would cost a second round trip with a broker that lacks
+/// it.
 pub(crate) const FIRST_API_VERSIONS: i16 = 4;
 
 /// Settings of a connection.
@@ -71,6 +72,7 @@ struct Inner {
     outgoing: mpsc::Sender<OutgoingFrame>,
     /// Dropping it ends the two tasks.
     stop: Trigger,
+    /// The lowest and highest version that the broker serves, by API key.
     versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
     client_id: Str,
     request_timeout: Duration,
@@ -81,6 +83,7 @@ struct Inner {
 struct Shared {
     address: Address,
     in_flight: Mutex<InFlightRequests>,
+    /// Limits the requests in flight. Each holds one permit.
     permits: Arc<Semaphore>,
     /// Why the connection ended, once it has.
     ended: OnceLock<Error>,
@@ -105,7 +108,7 @@ struct InFlightRequest {
 
 struct OutgoingFrame {
     chunks: Vec<Bytes>,
-    /// Notified when the system has the bytes, for requests that get no response.
+    /// Notified when the bytes have been written to the socket, for requests that get no response.
     written: Option<WriteNotifier>,
 }
 
@@ -222,7 +225,7 @@ impl Connection {
                     .iter()
                     .map(|api| (api.api_key, (api.min_version, api.max_version)))
                     .collect_tree();
-                // A connection negotiates once.
+                // Setting the versions cannot fail, because a connection negotiates only once.
                 let _ = self.0.versions.set(ranges);
                 return Ok(());
             }
@@ -324,8 +327,8 @@ impl Connection {
         Ok(pending)
     }
 
-    /// Sends a request that gets no response (a produce with `acks=0`): waits until the system has
-    /// its bytes.
+    /// Sends a request that gets no response (a produce with `acks=0`): waits until it has been
+    /// written to the socket.
     ///
     /// # Errors
     /// [`Error::Disconnected`], [`Error::Unsupported`].
@@ -336,7 +339,7 @@ impl Connection {
         self.write(chunks).await
     }
 
-    /// Waits until the system has these bytes.
+    /// Queues these bytes, and waits until they have been written to the socket.
     async fn write(&self, chunks: Vec<Bytes>) -> Result<(), Error> {
         let permit = self.0.shared.permits.clone().acquire_owned().await;
         let permit = permit.map_err(|_| self.disconnected())?;
@@ -353,6 +356,7 @@ impl Connection {
         })
     }
 
+    /// Queues a request in exactly this version. Without a `permit`, it fails if none is free.
     fn begin_at<R: Request>(
         &self,
         request: &R,
@@ -561,7 +565,9 @@ async fn read_responses(
         };
         match frame {
             Ok(frame) if frame.starts_with(&login::CORRELATION_ID.to_be_bytes()) => {
-                // A refusal must be recorded before the end of the stream that follows it.
+                // Reading pauses until the writer task has handled this login response. A broker
+                // closes the connection after it refuses a login, and callers should get the
+                // refusal as their error, not the disconnect.
                 let (handled, done) = oneshot::channel();
                 if to_login.try_send((frame, handled)).is_err() {
                     break "a login response that nobody asked for".to_owned();
@@ -582,7 +588,8 @@ async fn read_responses(
                     "{address} is a TLS port; set security.protocol to SSL or SASL_SSL"
                 )));
             }
-            // Later TLS errors are a broken connection, which a new one may cure.
+            // A TLS error before the first response is reported as a failed handshake. A later one
+            // counts as a broken connection, so that callers reconnect.
             Err(error) => match tls::Failure::of(&error).filter(|_| is_first) {
                 Some(failure) => return shared.fail(tls_error(&shared.address, &failure)),
                 None => break describe_io_error(&error),

@@ -1,4 +1,5 @@
-//! The broker that coordinates a group or a transactional id: finding it, and following it when it moves.
+//! The broker that coordinates a group or a transactional id: how the client finds it, and follows
+//! it when it moves.
 
 use crate::Error;
 use crate::cluster::{Backoff, Cluster, Purpose};
@@ -60,7 +61,7 @@ impl Coordinator {
         *self.node.lock().expect("invariant: nothing panics under this lock") = node;
     }
 
-    /// The coordinator, as far as known.
+    /// The coordinator's node id, which is looked up if it is not cached.
     pub async fn node(&self) -> Result<NodeId, Error> {
         let known = *self.node.lock().expect("invariant: nothing panics under this lock");
         match known {
@@ -134,7 +135,8 @@ impl Coordinator {
         self.call_noting_in_doubt(what, request, versions, code, &mut false).await
     }
 
-    /// As [`Self::call`]. Sets `is_in_doubt` when an attempt fails that may still take effect.
+    /// As [`Self::call`]. Sets `is_in_doubt` if an attempt failed in a way that leaves open whether
+    /// the coordinator applied it.
     pub(crate) async fn call_noting_in_doubt<R: Request>(
         &self,
         what: &str,

@@ -129,7 +129,8 @@ pub enum Error {
         /// The error of the last attempt.
         last: String,
     },
-    /// The consumer's timeout has passed. The caller may read on from the same position.
+    /// A partition has been unreadable for the consumer's `patience_ms`. The caller may read on
+    /// from the same position.
     #[error("nothing could be read for {:.0} s: {last}", *waited_ms as f64 / 1000.0)]
     Stalled {
         /// How long nothing could be read.
@@ -258,12 +259,12 @@ impl Error {
 // Only Purlin's own crates call these methods, so they are no part of the client's API.
 #[doc(hidden)]
 impl Error {
-    /// An error code as the response to `what`.
+    /// Builds the error for a broker's error code. `what` describes the refused operation.
     pub fn refused(what: impl Into<String>, code: ErrorCode, message: Option<&str>) -> Self {
         Self::Refused { what: what.into(), code, message: message.map(str::to_owned) }
     }
 
-    /// Whether a change of the cluster that failed with this error may still be made.
+    /// Whether a request that failed with this error may have taken effect, or may still do so.
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, Self::Timeout { .. } | Self::Disconnected { .. })
             || self.code() == Some(ErrorCode::RequestTimedOut)

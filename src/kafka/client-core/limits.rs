@@ -11,8 +11,8 @@ pub const CLIENT_RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Brokers that the client keeps from one metadata response.
 pub const CLIENT_BROKERS_MAX: usize = 10_000;
 
-/// Batches of one idempotent producer that may be open on one partition: a broker remembers as
-/// many (KIP-98).
+/// The most batches that an idempotent producer has in flight for one partition. A broker remembers
+/// only this many to detect duplicates (KIP-98).
 pub const CLIENT_PARTITION_IN_FLIGHT_MAX: usize = 5;
 
 /// Bytes of one record that the client sends; a broker's own limit is usually lower.

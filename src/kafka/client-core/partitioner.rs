@@ -29,7 +29,7 @@ impl Partitioner {
             (Self::Crc32, key) => crc32(key),
             (Self::RoundRobin, _) => return None,
         };
-        // The remainder is below `count`, and Kafka numbers partitions by 31 bits.
+        // The cast is safe, because the remainder is below `count`, which fits in an `i32`.
         Some(PartitionIndex((hash as usize % count) as i32))
     }
 }

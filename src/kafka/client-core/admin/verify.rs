@@ -1,4 +1,5 @@
-//! Replica audits on demand: Purlin's own requests, in a tagged field of DescribeCluster.
+//! The client side of replica audits, in which a partition's leader compares its replicas. The
+//! requests are Purlin's own, and travel in a tagged field of DescribeCluster.
 
 use super::errors::check;
 use crate::admin::TopicPartition;
@@ -21,7 +22,8 @@ const LEADER_WAIT_MS: u64 = 15_000;
 
 const SUBJECT: &str = "verifying replicas";
 
-/// Compares the replicas of partitions, and acknowledges losses.
+/// Compares the replicas of partitions, and lets an operator clear a node's reports of lost
+/// records.
 #[derive(Debug, Clone, Copy)]
 pub struct Audits<'a> {
     cluster: &'a Arc<Cluster>,
@@ -41,7 +43,8 @@ impl<'a> Audits<'a> {
         }
     }
 
-    /// Audits a partition, and follows its leadership. `progress` gets the bytes read so far.
+    /// Has the partition's leader audit it, and asks the new leader if the leadership moves. `tier`
+    /// says how the data in object storage is checked. `progress` gets the bytes read so far.
     pub async fn verify(
         self,
         target: &Target,
@@ -83,7 +86,8 @@ impl<'a> Audits<'a> {
         }
     }
 
-    /// Clears one node's findings of loss in these partitions, or in all. Returns those that had any.
+    /// Clears one node's reports of lost records in these partitions, or in all with `None`.
+    /// Returns the partitions that had such a report.
     pub async fn acknowledge_loss(
         self,
         node: NodeId,

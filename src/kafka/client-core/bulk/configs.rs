@@ -1,4 +1,4 @@
-//! Reading and changing configs, many resources to a request.
+//! Reads and changes configs for backups and mirrors, with many resources in each request.
 
 use super::{Bulk, check, omitted};
 use crate::{Error, requests};
@@ -48,6 +48,7 @@ pub struct Described {
     pub own: Configs,
     /// Set for the broker that responded.
     pub of_broker: Configs,
+    /// Every value that applies to the resource, including defaults.
     pub effective: Configs,
 }
 
@@ -56,6 +57,7 @@ pub struct Described {
 pub struct Change {
     pub resource: Resource,
     pub name: String,
+    /// Each key with its new value. `None` deletes the key.
     pub values: Vec<(String, Option<String>)>,
 }
 
@@ -70,11 +72,12 @@ impl Resource {
         }
     }
 
-    /// The request for the `keys` of these resources, or for all of them.
+    /// Builds the DescribeConfigs request for these resources. `keys: None` asks for every key.
     pub fn request(self, names: &[&str], keys: Option<&[&'static str]>) -> DescribeConfigsRequest {
         requests::describe_configs(self.to_wire().0, names, keys)
     }
 
+    /// Describes the resource for an error message.
     pub fn label(self, name: &str) -> String {
         match self {
             Self::Topic => format!("topic '{name}'"),

@@ -1,4 +1,4 @@
-//! Reading and committing the offsets of groups.
+//! Reads and commits the offsets of many consumer groups, for backups and mirrors.
 
 use super::shares::is_share_group;
 use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently, omitted};
@@ -23,8 +23,9 @@ use std::time::Duration;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 const GROUPS_PER_REQUEST: usize = 200;
-/// The first version of OffsetFetch with several groups, and the last that names topics.
+/// The first version of OffsetFetch that takes several groups.
 const BATCHED_SINCE: i16 = 8;
+/// The last version of OffsetFetch that identifies topics by name.
 const BY_NAME_UNTIL: i16 = 9;
 
 /// What was read of each group, by its name.
@@ -50,7 +51,8 @@ fn describe_read(name: &str) -> String {
     format!("reading the offsets of group '{name}'")
 }
 
-/// Parses the groups of a response. Before Kafka 3.0, it has only the group `first`.
+/// Parses the groups of a response. Before Kafka 3.0, a response covers one group without naming
+/// it, so `first` gives the name of the first group in the request.
 fn parse(first: &str, response: &OffsetFetchResponse) -> Outcomes<Group> {
     if response.groups.is_empty() {
         let topics = response.topics.iter().map(|topic| (&topic.name, &topic.partitions));
@@ -114,8 +116,9 @@ impl Bulk {
         self.read_each(listed, batches, batch, async |name| self.read_group(name).await).await
     }
 
-    /// Asks the brokers that listed the groups, without waiting between requests. A group that has
-    /// moved since, or did not fit a response, is then read with `read_single`. Fails if a
+    /// Reads the groups by sending concurrent requests to the brokers that listed them. `batch`
+    /// sends one request, and `batches` says whether a request may name several groups. A group
+    /// that has moved since, or did not fit a response, is then read with `read_single`. Fails if a
     /// coordinator stays unavailable.
     pub(super) async fn read_each<T>(
         &self,
@@ -152,6 +155,7 @@ impl Bulk {
         Ok(all)
     }
 
+    /// Sends a request to one broker, once. Returns `None` if no response arrives.
     pub(super) async fn try_call<R: Request>(
         &self,
         node: NodeId,
@@ -175,8 +179,8 @@ impl Bulk {
         parse(name, &response).remove(name).unwrap_or_else(|| Err(omitted(describe_read(name))))
     }
 
-    /// Commits offsets without leader epochs: those of the source mean nothing here, and would
-    /// make a consumer suspect a truncated log.
+    /// Commits offsets without leader epochs: the epochs of the cluster that the offsets were read
+    /// from mean nothing in this cluster, and would make a consumer suspect a truncated log.
     pub async fn commit(&self, group: &str, offsets: &[&GroupOffset]) -> Result<(), Error> {
         let coordinator = Coordinator::new(Arc::clone(&self.cluster), group);
         for offsets in offsets.chunks(PARTITIONS_PER_REQUEST) {

@@ -1,5 +1,6 @@
 //! Requests about a whole cluster, for backups and mirrors: batched, and retried for as long as the
-//! caller allows. The types that derive `Serialize` are part of the formats of backups and catalogs.
+//! caller allows. The types that derive `Serialize` are part of the stored formats of backups and
+//! catalogs, so their fields must stay compatible.
 
 mod configs;
 mod groups;
@@ -40,9 +41,11 @@ const LOG_TARGET: &str = "purlin::backup::session";
 /// How long a broker may wait for replicas before it responds.
 pub const BROKER_TIMEOUT_MS: i32 = 10_000;
 
-/// A bound of a partition's committed records.
+/// Which end of a partition's log to look up. Each value is the special timestamp that asks
+/// ListOffsets for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
+    /// The first offset on the broker's disk. Earlier records may be in object storage.
     LocalStart = -4,
     Start = -2,
     HighWatermark = -1,
@@ -53,11 +56,12 @@ pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
 type OffsetRows = BTreeMap<TopicPartition, ListOffsetsPartitionResponse>;
 
-/// One task's requests to a cluster.
+/// A session in which one task sends batched requests to a cluster, and retries them.
 pub struct Bulk {
     pub cluster: Arc<Cluster>,
     pub admin: Admin,
     retry_timeout: Duration,
+    /// Whether the warning about unavailable storage has been logged. It is logged once.
     has_warned: Cell<bool>,
 }
 
@@ -108,7 +112,8 @@ impl Bulk {
             }
             tracing::debug!(target: LOG_TARGET, %error, "retrying");
             retry.pause().await;
-            // The next attempt reports a cluster that stays unreachable.
+            // A failed refresh is ignored, because the next attempt fails too if the cluster stays
+            // unreachable.
             let _ = self.cluster.refresh(topics).await;
         }
     }
@@ -120,7 +125,8 @@ impl Bulk {
     }
 
     /// Whether the principal may not describe every topic and transactional id, which is tested
-    /// with an unused name. Listings then silently omit some, so a backup cannot be called atomic.
+    /// with an unused name. Listings then silently omit some of them, so a backup cannot be sure
+    /// that it has each transaction in full.
     pub async fn is_restricted(&self) -> bool {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];
@@ -146,8 +152,9 @@ impl Bulk {
         self.cluster.unless_gone(&connection, Vec::new, connection.call(request)).await
     }
 
-    /// Runs `query` with the leaders of a coordinators' topic. Each lists only what it coordinates,
-    /// so this fails unless every partition kept its leader throughout.
+    /// Runs `query` with the leaders of an internal topic such as `__consumer_offsets`, which are
+    /// the coordinators. Each of them lists only what it coordinates, so this fails unless every
+    /// partition kept its leader throughout.
     pub async fn query_coordinators<T>(
         &self,
         topic: &str,

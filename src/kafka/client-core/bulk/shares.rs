@@ -1,4 +1,5 @@
-//! Saving and restoring what share groups have finished.
+//! Reads and restores the progress of share groups, for backups and mirrors. In each partition, the
+//! progress is the start offset and the ranges above it that need no further delivery.
 
 use super::groups::Outcomes;
 use super::{Bulk, check};
@@ -51,7 +52,8 @@ pub fn is_share_group(listing: &GroupListing) -> bool {
     listing.kind.as_deref() == Some("share")
 }
 
-/// Builds a group from response rows. Further rows of a partition continue its ranges.
+/// Builds a group from response rows. A partition may appear in several rows, whose finished ranges
+/// are joined.
 fn assemble(
     name: &str,
     rows: impl IntoIterator<Item = (String, DescribedSharePartition)>,
@@ -133,7 +135,8 @@ impl Bulk {
         Ok(assemble(name, rows.into_iter().map(|((topic, _), row)| (topic, row))))
     }
 
-    /// Replaces the group's progress in one partition, whose ranges alone can fill a request.
+    /// Replaces the group's progress in one partition. It takes only one, because the finished
+    /// ranges of a single partition can fill a request.
     pub async fn restore_share(&self, group: &str, saved: &SharePartition) -> Result<(), Error> {
         let topic_partition = (saved.topic.as_str(), saved.partition);
         let alter = async || {

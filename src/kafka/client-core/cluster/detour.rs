@@ -21,6 +21,7 @@ pub(super) struct Detour {
 }
 
 impl State {
+    /// The address to connect to for a broker that advertises `address`.
     pub(super) fn route(&self, address: &Address) -> Address {
         let detour = self
             .detour
@@ -51,6 +52,9 @@ fn can_verify_identity(connection: &Connection) -> bool {
     connection.version_of::<ApiVersionsRequest>(i16::MAX) >= Some(IDENTITY_SINCE)
 }
 
+/// Connects to the broker that advertises `address`. If that is the only node, and the attempt
+/// fails or is slow, this tries the bootstrap address, and remembers it if the same node responds
+/// there.
 pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connection, Error> {
     let address = cluster.lock().route(address);
     let options = cluster.connection_options();
@@ -89,8 +93,9 @@ fn wrong_broker_error(address: Address) -> Error {
     Error::Disconnected { address, cause: "another broker listens there".to_owned() }
 }
 
-/// Connects to `address` itself, without redirecting to a bootstrap address. At the only node's
-/// advertised address, another cluster is refused.
+/// Connects to `address` itself, without redirecting to a bootstrap address. In a single-node
+/// cluster, the advertised address may lead to a different cluster, so the cluster id is checked
+/// unless `address` is in the bootstrap list.
 pub(super) async fn open_direct(
     cluster: &Cluster,
     address: &Address,
@@ -122,7 +127,8 @@ pub(super) async fn open_direct(
     Ok(connection)
 }
 
-/// The advertised address that this client has had to bypass, unless it was only slow.
+/// The advertised address that this client replaced with a bootstrap address. The address is tried
+/// once more, and the result is `None` if it works now.
 pub async fn bypassed(cluster: &Cluster) -> Option<Address> {
     let address = cluster.lock().detour.as_ref()?.advertised.clone();
     open_direct(cluster, &address, &cluster.connection_options()).await.is_err().then_some(address)

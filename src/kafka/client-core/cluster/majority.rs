@@ -1,4 +1,5 @@
-//! Prefers metadata from a node with a quorum to that of a read-only node.
+//! Prefers metadata from a node with a quorum to that of a read-only node, which is cut off from
+//! the majority and serves reads from its own, possibly outdated, replicas.
 
 use super::Cluster;
 use crate::connection::Connection;
@@ -30,8 +31,8 @@ fn is_read_only(response: &MetadataResponse) -> bool {
 }
 
 impl Cluster {
-    /// Refreshes all topics, for a caller that acts on the absence of one. Fails retriably unless
-    /// the broker has a quorum.
+    /// Refreshes all topics, for a caller that acts on the absence of a topic. Fails retriably
+    /// unless the broker has a quorum.
     #[doc(hidden)]
     pub async fn refresh_from_quorum(&self) -> Result<(), Error> {
         if lacks_quorum(&self.request_metadata(None, false).await?) {
@@ -77,6 +78,7 @@ impl Cluster {
         }
     }
 
+    /// Asks one broker for metadata. Fails if the broker does not respond or is read-only.
     async fn query_if_current(
         &self,
         address: &Address,

@@ -80,12 +80,14 @@ impl TopicInfo {
 
 #[doc(hidden)]
 impl Snapshot {
-    /// The nodes that hold groups which have no coordinator now.
+    /// The replicas of the `__consumer_offsets` partitions that have no working leader, and whose
+    /// groups therefore have no coordinator.
     pub fn absent_group_coordinators(&self) -> BTreeSet<NodeId> {
         self.replicas_without_leader("__consumer_offsets")
     }
 
-    /// The nodes that hold transactional ids which have no coordinator now.
+    /// The replicas of the `__transaction_state` partitions that have no working leader, and whose
+    /// transactional ids therefore have no coordinator.
     pub fn absent_transaction_coordinators(&self) -> BTreeSet<NodeId> {
         self.replicas_without_leader("__transaction_state")
     }
@@ -127,7 +129,8 @@ impl Snapshot {
             let brokers = response.brokers.iter().filter_map(broker);
             self.brokers = brokers.take(limits::CLIENT_BROKERS_MAX).collect_tree();
         }
-        // Outdated metadata is no evidence that a topic was deleted or replaced.
+        // A node without a quorum may have outdated metadata, so a known topic that its response
+        // omits, or lists with another id, keeps its entry.
         let is_outdated = lacks_quorum(response);
         let requested = if is_outdated { Some(&[][..]) } else { requested };
         let mut previous = std::mem::take(&mut self.topics);

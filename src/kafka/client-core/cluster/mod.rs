@@ -67,10 +67,12 @@ impl Default for ClusterOptions {
 /// What a connection is for: a fetch that waits must not hold up a produce behind it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Purpose {
+    /// Administrative requests, offset look-ups and other short requests.
     Control,
     Produce,
     Fetch,
-    /// Health reports: a broker whose report is late counts as unreachable.
+    /// Requests for a broker's health report. They must not wait behind other requests, because a
+    /// broker whose report is late counts as unreachable.
     Report,
 }
 
@@ -88,6 +90,8 @@ pub struct Cluster {
 struct State {
     snapshot: Snapshot,
     refreshed: Option<Instant>,
+    /// The pooled connection for each broker and purpose. A cell is empty until its connection has
+    /// opened.
     slots: HashMap<(NodeId, Purpose), Arc<OnceCell<Connection>>>,
     /// A working connection, for requests that any broker can serve.
     any: Option<Connection>,
@@ -95,6 +99,7 @@ struct State {
     unresponsive: Option<Address>,
     /// When a search for a broker with a quorum last failed.
     quorum_search_failed_at: Option<Instant>,
+    /// The bootstrap address that replaces a single node's unreachable advertised address.
     detour: Option<detour::Detour>,
 }
 
@@ -375,9 +380,10 @@ impl Cluster {
         if let Some(open) = slot.get() {
             return Ok(open.clone());
         }
-        // The connection opens in a task of its own, because other callers wait for this attempt. A
-        // consumer keeps its unfinished requests between calls, and does not poll them while its
-        // owner makes another request.
+        // The connection opens in a task of its own, because other callers wait for this attempt,
+        // and this future may stop being polled. For example, a consumer keeps its unfinished
+        // requests between calls, and does not poll them while the application makes another
+        // request.
         let cluster = self.shared();
         let opening = async move { slot.get_or_try_init(|| cluster.open(&address)).await.cloned() };
         let mut task = AbortOnDrop(spawn::spawn("client-connect", opening));

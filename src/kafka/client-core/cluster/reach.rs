@@ -1,4 +1,4 @@
-//! Finding a broker that responds.
+//! How the client finds a broker that responds, and stops waiting for one that hangs.
 
 use super::{Backoff, Cluster};
 use crate::connection::{Connection, LOGIN};
@@ -30,7 +30,8 @@ impl Cluster {
         let last = self.lock().any.clone();
         match last {
             Some(open) if !open.is_closed() => return Ok(open),
-            // A broker with stale metadata closes connections to send clients elsewhere.
+            // The broker that closed the connection is tried last, because a broker with stale
+            // metadata closes connections to send clients elsewhere.
             Some(closed) => self.avoid(closed.address()),
             None => {}
         }
@@ -119,7 +120,8 @@ impl Cluster {
             return std::future::pending().await;
         }
         let suspect_after = Duration::from_millis(CLIENT_SUSPICION_MS);
-        // Fencing usually comes just after the first check.
+        // The next few checks follow quickly, because the cluster usually fences a dead broker just
+        // after the first check.
         let mut pauses = [suspect_after].into_iter().chain([suspect_after / 8; QUICK_CHECKS]);
         loop {
             tokio::time::sleep(pauses.next().unwrap_or(suspect_after)).await;
@@ -200,8 +202,8 @@ impl Cluster {
             }
         }
         let unresponsive = self.lock().unresponsive.clone();
-        // The list is rotated, so that two brokers of a minority cannot pass a client back and
-        // forth.
+        // The list is rotated to start after the unresponsive broker. If that broker only moved to
+        // the end, the client could alternate forever between two brokers that both lack a quorum.
         let after = all.iter().position(|address| Some(address) == unresponsive.as_ref());
         all.rotate_left(after.map_or(0, |index| index + 1));
         all

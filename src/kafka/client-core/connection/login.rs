@@ -34,6 +34,8 @@ pub(super) struct Config {
 /// The login state of the writer task.
 pub(super) struct Session {
     responses: mpsc::Receiver<Response>,
+    /// Keeps the reader task paused while a login response is handled, so that a refusal is
+    /// recorded before the disconnect that follows it.
     reader_guard: Option<oneshot::Sender<()>>,
     /// When the next login is due, or `None` if the session never expires.
     due: Option<Instant>,
@@ -44,7 +46,8 @@ impl Session {
         Self { responses, reader_guard: None, due: Some(Instant::now()) }
     }
 
-    /// Logs in if that is due. The timeouts of the waiting requests bound the time.
+    /// Logs in if that is due. The login has no timeout of its own, because the requests that wait
+    /// behind it close the connection when they time out.
     pub(super) async fn renew(
         &mut self,
         shared: &Shared,

@@ -36,6 +36,7 @@ pub(super) struct FetchedBatches {
     pub(super) partition: i32,
     /// The offset of the next fetch, or `None` if there were no records.
     pub(super) next_offset: Option<Offset>,
+    /// The leader epoch of the last complete batch.
     pub(super) last_epoch: LeaderEpoch,
     /// The offset at which the leader's log diverges from what was fetched before.
     pub(super) diverged_at: Option<Offset>,
@@ -44,6 +45,7 @@ pub(super) struct FetchedBatches {
     pub(super) bytes: usize,
     /// Limits each batch after decompression.
     pub(super) decompressed_bytes_max: usize,
+    /// The batches that have not been read yet.
     rest: Bytes,
     /// The aborted transactions still to come, the earliest last. `None` with `read_uncommitted`.
     aborted: Option<Vec<AbortedTransaction>>,
@@ -78,8 +80,9 @@ fn request(
         let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
         let mut row =
             reader::fetch_row(wanted.partition, epoch, wanted.offset, options.partition_bytes_max);
-        // Any later leader may have replaced records, because an unclean election raises the epoch
-        // no more than a clean one. The broker is asked to check for divergence (KIP-320).
+        // If the leader epoch has risen since the last fetched batch, the broker is asked to check
+        // for divergence (KIP-320). The client cannot tell from the epoch whether the election was
+        // unclean, so any later leader may have replaced records.
         let may_diverge = reader::needs_validation(wanted.last_epoch, epoch);
         row.last_fetched_epoch = if may_diverge { wanted.last_epoch } else { LeaderEpoch::NONE };
         (&*wanted.topic, wanted.topic_id, row)
@@ -91,6 +94,7 @@ fn request(
     request
 }
 
+/// Splits a response into one result for each partition.
 fn parts(
     requested: &[PartitionRequest],
     response: reader::Response,
@@ -109,6 +113,7 @@ fn parts(
     FetchResult { throttle, parts: parts.collect() }
 }
 
+/// Turns one partition of a response into its batches, or into the error that it reports.
 pub(super) fn fetched(
     request: &PartitionRequest,
     data: PartitionData,

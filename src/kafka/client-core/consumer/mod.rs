@@ -219,16 +219,19 @@ pub struct Consumer {
     /// The data that was fetched and is not read yet.
     ready: VecDeque<FetchedBatches>,
     ready_bytes: usize,
+    /// The fetches and the metadata refresh that are in flight.
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     /// An event that completed when the new fetches were first polled. It is handled next.
     early_event: Option<Event>,
-    /// The pending offset resets. There is at most one per partition, because no fetch begins until
-    /// all have ended.
+    /// The look-ups of where to continue after a fetch was out of range. There is at most one per
+    /// partition, because no fetch begins until all of them have ended.
     resets: VecDeque<Reset>,
+    /// The brokers with a fetch in flight.
     fetching: HashSet<NodeId>,
     refreshing: bool,
     refresh_wanted: bool,
     backoff: Backoff,
+    /// No fetch begins before this time, because of a backoff or a broker's throttling.
     not_before: Instant,
 }
 
@@ -490,7 +493,8 @@ impl Consumer {
                 continue;
             };
             if position.topic_id.is_some_and(|id| id != info.id) {
-                // Either the group will revoke the partition, or this metadata is outdated.
+                // The name belongs to a topic with another id, so the partition is skipped for now.
+                // Either the consumer group will revoke it, or this metadata is outdated.
                 position.note_failure(&"the topic was recreated", self.options.patience_ms)?;
                 self.refresh_wanted = true;
                 continue;
@@ -564,8 +568,9 @@ impl Consumer {
                     Ok(response) => self.handle_response(&requested, response)?,
                     Err(error) => self.retry_or_fail(Some(&requested), &error)?,
                 }
-                // The next fetch is sent before the response is read. It has to be polled for that,
-                // and the yield lets the writer task run if it shares this thread.
+                // The next fetch is sent before the response is read. Its future has to be polled
+                // once for that, and the yield lets the connection's writer task run if it shares
+                // this thread.
                 self.begin_fetches()?;
                 self.early_event = self.events.next().now_or_never().flatten();
                 tokio::task::yield_now().await;

@@ -1,4 +1,5 @@
-//! Offsets by position or time (ListOffsets), requested from the leaders.
+//! Offsets by position or time (ListOffsets), requested from the leaders. A partition without a
+//! leader may be served by a read-only replica, whose log may lack the newest records.
 
 use super::{ConsumerOptions, Isolation, PartitionRequest, StartAt, fetch, tail};
 use crate::Error;
@@ -66,7 +67,8 @@ pub struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    /// As [`list_offsets`]. An offset that a read-only replica cannot know may count as not found.
+    /// As [`list_offsets`]. With `accepts_read_only`, an offset that a read-only replica cannot
+    /// know is returned as `Offset::NONE`.
     async fn find(
         self,
         partitions: &[i32],
@@ -184,7 +186,8 @@ impl Lookup<'_> {
         Ok(ends)
     }
 
-    /// The high watermark or last stable offset in a fetch response.
+    /// Learns the high watermark or last stable offset from a minimal Fetch, for a read-only
+    /// replica that refuses to give its end in ListOffsets.
     async fn fetched_end(self, partition: i32) -> Result<Offset, Error> {
         let Self { cluster, topic, isolation, .. } = self;
         let what = || format!("finding the end of {topic}-{partition}");
@@ -219,7 +222,8 @@ impl Lookup<'_> {
         let look_up = |query| self.find(partitions, query);
         match start {
             StartAt::Earliest => look_up(OffsetQuery::Earliest).await,
-            // An outdated end would deliver records from before the call.
+            // A read-only replica's end is not accepted here. It may be outdated, and the consumer
+            // would then get records that were written before this call.
             StartAt::Latest => {
                 Self { accepts_read_only: false, ..self }
                     .find(partitions, OffsetQuery::Latest)
@@ -229,7 +233,8 @@ impl Lookup<'_> {
                 let mut offsets = look_up(OffsetQuery::At(time)).await?;
                 if offsets.values().any(|offset| offset.0 < 0) {
                     let ends = self.ends(partitions).await?;
-                    // A record may have arrived between the first look-up and the ends.
+                    // The time is looked up again, because a record that arrived before the ends
+                    // were read would otherwise be skipped.
                     offsets = look_up(OffsetQuery::At(time)).await?;
                     for (partition, offset) in &mut offsets {
                         if offset.0 < 0 {

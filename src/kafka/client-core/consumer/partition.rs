@@ -22,11 +22,12 @@ pub(super) struct Position {
     pub(super) stop_at: Option<Offset>,
     /// The partition's end, as the last fetch reported it.
     pub(super) known_end: Option<Offset>,
+    /// Whether a fetch for this partition is in flight.
     pub(super) fetching: bool,
     /// When a fetch last brought records.
     pub(super) last_served_at: Option<Instant>,
     pub(super) failing_since: Option<Instant>,
-    /// The last offset that was reported as unreadable.
+    /// The offset of the last storage error that was logged, so that retries do not log it again.
     pub(super) warned_offset: Option<Offset>,
 }
 
@@ -51,7 +52,7 @@ impl Position {
         self.stop_at.is_some_and(|end| self.next_to_deliver >= end)
     }
 
-    /// Whether all that is wanted was fetched.
+    /// Whether everything before `stop_at` has been fetched, though perhaps not handed out yet.
     pub(super) fn is_fetched(&self) -> bool {
         self.stop_at.is_some_and(|end| self.fetch_from >= end)
     }

@@ -1,7 +1,7 @@
-//! The look-ups after a fetch that was out of range.
+//! Finds where a consumer continues after a fetch failed with OFFSET_OUT_OF_RANGE.
 //!
-//! The consumer owns them, because a call of `next` may be dropped before they end: a group member
-//! drops it at every heartbeat.
+//! The consumer stores the look-up's future, because a call of `Consumer::next` may be cancelled
+//! before the look-up ends. A group member cancels that call at every heartbeat.
 
 use super::AssignedPartition;
 use super::{ConsumerOptions, offsets};
@@ -48,7 +48,8 @@ async fn look_up(
     if let Error::OffsetOutOfRange { earliest, latest, .. } = &error
         && (*latest == Offset::NONE || (*earliest..=*latest).contains(&refused_offset))
     {
-        // The offset exists, or may exist: the broker that refused it can be a former leader.
+        // The fetch is retried, because the offset is in the log or the log's end is unknown. The
+        // broker that refused it may be a former leader.
         return Ok(ResetOutcome::Retry(error));
     }
     let Some(start) = options.reset else { return Err(error) };

@@ -1,4 +1,4 @@
-//! Finds the last records of partitions.
+//! Finds the offset at which the last N records of a partition begin, for `StartAt::Tail`.
 //!
 //! Markers, aborted transactions and compaction leave offsets without a record, so the records are
 //! counted, in windows from the end backwards.
@@ -32,7 +32,7 @@ pub struct Search {
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Count {
     records: i64,
-    /// The first record after the surplus.
+    /// The offset of the window's first wanted record, which follows `Search::surplus` others.
     first: Option<Offset>,
 }
 
@@ -74,7 +74,7 @@ impl Search {
         }
         self.wanted -= count.records;
         let Range { start, end } = self.window;
-        // Doubling crosses a long gap in few steps.
+        // The window doubles while it yields few records, to cross a long gap in few steps.
         let width = if count.records < self.wanted { 2 * (end.0 - start.0) } else { self.wanted };
         self.window = Offset(start.0 - width.max(self.wanted)).max(self.log_start)..start;
         self.known()

@@ -28,7 +28,8 @@ impl Assignee {
             .map(|membership| (Str::from(membership.member.as_str()), membership.epoch))
     }
 
-    /// Each partition, with the offset at which this member began to own it.
+    /// The topic name, topic id and index of each assigned partition, with the offset at which this
+    /// member was to start reading when it got the partition.
     pub fn partitions(&self) -> Vec<(Arc<str>, TopicId, i32, Offset)> {
         let held = self.0.held.iter().filter_map(|(id, topic)| {
             let partition = id.partition.0;
@@ -63,7 +64,8 @@ impl Assignee {
 
     /// Leaves the group.
     pub fn leave(self) -> BoxFuture<'static, ()> {
-        // Only a commit can make `close` fail, and this member makes none.
+        // The result is ignored, because only a commit can make `close` fail, and this member
+        // commits nothing.
         Box::pin(async { drop(self.0.close().await) })
     }
 }

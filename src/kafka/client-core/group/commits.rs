@@ -1,4 +1,6 @@
-//! Tracks which offsets the application has processed, and which are committed. It does no I/O.
+//! Tracks which offsets the application has processed, and which are committed, for a member of a
+//! consumer group. It does no I/O. A mark is the offset up to which the application has processed a
+//! partition, and so the offset to commit there.
 //!
 //! Invariants:
 //! - One commit is open at a time, so that an older one never overtakes a newer.
@@ -40,6 +42,7 @@ pub(super) struct Commits {
     ended: u64,
     /// The error of the last commit, if it failed.
     outcome: Option<Error>,
+    /// When the next periodic commit is due.
     next_ms: u64,
 }
 
@@ -124,7 +127,7 @@ impl Commits {
     /// Notes that the coordinator has accepted a partition of the commit in flight.
     pub(super) fn on_accepted(&mut self, partition: PartitionId) {
         let Some(mark) = self.in_flight.remove(&partition) else { return };
-        // Further marks may have come meanwhile.
+        // The pending mark stays if the application has moved it since this commit began.
         if self.pending.get(&partition) == Some(&mark) {
             self.pending.remove(&partition);
         }

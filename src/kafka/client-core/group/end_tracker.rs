@@ -27,9 +27,10 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 pub(super) struct EndTracker {
-    /// The end of each partition that has records, and how far the group has read it, as far as
-    /// known.
+    /// The end that each partition had when this member joined, and how far the group has read it,
+    /// as far as known.
     partitions: BTreeMap<AssignedPartition, ReadProgress>,
+    /// When the group's committed offsets were last fetched.
     last_check: Option<Instant>,
     /// When something was last read.
     last_progress: Instant,
@@ -70,7 +71,8 @@ impl EndTracker {
         Ok(Self { partitions, last_check: None, last_progress: Instant::now() })
     }
 
-    /// The offset at which to stop in a partition. It is zero for one that was created since.
+    /// The offset at which to stop in a partition. It is zero for a partition that was created
+    /// after the ends were recorded.
     pub(super) fn end_of(&self, topic_partition: &TopicIdPartition) -> Option<Offset> {
         let progress =
             self.partitions.get(&(topic_partition.topic.clone(), topic_partition.partition));

@@ -1,5 +1,6 @@
 //! The member's side of the consumer protocol (KIP-848), as a state machine: time and responses go
-//! in, heartbeats come out.
+//! in, heartbeats come out. The application holds a partition from when it starts reading it until
+//! it has given it up.
 //!
 //! Invariants:
 //! - One heartbeat is open at a time. After one whose response is lost, the next sends all fields
@@ -100,7 +101,9 @@ pub(super) struct Member {
     reported: Option<Assignment>,
     in_flight: Option<InFlightHeartbeat>,
     interval_ms: u64,
+    /// When the next regular heartbeat is due.
     next_ms: u64,
+    /// No heartbeat is sent before this time, because of a backoff or throttling.
     not_before_ms: u64,
     backoff: Backoff,
     /// Since when heartbeats fail.
@@ -149,8 +152,8 @@ impl Member {
         matches!(self.stage, Stage::Left | Stage::Refused(_)) && self.in_flight.is_none()
     }
 
-    /// Whether a heartbeat is in flight. The coordinator may give away any partition that it does
-    /// not list, so the application must not take on new ones meanwhile.
+    /// Whether a heartbeat is in flight. The coordinator may give away any partition that this
+    /// heartbeat does not list, so the application must not start reading new partitions meanwhile.
     pub(super) fn has_heartbeat_in_flight(&self) -> bool {
         self.in_flight.is_some()
     }
@@ -265,7 +268,8 @@ impl Member {
             (_, code) if code.is_retriable() => self.failed(now_ms, error),
             (Stage::Leaving { is_permanent: true }, _) => self.stage = Stage::Left,
             (Stage::Leaving { is_permanent: false }, _) => self.join_again(),
-            // A join creates the group, unless the name belongs to one of another kind.
+            // A join creates a missing group, so this error means that the name belongs to a group
+            // of another type. That is permanent.
             (Stage::Joining, ErrorCode::GroupIdNotFound) => self.stage = Stage::Refused(error),
             (_, ErrorCode::None) => {
                 self.on_accepted(now_ms, in_flight.reported_partitions, response)
@@ -297,7 +301,8 @@ impl Member {
         }
     }
 
-    /// Notes that the open heartbeat cannot be answered by this cluster at all.
+    /// Stops the member, because the heartbeat in flight failed with an error that no retry can
+    /// cure.
     pub(super) fn refused(&mut self, error: Error) {
         self.in_flight = None;
         self.stage = Stage::Refused(error);

@@ -120,7 +120,8 @@ pub struct GroupConsumer {
     shared: Arc<Shared>,
     /// The partitions that this member holds, with their topics' names.
     held: BTreeMap<PartitionId, Arc<str>>,
-    /// The number of a commit, and the partitions that are released once it has ended.
+    /// The revocation under way: the sequence number of the commit that it waits for (0 for none),
+    /// and the partitions that are released once that commit has ended.
     revocation: Option<(u64, Assignment)>,
     /// Whether the application was told that partitions are about to be revoked.
     has_announced_revocation: bool,
@@ -134,6 +135,7 @@ pub struct GroupConsumer {
     has_lost_progress: bool,
     /// Tracks the group's progress if `exit_at_end` is set.
     ending: Option<EndTracker>,
+    /// How many partitions each topic had when this member joined.
     partition_counts: PartitionCounts,
     /// Dropping it ends the tasks.
     _stop: Trigger,
@@ -158,7 +160,8 @@ async fn await_lookup(start_lookup: &mut Option<StartLookup>) -> Result<Vec<Star
     starts
 }
 
-/// Tells the tasks that the application waits for records, and on drop that it is busy.
+/// Tells the heartbeat task that the application is waiting for records. Dropping it starts the
+/// `poll_interval_ms_max` timer, because the application is busy from then on.
 struct PollGuard(Arc<Shared>);
 
 impl PollGuard {
@@ -520,7 +523,8 @@ impl GroupConsumer {
             let mut state = self.shared.lock();
             state.commits.track(partition, committed.then_some(offset));
             if !committed && self.options.commit_interval_ms.is_some() {
-                // The start is committed, so that the next owner does not begin at a later end.
+                // The start offset is committed even before anything is read. Otherwise the next
+                // owner could reset to a later log end, and skip the records in between.
                 let leader_epoch = LeaderEpoch::NONE;
                 state.commits.mark(
                     partition,
@@ -618,8 +622,8 @@ impl GroupConsumer {
         self.shared.wake_commits.notify_one();
     }
 
-    /// Follows the group as [`Self::next`] does, for an application that can take no records now.
-    /// Returns true in place of [`Next::Revoking`].
+    /// Applies changes of the assignment as [`Self::next`] does, for an application that can take
+    /// no records now. Returns true in place of [`Next::Revoking`].
     pub fn idle(&mut self) -> Result<bool, Error> {
         let _poll_guard = PollGuard::begin(&self.shared);
         self.reconcile()

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 /// The versions of OffsetFetch that take several groups, and name topics instead of using ids.
 const FETCH_BY_NAME: RangeInclusive<i16> = 8..=9;
+/// The versions of OffsetFetch that may be used when the topic ids are known.
 const FETCH: RangeInclusive<i16> = 8..=10;
+/// The last version of OffsetCommit that identifies topics by name.
 const COMMIT_BY_NAME_MAX: i16 = 9;
 
 /// A member as a request names it: id and epoch.
@@ -56,8 +58,8 @@ pub(crate) async fn fetch(
     member: Option<Identity>,
     topic_partitions: Option<&[TopicIdPartition]>,
 ) -> Result<Vec<FetchedOffset>, Error> {
-    // A member that started before a pending offset would process records twice. Observers need
-    // not wait for transactions.
+    // A member waits for offsets that an open transaction is about to commit, because it would
+    // process records twice if it started at the older offset. Other callers need not wait.
     let require_stable = member.is_some();
     fetch_as(coordinator, member, topic_partitions, require_stable).await
 }
@@ -93,7 +95,7 @@ pub(crate) async fn fetch_as(
             });
             let topic_partition = match (requested, topic_partitions) {
                 (Some(topic_partition), _) => topic_partition.clone(),
-                // What was not asked for is not read.
+                // A partition that the request did not name is ignored.
                 (None, Some(_)) => continue,
                 (None, None) => {
                     let topic_id = topic.topic_id;
@@ -126,7 +128,7 @@ pub(crate) async fn fetch_details(
     Ok(response.groups.iter().flat_map(requests::committed_positions).collect())
 }
 
-/// The group's own error, or that of a partition whose offset is held back for a moment.
+/// The group's own error, or that of a partition whose offset is pending in an open transaction.
 fn fetch_error_code(response: &OffsetFetchResponse) -> ErrorCode {
     let Some(group) = response.groups.first() else { return ErrorCode::UnknownServerError };
     let partitions = || group.topics.iter().flat_map(|topic| &topic.partitions);
@@ -163,7 +165,8 @@ fn topics_to_fetch(topic_partitions: &[TopicIdPartition]) -> Vec<OffsetFetchGrou
     topics
 }
 
-/// Builds a commit from outside the group. Each row ends with the metadata to store.
+/// Builds an OffsetCommit request without a member id. Each row has the topic's name and id, the
+/// partition, the offset, the leader epoch and the metadata to store.
 pub fn commit_request<'a>(
     coordinator: &Coordinator,
     rows: impl Iterator<Item = (&'a str, TopicId, i32, Offset, LeaderEpoch, &'a str)>,

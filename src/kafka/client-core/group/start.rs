@@ -34,8 +34,8 @@ pub(super) struct StartPolicy {
 
 /// How many partitions each topic had when a member joined.
 ///
-/// A partition that was created later is read from its start, even with `StartAt::Latest`. Its end
-/// would skip the records written before the group learned of it.
+/// A partition that was created later is read from its start, even with `StartAt::Latest`. Starting
+/// at its end would skip the records written before the group learned of it.
 pub(super) type PartitionCounts = Arc<BTreeMap<TopicId, usize>>;
 
 /// Where to begin in a partition without a committed offset.
@@ -79,7 +79,8 @@ pub(super) async fn find(
                 });
             }
             Ok(None) => uncommitted.push(topic_partition),
-            // The coordinator does not know the topic yet, or any more.
+            // The partition is left out, because the coordinator does not know its topic yet, or
+            // any more. The member looks it up again while it stays assigned.
             Err(_) => {}
         }
     }
@@ -115,7 +116,8 @@ pub(super) fn is_retriable(error: &Error) -> bool {
     is_transient(error) || error.code().is_some_and(|code| stale.contains(&code))
 }
 
-/// Adds the topics' names to the partitions, and refreshes the metadata if it lacks one.
+/// Adds the topics' names to the partitions, and refreshes the metadata if it lacks one of the
+/// topics.
 async fn topic_partitions(
     cluster: &Cluster,
     partitions: &Assignment,

@@ -25,13 +25,13 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Shared {
     state: Mutex<State>,
     started: Instant,
-    /// Wakes the heartbeats.
+    /// Wakes the task that sends heartbeats.
     pub(super) wake_heartbeats: Notify,
-    /// Wakes the commits.
+    /// Wakes the task that sends commits.
     pub(super) wake_commits: Notify,
     /// Wakes the application when it waits for records.
     pub(super) changed: Notify,
-    /// How often marks are committed without being asked for; none for never.
+    /// How often processed offsets are committed automatically. `None` means only on request.
     pub(super) commit_interval_ms: Option<u64>,
 }
 
@@ -116,7 +116,7 @@ pub(super) async fn heartbeats(
     }
 }
 
-/// Commits what is marked, by interval and when asked.
+/// Commits the offsets that the application has processed, periodically and on request.
 pub(super) async fn commits(
     shared: Arc<Shared>,
     coordinator: Arc<Coordinator>,
@@ -176,7 +176,8 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
                 None => continue,
                 Some(code) => {
                     let error = Error::refused(what(), code, None);
-                    // The member's epoch moves on with its next heartbeat.
+                    // A stale member epoch is retried too, because the next heartbeat brings the
+                    // current epoch.
                     if !code.is_retriable() && code != ErrorCode::StaleMemberEpoch {
                         return Err(error);
                     }
@@ -222,7 +223,7 @@ async fn handle_commit_results(
             last_error = Some(code);
         }
     }
-    // What the response left out is requested again, after a while.
+    // Partitions that the response omitted count as timed out, so the caller retries them.
     let is_done = shared.lock().commits.in_flight().is_empty();
     last_error.or_else(|| (!is_done).then_some(ErrorCode::RequestTimedOut))
 }

@@ -41,14 +41,15 @@ pub(super) struct Accumulator {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) topics: HashMap<Arc<str>, TopicQueue>,
-    /// The batches that are neither acknowledged nor failed: each number, with its count of parts.
+    /// The batches that are neither acknowledged nor failed: each batch number, with how many parts
+    /// of it remain. A batch has several parts after it was split for being too large.
     unresolved: BTreeMap<u64, usize>,
     next_batch_number: u64,
     pub(super) closed: bool,
     pub(super) totals: Totals,
     /// The producer id for partitions that have none yet.
     pub(super) identity: Option<Identity>,
-    /// Stays empty without a [`Session`].
+    /// The state of the open transaction. It stays empty without a [`Session`].
     pub(super) transaction: Transaction,
 }
 
@@ -66,6 +67,7 @@ pub(super) struct TopicQueue {
     /// The partition for records without a key. It changes once it has got a batch's worth of
     /// bytes.
     sticky: usize,
+    /// The bytes that have gone to `sticky` since it was chosen.
     sticky_bytes: usize,
 }
 
@@ -77,9 +79,9 @@ pub(super) struct PartitionQueue {
     /// Whether the batch in flight is a retry, so that no other may follow it yet.
     pub(super) is_retry_in_flight: bool,
     pub(super) identity: Option<Identity>,
-    /// The producer id under which the partition last stored a batch. Brokers take any first
-    /// sequence of an id that they do not know, so a second batch could overtake a first that was
-    /// refused (KAFKA-14359).
+    /// The producer id under which the partition last stored a batch. Until it equals `identity`,
+    /// only one batch is sent at a time. Brokers accept any first sequence from an id that they do
+    /// not know, so a second batch could overtake a first that was refused (KAFKA-14359).
     pub(super) last_stored_identity: Option<Identity>,
     pub(super) next_sequence: Sequence,
     /// Size of the newest batch: the next one is likely to become as large.
@@ -143,6 +145,8 @@ impl Accumulator {
         SkipLingerGuard(self)
     }
 
+    /// Adds a record to its partition's open batch. `memory` is the number of buffer bytes that the
+    /// caller has reserved for it.
     pub(super) fn append(&self, record: ProducerRecord, memory: usize) -> Result<Delivery, Error> {
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| SystemClock.now().0);
         let mut guard = self.lock();

@@ -26,14 +26,17 @@ pub(super) struct ProducerSequence {
 
 #[derive(Debug)]
 pub(super) struct Batch {
+    /// The producer numbers its batches in order of creation. The parts of a split share a number.
     pub(super) number: u64,
     /// The index of its first record in the original batch, which is not 0 only after a split.
     pub(super) first_index: u32,
     pub(super) created: Instant,
+    /// Reports the batch's result to the callers that sent its records.
     pub(super) outcome: Arc<Outcome>,
     /// The bytes of the producer's buffer that the batch holds.
     pub(super) memory: usize,
     pub(super) attempts: u32,
+    /// The producer id, epoch and first sequence, once an idempotent producer has assigned them.
     pub(super) stamp: Option<ProducerSequence>,
     pub(super) last_error: Option<String>,
     pub(super) is_transactional: bool,
@@ -45,6 +48,7 @@ pub(super) struct Batch {
 #[derive(Debug)]
 enum Records {
     Open(BatchBuilder),
+    /// The batch takes no more records, and is not encoded yet.
     Closed(BatchBuilder),
     /// The encoded batch, and the stamp that its header has.
     Packed(Bytes, Option<ProducerSequence>),
@@ -143,7 +147,7 @@ impl Batch {
         packed
     }
 
-    /// Two batches of half the records each, with the sequences of the whole.
+    /// Splits the batch into two halves, in which every record keeps its sequence number.
     ///
     /// # Errors Returns the batch with the error to report if it has only one record.
     pub(super) fn split(mut self) -> Result<(Self, Self), Box<(Self, Error)>> {
@@ -167,6 +171,7 @@ impl Batch {
         Ok((first, second))
     }
 
+    /// Builds one half of a split. `skip` is how many of this batch's records precede `records`.
     fn part(&self, header: &BatchHeader, records: &[Record], skip: u32, memory: usize) -> Self {
         let mut builder = BatchBuilder::new(self.compression);
         for record in records {

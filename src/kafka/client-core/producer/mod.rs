@@ -36,7 +36,7 @@ const CLIENT_BUFFER_BYTES_DEFAULT: usize = 32 * 1024 * 1024;
 /// Settings of a producer.
 #[derive(Debug, Clone)]
 pub struct ProducerOptions {
-    /// Who must have a record.
+    /// Which replicas must have a record before the broker acknowledges it.
     pub acks: Acks,
     /// Whether each record is stored once. Needs `acks=all`, and at most five open requests.
     pub idempotence: bool,
@@ -228,7 +228,7 @@ impl Drop for Producer {
     fn drop(&mut self) {
         self.accumulator.close();
         if self.accumulator.session.is_some() {
-            // Nobody can commit these records any more.
+            // The transaction's unsent records are dropped, because nobody can commit them now.
             self.accumulator.fail_transaction(Error::Closed);
         }
     }

@@ -10,7 +10,8 @@ use tokio::sync::Notify;
 pub struct Acknowledged {
     /// The partition.
     pub partition: i32,
-    /// The offset; [`Offset::NONE`] with `acks=0`, and where a broker no longer knows it.
+    /// The offset; [`Offset::NONE`] with `acks=0`, and for a retried batch that the broker reports
+    /// as a duplicate without its offset.
     pub offset: Offset,
     /// The leader's timestamp, if the topic uses `LogAppendTime`.
     pub append_time: Option<TimestampMs>,
@@ -31,7 +32,7 @@ impl Delivery {
     /// Why it was given up.
     pub async fn wait(&self) -> Result<Acknowledged, Error> {
         loop {
-            // Registered before looking, so that no wake-up is missed.
+            // The waiter is registered before the outcome is checked, so that no wake-up is missed.
             let woken = self.outcome.woken.notified();
             if let Some(result) = self.now() {
                 return result;
@@ -57,13 +58,15 @@ impl Delivery {
     }
 }
 
-/// Shared by the deliveries of one batch. A batch that was split is done in parts.
+/// The result of one batch, which the `Delivery` handles of its records share. A batch that was
+/// split for being too large gets a separate result for each part.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     parts: Mutex<Vec<Part>>,
     woken: Notify,
 }
 
+/// The result for `count` records of the original batch, from index `first` on.
 #[derive(Debug)]
 struct Part {
     first: u32,

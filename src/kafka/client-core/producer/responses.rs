@@ -155,11 +155,13 @@ impl Sender {
     }
 }
 
-/// The broker did not store the batch, because its sequence does not follow the last one there.
+/// Queues a batch again that the broker did not store, because its sequence does not follow the
+/// last one there.
 ///
-/// While an earlier batch of the partition is open, that one is the reason: the batch goes again
-/// after it. Otherwise the sequence will never fit (an earlier batch was given up, or the broker
-/// lost what it knew), and since nothing is stored under it, a new producer id is safe.
+/// If an earlier batch of the partition is still waiting or in flight, that explains the gap, and
+/// this batch is resent after it. Otherwise the sequence will never fit (an earlier batch was given
+/// up, or the broker lost what it knew), so the batch is resent under a new producer id. That
+/// cannot duplicate it, because it was not stored.
 fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: Batch) {
     let old = batch.stamp.map(|stamp| stamp.identity);
     let Some(queue) = partition_queue(state, topic, partition) else { return };

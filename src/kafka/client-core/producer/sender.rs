@@ -58,10 +58,13 @@ enum Event {
 struct SendPlan {
     requests: BTreeMap<NodeId, Request>,
     connect: HashSet<NodeId>,
+    /// Whether a partition with a batch to send has no known leader.
     leaderless: bool,
+    /// Whether a batch is waiting for a new producer id.
     identity_wanted: bool,
     /// Partitions that have to join the transaction before they are written to.
     register: Partitions,
+    /// The earliest time at which another pass is needed.
     wake: Option<Instant>,
 }
 
@@ -163,7 +166,8 @@ impl Sender {
     ) -> bool {
         let Some(session) = &self.accumulator.session else { return true };
         if let Some(error) = state.transaction.failure.clone() {
-            // The abort waits for these batches, and so cannot overtake a registration.
+            // The batches are failed only once no AddPartitionsToTxn is in flight. The abort waits
+            // for these batches, so it cannot overtake that request.
             if !self.registering
                 && let Some(queue) = partition_queue(state, topic, partition)
             {
@@ -224,7 +228,8 @@ impl Sender {
         let Some(node) = leader else {
             plan.leaderless = true;
             if !self.refreshing {
-                // Nothing else may wake the loop before the batch expires.
+                // The loop wakes when the next metadata refresh is allowed. Otherwise it might
+                // sleep until the batch expires.
                 plan.wake_at(self.refresh_not_before);
             }
             return;
@@ -234,7 +239,8 @@ impl Sender {
         }
         let is_retry = front.attempts > 0;
         if options.idempotence && front.stamp.is_none() {
-            // All partitions of a transaction use its epoch.
+            // A partition normally keeps the producer id that it has used so far. In a transaction,
+            // every partition uses the transaction's id and epoch instead.
             let partition_identity = queue.identity.filter(|_| self.accumulator.session.is_none());
             let Some(identity) = partition_identity.or(shared_identity) else {
                 plan.identity_wanted = true;
@@ -250,7 +256,8 @@ impl Sender {
         batch.close();
         queue.in_flight.insert(batch.order());
         queue.is_retry_in_flight = is_retry;
-        // The request is created only now, because an empty one would count as progress.
+        // The request is created only now, because `run` plans again without waiting whenever the
+        // plan has a request, even an empty one.
         let request = plan.requests.entry(node).or_default();
         request.bytes += batch.bytes();
         request.sent.push(InFlightBatch {
@@ -523,7 +530,8 @@ async fn init_producer_id(cluster: Arc<Cluster>) -> Result<Identity, Error> {
             Ok(response) => {
                 Error::refused("a producer id was asked for", response.error_code, None)
             }
-            // A node without a quorum closes the connection, which a slow election can cause too.
+            // A disconnect is reported as an unavailable coordinator, and retried. A node without a
+            // quorum closes the connection, and that may be only a slow election.
             Err(Error::Disconnected { .. }) => Error::refused(
                 "a producer id was asked for",
                 ErrorCode::CoordinatorNotAvailable,

@@ -160,7 +160,8 @@ impl TransactionalProducer {
             return Ok(());
         }
         self.is_started = true;
-        // If this future is dropped, the transaction must not commit without its offsets.
+        // The phase is `Failed` during the call, so that the transaction cannot commit without its
+        // offsets if this future is dropped.
         self.phase = Phase::Failed(self.session.error("sending offsets was cancelled"));
         match self.session.commit_offsets(self.identity, offsets).await {
             Ok(()) => {
@@ -240,8 +241,8 @@ impl TransactionalProducer {
         self.producer.totals()
     }
 
-    /// Makes a partition refuse this producer's earlier epochs, by the marker of an empty
-    /// transaction. Needs protocol version 1.
+    /// Makes a partition refuse this producer's earlier epochs. It commits an empty transaction
+    /// there, whose marker tells the partition the current epoch. Needs protocol version 1.
     pub(crate) async fn fence_partition(
         &mut self,
         topic: &str,
@@ -254,7 +255,8 @@ impl TransactionalProducer {
             return Err(self.fail(error).await);
         }
         self.commit().await?;
-        // The coordinator grants a new epoch only once the marker is written.
+        // Raising the epoch waits for the marker, because the coordinator grants a new epoch only
+        // once the marker is written.
         self.raise_epoch().await
     }
 
@@ -282,7 +284,8 @@ impl TransactionalProducer {
 
     async fn fail(&mut self, error: Error) -> TransactionError {
         self.phase = Phase::Failed(error.clone());
-        // Brokers use the same codes for a timeout and for fencing. Only recovery tells them apart.
+        // Brokers use the same codes for a timed-out transaction and for a fenced producer. The
+        // rollback tells them apart, because only a fenced producer is refused a new epoch.
         if is_epoch_rejected(&error)
             && let Err(fenced @ TransactionError::Fenced(_)) = self.roll_back().await
         {
@@ -305,7 +308,8 @@ impl TransactionalProducer {
         match self.session.end(self.identity, false, &mut false).await {
             Ok(identity) => self.identity = identity,
             Err(error) if error.is_retriable() => return Err(TransactionError::Retriable(error)),
-            // The coordinator aborted it already, or never heard of it.
+            // The coordinator has already aborted the transaction, or never heard of it, so the
+            // producer continues under a new epoch.
             Err(_) => self.raise_epoch().await?,
         }
         self.is_started = false;
