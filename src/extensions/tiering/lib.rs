@@ -6,6 +6,10 @@
 //! manifest, commit its pointer, write a head, and only then delete what is no longer needed,
 //! locally or in the bucket.
 //!
+//! Another *copy* of the cluster, such as one started from cloned disks, may use the same bucket.
+//! The bucket is *ahead* if it has writes that this cluster's metadata lacks. A *dispute* is an
+//! object with which a copy that may not write asks the other to delete nothing.
+//!
 //! [`start`] is the entry point.
 //!
 //! Invariants:

@@ -1,4 +1,8 @@
-//! Bounds of tiered storage.
+//! Size, concurrency and time limits of tiered storage.
+//!
+//! The *claim* is a random number in the bucket that marks one copy of the cluster as its writer. A
+//! *restore point* is a state of the cluster that is saved in the bucket. One node, the *keeper*,
+//! coordinates it, and it includes *snapshots*: uploaded copies of records that tiering lacks.
 
 const MIB: u64 = 1024 * 1024;
 
@@ -14,7 +18,7 @@ pub(crate) const BLOCK_BYTES: u64 = 4 * MIB;
 /// Bytes that an upload reads from the log at a time.
 pub(crate) const READ_BYTES: u64 = MIB;
 
-/// The most partitions of a node that change their tier at once.
+/// The most partitions of a node that upload or expire remote records at once.
 pub(crate) const ROUNDS_MAX: usize = 64;
 
 /// How long the store's client retries a request.
@@ -29,10 +33,11 @@ pub(crate) const BACKOFF_MS_MAX: u64 = 5_000;
 /// The delay from an election, a failure or a topic's deletion to the sweep for orphaned objects.
 pub(crate) const EARLY_SWEEP_MS: u64 = 60_000;
 
-/// How long a reading of the claim permits writes to the bucket.
+/// How long a node may write to the bucket after it has read the claim, before it reads it again.
 pub(crate) const CLAIM_CHECK_MS: u64 = 2_000;
 
-/// A node replaces a claim of this age before it writes, which fences the copies made since.
+/// Before a write, a node replaces a claim that has reached this age. That fences any copy of the
+/// cluster that was made while the old claim was current.
 pub(crate) const CLAIM_RENEW_MS: u64 = 60_000;
 
 /// How long a stopping node waits for its uploads, in all.

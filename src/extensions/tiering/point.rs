@@ -1,6 +1,10 @@
 //! A leader's part in a restore point: it reports its offsets, and then uploads the records up to
 //! them (decision 082). The messages travel between nodes, so the order of their fields must not
 //! change.
+//!
+//! A *restore point* (or *point*) is a state of the cluster that is saved in the bucket. One node,
+//! the *keeper*, coordinates it. A partition's *cut* is its offsets in the point. Its *tier* is
+//! what tiering has uploaded, and a *snapshot* is an uploaded copy of records that the tier lacks.
 
 use super::change::PartitionTier;
 use super::jobs::{Outcome, UploadResult, UploadStarted};
@@ -19,7 +23,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a call waits for a restore point's uploads before it has to be repeated.
+/// How long `RestorePoints::save` waits for the uploads. After that, the keeper has to call again.
 const POINT_POLL_MS: u64 = 1_500;
 /// How long a restore point waits for open transactions to end, before it copies their records.
 const OPEN_TRANSACTION_WAIT_MS: u64 = 500;
@@ -43,18 +47,22 @@ pub struct UploadOrder {
     /// The partition, in the epoch in which the receiver leads it.
     pub led: LedPartition,
     pub cut: OffsetSnapshot,
+    /// The partition's snapshot in the previous restore point.
     pub previous: Option<Snapshot>,
 }
 
 /// How a partition's records get into a restore point.
 #[derive(Clone, Copy, PartialEq)]
 enum SaveMode {
+    /// The topic is not tiered, so its records are copied to a snapshot.
     Snapshot,
+    /// The topic is tiered, so the point waits for the regular uploads to reach the cut.
     Tier,
     /// The topic's configs delay or stop uploads, so a point does not wait for its records.
     Delayed,
 }
 
+/// Looks up the partition, and how a restore point saves its records.
 fn find(
     tiering: &Tiering,
     led_partition: LedPartition,
@@ -75,6 +83,7 @@ fn find(
     Ok((partition, mode))
 }
 
+/// Formats `error` with the partition's name in front.
 fn explain(tiering: &Tiering, led_partition: LedPartition, error: &Error) -> String {
     let image = tiering.metadata.image();
     let name = image
@@ -176,10 +185,13 @@ impl RestorePoints {
 /// What the uploads of one point share.
 struct PointSaver {
     tiering: Arc<Tiering>,
+    /// Limits how many partitions are copied at once.
     snapshots: Semaphore,
+    /// Makes topics take turns for the permits of `snapshots`.
     turns: FairQueue,
     /// The deadline for open transactions to end, after which their records are copied.
     transaction_deadline: Instant,
+    /// How often a snapshot's objects are checked for losses.
     sweep_ms: u64,
 }
 
@@ -252,7 +264,8 @@ async fn copy(
             if follows_loss {
                 purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
-            // The previous snapshot is set first, because a corrupt range may fail the copy.
+            // The partition learns of its previous snapshot before the new one is taken, because a
+            // corrupt range of the log may make taking the new one fail.
             partition.restore_point.set_snapshot(
                 led_partition.epoch,
                 tier.home.cluster,
@@ -309,6 +322,7 @@ async fn copy(
     }
 }
 
+/// Asks the partition's task to upload the records below `end`. Returns whether they are uploaded.
 fn flush(tiering: &Tiering, led_partition: LedPartition, end: Offset) -> Result<bool, Error> {
     let flushed = tiering
         .leaders
@@ -318,8 +332,8 @@ fn flush(tiering: &Tiering, led_partition: LedPartition, end: Offset) -> Result<
     Ok(flushed.unwrap_or(Ok(false)).map_err(purlin_remote::Error::Unavailable)?)
 }
 
-/// Waits until the tier reaches `end`. Returns the log start then: what was deleted meanwhile may
-/// never have been uploaded.
+/// Waits until the tier reaches `end`. Returns the log start at that time, because records that
+/// were deleted during the wait may never have been uploaded.
 async fn uploaded(
     tiering: &Tiering,
     led_partition: LedPartition,

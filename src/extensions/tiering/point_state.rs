@@ -1,4 +1,8 @@
 //! What a node remembers of the restore point that is being taken, and of its latest snapshots.
+//!
+//! A *restore point* (or *point*) is a state of the cluster that is saved in the bucket. To take
+//! one, a coordinating node polls the leaders' offsets, and then has them upload the records. A
+//! *snapshot* is an uploaded copy of a partition's records that tiering does not cover.
 
 use super::jobs::{Jobs, Outcome};
 use crate::limits::{FLUSH_MS_MAX, POINT_ABANDONED_MS};
@@ -25,6 +29,7 @@ pub struct LedPartition {
 #[derive(Debug, Default)]
 pub struct RestorePoints {
     pub(crate) current: Mutex<Option<CurrentPoint>>,
+    /// The upload tasks of restore points, one for each topic.
     pub(crate) jobs: Jobs,
     pub(crate) snapshots: Mutex<BTreeMap<LedPartition, CheckedSnapshot>>,
     /// How many points were requested on this node.
@@ -46,13 +51,14 @@ pub(crate) struct CurrentPoint {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CheckedSnapshot {
     pub(crate) saved: Saved,
+    /// When the snapshot's objects were last known to exist in the bucket.
     pub(crate) checked: Instant,
     pub(crate) is_corrupt: bool,
 }
 
 impl RestorePoints {
-    /// The topic that an error of [`Self::poll_offsets`] or [`Self::save`] names. Their released RPCs carry
-    /// only the text.
+    /// Parses the topic's name out of an error of [`Self::poll_offsets`] or [`Self::save`]. Their
+    /// RPCs carry only the error's text, and that format is already released.
     pub fn topic_at_fault(error: &str) -> Option<&str> {
         let (topic, index) = error.split_once(": ")?.0.rsplit_once('-')?;
         index.parse::<u32>().is_ok().then_some(topic)
@@ -79,7 +85,8 @@ impl RestorePoints {
         self.served.send_replace((request_count, is_taken));
     }
 
-    /// Forgets an abandoned point, and former leaderships.
+    /// Forgets the current point if its coordinator has stopped asking for it, and the snapshots of
+    /// partitions that this node no longer leads in the same epoch.
     pub(super) fn maintain(&self, image: &Image, node: NodeId) {
         self.end_if(|current| {
             current.requested_at.elapsed() > Duration::from_millis(POINT_ABANDONED_MS)
@@ -105,7 +112,8 @@ impl RestorePoints {
             .and_modify(|snapshot| snapshot.is_corrupt = true);
     }
 
-    /// What is known of a snapshot, unless it is due for a check.
+    /// Returns the partition's latest snapshot, unless it is corrupt, or its objects were last
+    /// checked at least `interval_ms` ago.
     pub(crate) fn checked(
         &self,
         led_partition: LedPartition,
@@ -132,7 +140,8 @@ impl RestorePoints {
         self.jobs.running(point)
     }
 
-    /// Lets the uploads of a topic outlast their point. Returns `None` until they end.
+    /// Keeps a topic's uploads running even after `point` has ended, and returns their outcome.
+    /// Returns `None` while they still run.
     pub fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
         self.jobs.follow(point, topic)
     }

@@ -1,4 +1,8 @@
 //! Decides when a leader uploads and which blocks expire. It does no I/O.
+//!
+//! Tiered storage uploads records as *objects*, which consist of *blocks*, the unit of expiry. A
+//! *restore point* is a state of the cluster that one node, the *keeper*, periodically has the
+//! leaders save in the bucket.
 
 use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
 use purlin_base::env::clock::Clock;
@@ -21,6 +25,7 @@ pub(super) struct Upload {
 }
 
 impl Upload {
+    /// An upload of all of `offsets`, which leaves no remainder for later.
     pub(super) fn whole(offsets: Range<Offset>, bytes: u64, local: &LocalLog) -> Self {
         // Retention deletes whole blocks, and should be no coarser than with segments.
         let block_bytes = BLOCK_BYTES.min(local.segment_bytes).max(1);
@@ -54,6 +59,8 @@ impl Default for Schedule {
 }
 
 impl Schedule {
+    /// Returns the upload that should start now, if any. The bucket has the records below
+    /// `uploaded`.
     pub(super) fn due(
         &mut self,
         local: &LocalLog,
@@ -90,13 +97,15 @@ impl Schedule {
     }
 }
 
-/// Retention over both tiers.
+/// Retention over a partition's local and remote records together.
 #[derive(Debug, Clone)]
 pub(super) struct ExpiryPolicy {
     pub(super) log_start: Offset,
     pub(super) limit: Retention,
+    /// The pauses of retention, which postpone the time from which a record's age counts.
     pub(super) pauses: PartitionPauses,
-    /// Retention keeps records from this offset on: dead letters, or what a mirror's source has.
+    /// Retention must keep the records from this offset on, because they are dead letters that are
+    /// still needed, or because the topic is a mirror whose source still has them.
     pub(super) held_from: Offset,
     /// The time, or `None` while this node's clock disagrees with the others.
     pub(super) now: Option<TimestampMs>,
@@ -105,7 +114,8 @@ pub(super) struct ExpiryPolicy {
 }
 
 impl ExpiryPolicy {
-    /// Whether the first block of a tier of `remote_bytes` has expired.
+    /// Whether `first`, the oldest block of a partition with `remote_bytes` in the bucket, has
+    /// expired.
     pub(super) fn has_expired_block(&self, first: &Entry, remote_bytes: u64) -> bool {
         let aged_from = self.pauses.aged_from(first.start.max(self.log_start), first.newest);
         let age_ms = self.now.map(|now| now.since(aged_from).0);

@@ -1,21 +1,25 @@
 //! A node's evidence that the bucket is not ahead of its metadata, and the uses that need it.
+//!
+//! The bucket is *ahead* if another copy of the cluster has written to it. To detect that, a node
+//! commits a random number, the *claim*, writes it to the bucket, and reads it back before it acts.
 
 use purlin_base::types::TopicId;
 use purlin_metadata::Image;
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// When this node last made a claim, and when it last checked the claim in the bucket.
 #[derive(Debug)]
 pub(crate) struct ClaimProof {
     pub(crate) claimed_at: Instant,
-    /// The metadata before that claim.
+    /// The metadata as it was before the claim of `claimed_at`.
     pub(crate) image: Arc<Image>,
     pub(crate) checked_at: Instant,
     /// The last failed request. Callers that waited for it get the same error.
     pub(crate) failure: Option<(Instant, purlin_remote::Error)>,
 }
 
-/// What is about to happen under a prefix.
+/// What the caller of a claim check is about to do under a cluster's prefix in the bucket.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AccessIntent {
     Read,
@@ -25,6 +29,7 @@ pub(super) enum AccessIntent {
     /// Local records will be evicted. The claim is always read anew, because the last uploads may
     /// have gone to an empty mount point.
     Evict,
+    /// Objects will be written or deleted. The topic is `None` if they belong to no topic.
     Write(Option<TopicId>),
     /// The caller only checks whether another copy has taken the bucket.
     Watch,

@@ -11,17 +11,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A metadata change that tiering proposes.
 #[derive(Debug)]
 pub enum Proposal {
+    /// Advances partitions' log bounds, such as the log start or the pointer to the uploaded
+    /// records.
     Bounds(AdvanceBounds),
+    /// Changes what the metadata records about the bucket.
     Bucket(Change),
 }
 
-/// The part of [`purlin_metadata::Handle`] that tiering uses, and what else a simulation replaces.
+/// The part of [`purlin_metadata::Handle`] that tiering uses. A simulation also replaces the random
+/// ids and the bucket through this trait.
 pub trait Quorum: std::fmt::Debug + Send + Sync {
     fn image(&self) -> Arc<Image>;
 
-    /// Waits for more than `applied` entries, or until the time is up.
+    /// Waits until this node has applied more than `applied` metadata entries, for at most
+    /// `within`.
     fn changed(&self, applied: u64, within: Duration) -> BoxFuture<'_, bool>;
 
     /// Succeeds once the proposal is applied on this node.

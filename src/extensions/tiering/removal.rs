@@ -1,5 +1,9 @@
 //! A leader's part in putting records into the bucket before they are deleted. The messages travel
 //! between nodes, so the order of their fields and variants must not change.
+//!
+//! This lets an operator undo the deletion of a topic or of records during a *grace period*.
+//! Records that tiering does not upload are saved by a *restore point* (or *point*), a state of the
+//! cluster in the bucket. A *receipt* notes whether the deleted records had reached the bucket.
 
 use super::{Error, Tiering};
 use purlin_base::types::{Offset, PartitionId};
@@ -29,8 +33,9 @@ impl Tiering {
         self.settings(image).url.is_some()
     }
 
-    /// Starts the upload unless it runs. If the topic is to be deleted, the partition refuses
-    /// writes for `closed_ms`. May wait for the disk.
+    /// Starts to upload the records that `removal` will delete, unless that upload already runs. If
+    /// the whole topic is to be deleted, the partition refuses writes for `closed_ms`. May wait for
+    /// the disk.
     pub fn prepare_removal(&self, removal: Removal, closed_ms: u32) -> SaveProgress {
         self.prepare_as_leader(removal, closed_ms)
             .unwrap_or(SaveProgress::Blocked(UnsavedCause::NoLeader))
@@ -55,7 +60,8 @@ impl Tiering {
         let offsets = partition.in_epoch(epoch).offsets().ok()?;
         let is_committed = topic.bounds(index).pointer().is_some_and(|pointer| pointer.end >= end);
         let is_deleted = end <= offsets.log_start;
-        // A partition that only loses records can write its head later.
+        // If only records are deleted, a committed upload is enough. The partition remains, so it
+        // can write its head (the object that tells a restore what is uploaded) later.
         if end == Offset::ZERO || (upto.is_some() && (is_deleted || is_committed)) {
             return Some(SaveProgress::Done);
         }
@@ -80,7 +86,9 @@ impl Tiering {
             } else if stable == end {
                 SaveProgress::Done
             } else if config.copy_lag.is_some() {
-                // Restore points copy nothing of a topic with a copy lag.
+                // An open transaction keeps the rest from being uploaded. A restore point cannot
+                // help, because it copies nothing of a topic whose config delays uploads
+                // (`copy_lag`).
                 SaveProgress::Blocked(UnsavedCause::OpenTransaction)
             } else {
                 SaveProgress::NeedsPoint(end)

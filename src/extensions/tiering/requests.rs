@@ -1,4 +1,4 @@
-//! Serves the requests of clients that the broker hands to tiering.
+//! Implements `TieredStorage`, through which the broker's request handlers use tiered storage.
 
 use super::{Error, Tiering, fence};
 use futures::future::BoxFuture;

@@ -1,4 +1,8 @@
 //! The state that the tasks of tiering share on one node.
+//!
+//! A partition's *tier* is its records in the bucket. A cluster *holds* the bucket while the
+//! *claim*, a random number stored there, is its own. If another copy of the cluster has written to
+//! the bucket, the bucket is *ahead*, and this node is *fenced*: it may not upload or delete.
 
 use crate::competitors::CompetingClusters;
 use crate::limits::{CHECK_INTERVAL_MS, OBJECT_BYTES, ROUNDS_MAX};
@@ -26,13 +30,16 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BucketAccess {
     pub(crate) url: Option<String>,
+    /// The client for the bucket, once it is opened.
     pub(crate) link: Option<Store>,
     /// Whether this cluster is known to hold the bucket, and no other copy of it.
     pub(crate) is_claim_verified: bool,
     pub(crate) claim_read_error: Option<String>,
+    /// Why this node is fenced, if it is.
     pub(crate) fenced: Option<String>,
     /// Why the objects of deleted topics cannot be removed.
     pub(crate) cleanup_error: Option<String>,
+    /// Why this node cannot use the bucket, unless the reason is that it is fenced.
     pub(crate) problem: Option<String>,
 }
 
@@ -43,14 +50,17 @@ pub struct Tiering {
     pub(crate) metadata: Arc<dyn Quorum>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) access: Mutex<BucketAccess>,
+    /// The task of each tiered partition that this node leads.
     pub(crate) leaders: Mutex<BTreeMap<PartitionId, handle::Handle>>,
     pub(crate) commits: commit::CommitBatcher,
     /// This node's evidence that the bucket is not ahead.
     pub(crate) proof: tokio::sync::Mutex<Option<ClaimProof>>,
+    /// What is known of other copies of this cluster that need the same bucket.
     pub(crate) competitors: CompetingClusters,
     pub(crate) points: RestorePoints,
     /// Limits how many partitions change their tier at once. One such change is a round.
     pub(crate) rounds: Semaphore,
+    /// Makes topics take turns for the permits of `rounds`.
     pub(crate) round_queue: turns::FairQueue,
     /// Makes topics take turns for the upload quota and the upload memory.
     pub(crate) object_queue: turns::FairQueue,
@@ -85,7 +95,7 @@ impl Tiering {
         })
     }
 
-    /// The held bytes and the limit of each pool.
+    /// The bytes in use and the limit of each of tiering's memory pools.
     pub fn memory(&self) -> [(Pool, usize, usize); 2] {
         let cache_bytes_max = self.settings(&self.metadata.image()).cache_bytes;
         [
@@ -112,6 +122,7 @@ impl Tiering {
         self.remote.link().map(|(_, runtime)| runtime)
     }
 
+    /// Returns the client for the bucket, or the reason why this node may not write there now.
     pub(crate) fn store(&self) -> Result<Store, Error> {
         let access = self.access.lock();
         let store = access.link.clone().filter(|_| access.is_claim_verified);
@@ -151,8 +162,9 @@ impl Tiering {
         self.metadata.commit(Proposal::Bucket(change)).await.map_err(Error::Metadata)
     }
 
-    /// Uploads the stable records of the led partitions, except where that fails. The caller bounds
-    /// the wait.
+    /// Uploads the records below the last stable offset of each partition that this node leads. It
+    /// does not wait for partitions whose uploads fail. It has no timeout, so the caller must set
+    /// one.
     pub async fn flush(&self) {
         self.leaders.lock().values().for_each(handle::Handle::flush);
         while self.store().is_ok() && self.leaders.lock().values().any(handle::Handle::is_flushing)
@@ -196,8 +208,9 @@ impl Tiering {
         }
     }
 
-    /// Proposes bounds in one entry, and applies the outcome to the partition. The controller skips
-    /// those of a deposed leader, so the caller has to check the result.
+    /// Proposes new log bounds in one metadata entry, and applies the committed bounds to the
+    /// partition. The controller ignores the bounds of a deposed leader, so the caller has to check
+    /// the result.
     pub(super) async fn commit(
         &self,
         partition: &Arc<Partition>,

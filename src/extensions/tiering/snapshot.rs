@@ -1,5 +1,9 @@
 //! Copies a partition's local records for a restore point, adding to its last snapshot if it can.
 //!
+//! A *restore point* is a state of the cluster that is saved in the bucket. A *snapshot* is its
+//! copy of records that tiering does not upload. A *marker* is a transaction's commit or abort
+//! marker.
+//!
 //! Invariant: a snapshot that has a record also has the tombstone or marker that follows it.
 
 use super::Error;
@@ -51,7 +55,8 @@ pub(super) async fn take(
         )
         .await
         {
-            // The cleaner may have got further meanwhile.
+            // The check is repeated, because the log cleaner may have removed a tombstone or marker
+            // during the upload.
             Ok(extended) if can_extend(tier, &previous, start..offsets.end)? => {
                 return Ok(Some(extended));
             }
@@ -71,7 +76,8 @@ pub(super) async fn take(
     if expiries() == before { Ok(Some(snapshot)) } else { Err(Error::Superseded) }
 }
 
-/// Whether a log with these offsets ends before the snapshot does, or has other records there.
+/// Whether the log has lost records of the snapshot: `offsets` ends before the snapshot does, or
+/// the leader epochs show that the log has other records at the snapshot's offsets.
 pub(super) fn has_lost(
     tier: &PartitionTier<'_>,
     Snapshot { pointer, .. }: &Snapshot,
@@ -100,7 +106,8 @@ fn can_extend(
 fn should_replace(tier: &PartitionTier<'_>, previous: &Snapshot, log_bytes: u64) -> bool {
     let pointer = &previous.pointer;
     let age_ms = tier.tiering.host.clock.now().since(previous.begun).0;
-    // What the log still has of the snapshot's offsets. Later records must not hide a deletion.
+    // `kept_bytes` is the size of what the log still has at the snapshot's offsets. Later records
+    // are subtracted, so that their bytes do not hide a deletion.
     let later = spawn::in_place(|| tier.partition.uploads(tier.epoch).local_tail(pointer.end));
     let kept_bytes = log_bytes.saturating_sub(later.map_or(0, |rest| rest.1));
     pointer.manifest.generation >= SNAPSHOT_GENERATIONS_MAX
@@ -131,6 +138,7 @@ async fn extend(
     Ok(new_snapshot)
 }
 
+/// Uploads the records from the end of `manifest` up to `end`, and stores the extended manifest.
 async fn add(
     tier: &PartitionTier<'_>,
     manifest: Manifest,

@@ -1,5 +1,9 @@
 //! The state of tiering on a node, as findings and metrics.
 //!
+//! A *finding* is a problem that the health report shows. The *claim* is a random number in the
+//! bucket that marks one copy of the cluster as its writer, and the *keeper* is the node that
+//! watches it.
+//!
 //! No finding makes a node unready, because local writes and reads go on.
 
 use purlin_admin_api::findings::{self as codes, listing};
@@ -18,7 +22,8 @@ pub struct Status {
     pub url: Option<String>,
     /// Why this node cannot use the bucket.
     pub problem: Option<String>,
-    /// What shows that the bucket is ahead of the metadata.
+    /// The evidence that another copy of the cluster has written to the bucket. While it is set,
+    /// this node uploads and deletes nothing.
     pub fenced: Option<String>,
     /// Another copy of the cluster needs the bucket that this one holds.
     pub is_disputed: bool,
@@ -48,7 +53,8 @@ pub struct PartitionStatus {
 impl Status {
     /// The findings about the bucket, and about the uploads of the partitions that this node leads.
     pub fn findings(&self) -> Vec<Finding> {
-        // An idle cluster has no upload that would report an unusable bucket.
+        // A failed read of the claim is reported only if no partition reports a problem. It matters
+        // in an idle cluster, where no failing upload would reveal an unusable bucket.
         let has_no_partition_problem =
             self.partitions.iter().all(|partition| partition.problem.is_none());
         let claim_read_error =
@@ -196,7 +202,7 @@ impl Status {
     }
 }
 
-/// Names the setting where a bucket's error suggests instance credentials.
+/// If the error text `cause` advises allowing instance credentials, adds the setting that does so.
 pub fn name_credentials_setting(cause: &str) -> String {
     let advice = "allow instance credentials";
     cause.replace(advice, &format!("{advice} with {REMOTE_INSTANCE_CREDENTIALS}=true"))

@@ -1,4 +1,10 @@
 //! Connects to the bucket, and keeps one task for each tiered partition that this node leads.
+//!
+//! A cluster writes under its own *prefix* in the bucket. Before a node writes, it must find the
+//! *marker*, an object that shows that all nodes reach the same bucket, and verify the *claim*, a
+//! random number that marks this cluster as the writer. If another copy of the cluster has written
+//! there, the node is *fenced*. It then writes only a *dispute*, which asks that copy to delete
+//! nothing.
 
 use super::handle::TaskSettings;
 use super::service::BucketAccess;
@@ -185,6 +191,7 @@ impl Tiering {
         Ok(())
     }
 
+    /// The settings of each partition that needs a tiering task on this node.
     fn task_settings(
         &self,
         image: &Image,
@@ -216,6 +223,7 @@ impl Tiering {
         wanted_tasks
     }
 
+    /// Opens the bucket, and verifies the claim again whenever it becomes invalid. Never returns.
     async fn connect(self: Arc<Self>, url: String, instance_credentials: bool) {
         let retry_timeout = Duration::from_millis(RETRY_MS);
         let options = ConnectOptions { instance_credentials, retry_timeout };
@@ -276,9 +284,11 @@ impl Tiering {
                     self.stay_fenced(store, &before, held_prefix == Some(prefix)).await;
                     pause_ms = CHECK_INTERVAL_MS / 5;
                 }
-                // Health reports a missing quorum separately.
+                // The attempt is repeated without recording a problem, because the health report
+                // shows a missing metadata quorum separately.
                 Err(Error::Metadata(_) | Error::Superseded) => {}
-                // The controller may be about to write the marker.
+                // A missing marker is not reported at first, because the controller may be about to
+                // write it.
                 Err(Error::Refused(_)) if pause_ms < BACKOFF_MS_MAX => {}
                 Err(error) => self.set_problem(Some(error.to_string())),
             }
@@ -288,7 +298,8 @@ impl Tiering {
     }
 
     /// Keeps a dispute in the bucket, until it is time to compare the bucket with the metadata
-    /// again.
+    /// again. `lost_bucket_while_running` is true if this process could write under the same prefix
+    /// earlier.
     async fn stay_fenced(&self, store: &Store, before: &Image, lost_bucket_while_running: bool) {
         let ends = Instant::now() + Duration::from_millis(FENCED_RETRY_MS);
         let is_over = || {
@@ -314,12 +325,16 @@ impl Tiering {
         }
     }
 
-    /// A node with a wrong endpoint, or a directory that is not shared, would upload where the
-    /// others cannot read. So one node writes a marker before the first upload, and all must see it.
+    /// Checks that the bucket has the marker, and writes it if this node is the controller and
+    /// nothing was uploaded yet. A node with a wrong endpoint, or a directory that is not shared,
+    /// would upload where the others cannot read. So one node writes a marker before the first
+    /// upload, and all must see it.
     async fn find_marker(&self, store: &Store) -> Result<(), Error> {
         let cluster = self.metadata.image().bucket_prefix();
         let name = format!("{cluster}/owner");
-        // This restricts access to old objects too, even if the cluster is idle and writes nothing.
+        // If the bucket is a local directory, other users of the machine are kept out of the
+        // prefix. That is done here, and not only on a write, so that it also protects an idle
+        // cluster's old objects.
         store.bucket().close_to_others(&cluster.to_string()).await;
         if store.get(&name).await?.is_some() {
             return Ok(());

@@ -1,5 +1,10 @@
 //! Compares one partition's objects with its manifests: deletes what none needs, and finds losses.
 //!
+//! A *manifest* (or *index*) lists a partition's objects in the bucket, and each committed manifest
+//! has the next *generation* number. A *head* is an object that points to a manifest, for restores.
+//! Deleted records stay in the bucket for a *grace period*. *Attached* objects were written for
+//! another topic or cluster, and are listed by this partition's manifest.
+//!
 //! The *horizon* is the oldest retired head within the grace period, or else the current one. A
 //! head is *retired* when a commit drops records that it covers. An object of the horizon's
 //! generation or an earlier one is garbage unless the horizon or the current manifest lists it.
@@ -23,12 +28,15 @@ pub(super) struct SweepOutcome {
     pub(super) has_retired: bool,
     /// Whether garbage was kept because another copy of the cluster may need it.
     pub(super) is_deferred: bool,
+    /// Whether the bucket has the head of the current generation.
     pub(super) has_head: bool,
+    /// The blocks that the current manifest lists, but the bucket lacks.
     pub(super) lost: Vec<Entry>,
 }
 
-/// Sweeps one partition, whose current head must already be written. A loss error means that the
-/// current index is lost.
+/// Sweeps one partition, whose current head must already be written. Expired attached objects are
+/// deleted only if `deletes_attached` is set. An error for which `is_loss` holds means that the
+/// current manifest is missing or corrupt.
 pub(super) async fn sweep(
     tier: &PartitionTier<'_>,
     grace: GracePeriod,
@@ -124,6 +132,7 @@ pub(super) async fn inventory_of(
     }
 }
 
+/// Deletes the heads named in `old` that are older than the current generation.
 pub(super) async fn remove_old_heads(
     tier: &PartitionTier<'_>,
     mut old: Vec<String>,
@@ -137,8 +146,9 @@ pub(super) async fn remove_old_heads(
         return Ok(());
     }
     tier.check_claim().await?;
-    // Turning tiering off needs no bucket, so its last head is retired only now. That happens even
-    // without a grace period, because nothing else lists the attached objects.
+    // If tiering was turned off, the last head is retired here, because turning it off does not
+    // touch the bucket. That happens even without a grace period, because nothing else lists the
+    // attached objects.
     if bounds.pointer().is_none()
         && let Some(last) = heads::newest(store, home, *index).await?
     {

@@ -1,4 +1,8 @@
-//! Prepares the truncation of a tier, for a mirror's failback. Any node can do that.
+//! Prepares the truncation of a partition's records in the bucket, which a mirror's failback needs.
+//! Any node can do that, not only the leader.
+//!
+//! A *manifest* lists the partition's objects, and each committed one has the next *generation*
+//! number. A *sweep* periodically deletes the objects that no committed manifest lists.
 
 use super::proof::AccessIntent;
 use super::{Error, Tiering};
@@ -21,7 +25,8 @@ impl Tiering {
         let topic = image.topic_by_id(id).ok_or(Error::Superseded)?;
         let bounds = topic.bounds(index);
         let committed = topic.partition(index);
-        // The leader first takes over a manifest that an earlier cluster wrote.
+        // A manifest that an earlier cluster wrote is not truncated. The call fails until the
+        // leader has rewritten it under this cluster's prefix.
         let current = bounds.pointer().filter(|pointer| pointer.cluster == home.cluster);
         let (current, committed) = current.zip(committed).ok_or(Error::Superseded)?;
 
@@ -39,7 +44,8 @@ impl Tiering {
         }
         let object = ObjectId {
             generation: bounds.generation() + 1,
-            // With a later epoch, a rebuild ignores the leader's own uploads of this generation.
+            // The next leader epoch is used, so that a rebuild of a lost manifest from the bucket's
+            // objects ignores what the leader itself has uploaded in this generation.
             leader_epoch: committed.leader_epoch.next(),
             nonce: self.random(),
         };

@@ -16,7 +16,8 @@ pub(super) struct FairQueue {
 }
 
 impl FairQueue {
-    /// Awaits `queue` once the topic's earlier waiters have left it.
+    /// Awaits `queue`, the future that acquires the shared resource, once the topic's earlier
+    /// waiters have got the resource or given up.
     pub(super) async fn wait<T>(&self, topic: TopicId, queue: impl Future<Output = T>) -> T {
         let gate = Arc::clone(self.gates.lock().entry(topic).or_default());
         let waiter = Waiter { fair_queue: self, topic, gate: Some(gate) };

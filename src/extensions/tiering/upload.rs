@@ -1,4 +1,8 @@
 //! Copies a range of a leader's log into objects.
+//!
+//! An *object* in the bucket consists of *blocks* of record batches, and a *manifest* lists a
+//! partition's blocks. A *round* uploads objects for one new manifest, and holds one of the node's
+//! limited permits meanwhile. A partition's *tier* is its records in the bucket.
 
 use super::Error;
 use super::change::{ManifestDraft, PartitionTier};
@@ -59,7 +63,8 @@ impl ObjectBuilder {
             let (block, chunks) = match self.block(object.length) {
                 Ok(Some(block)) => block,
                 Err(error) if object.blocks.is_empty() => return Err(error),
-                // The next object meets the error again.
+                // The blocks so far are returned. An error is not lost, because reading the next
+                // object runs into it again.
                 Ok(None) | Err(_) => break,
             };
             self.plan.offsets.start = block.entry.end;
@@ -150,7 +155,8 @@ impl<'a> PartitionTier<'a> {
 }
 
 impl ManifestDraft<'_> {
-    /// Adds the records of `plan`. After an error, the objects before it are still added.
+    /// Uploads the records of `plan`, and adds their blocks to the manifest. After an error, the
+    /// manifest keeps the objects that were uploaded before the failed one.
     pub(super) async fn upload(&mut self, plan: Upload) -> Result<(), Error> {
         if plan.offsets.start != self.manifest.end() {
             return Err(Error::Refused(format!(
@@ -184,8 +190,9 @@ impl ManifestDraft<'_> {
         Ok(())
     }
 
-    /// Uploads the local records that a repair has truncated from the committed manifest.
-    /// Committing without them would take the tier back behind its restore point.
+    /// Uploads again the local records that a repair of lost objects has cut off this draft, up to
+    /// the end of the committed manifest. Otherwise the tier would end before the offsets that the
+    /// cluster's restore point (its saved state in the bucket) relies on.
     pub(super) async fn refill(&mut self, local: &LocalLog) -> Result<(), Error> {
         let PartitionTier { partition, epoch, bounds, home, .. } = self.tier;
         let Some(Pointer { end, .. }) =

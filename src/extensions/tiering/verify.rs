@@ -52,7 +52,8 @@ pub async fn verify(
         }
         lost = find_corruption(objects, &blocks(objects, &current).await?, check, pacer).await?;
         if !lost.is_empty() {
-            // Expiry may have deleted them meanwhile.
+            // Blocks that the manifest no longer lists are not lost, because expiry may have
+            // deleted them during the check.
             let needed = blocks(objects, &current).await?;
             lost.retain(|block| {
                 needed
@@ -101,6 +102,7 @@ async fn blocks(
     Err(Error::Superseded)
 }
 
+/// Returns the blocks that are missing and, if `check` asks for checksums, those that are corrupt.
 async fn find_corruption(
     objects: Objects<'_>,
     blocks: &[Entry],
@@ -126,7 +128,8 @@ async fn find_corruption(
     Ok(lost)
 }
 
-/// Tries twice, because a download can be corrupted on its way.
+/// Whether the block can be downloaded and is valid. It tries twice, because a download can be
+/// corrupted on its way.
 async fn is_intact(objects: Objects<'_>, block: &Entry) -> Result<bool, purlin_remote::Error> {
     for _ in 0..2 {
         match objects.batches(block).await {

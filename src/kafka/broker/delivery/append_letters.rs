@@ -1,11 +1,16 @@
 //! Appends dead letters on the leader of their partition, unless they are there already.
 //!
-//! The search and the append happen under one lock per source, and in one leader epoch. The search
-//! covers the uncommitted end of the log too, so a repeated or late call appends nothing.
+//! A *dead letter* (or *letter*) is written to a dead-letter topic for a record that a share group
+//! has given up. Its *source* is that record's share-partition. A letter is *due* until its record
+//! is stored as *finished* in the *store*, which is the share coordinator.
+//!
+//! The leader first searches its log for the letters. The search and the append happen under one
+//! lock per source, and in one leader epoch. The search covers the uncommitted end of the log too,
+//! so a repeated or late call appends nothing.
 //!
 //! Between the search and the append, the store confirms that the letters are still due in this
-//! topic. So none of them is in another topic, and none was deleted before the search, because a
-//! letter may be deleted only once its record is finished.
+//! topic. So none of the letters is in another topic, and none was deleted before the search,
+//! because a letter may be deleted only once its record is finished.
 
 use super::letter::Source;
 use super::state::is_missing;
@@ -33,13 +38,14 @@ const DEAD_LETTER_SCAN_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct AppendLettersRequest {
     pub(super) source: Source,
+    /// The source's key in the store, and the fencing token of the leader that sends the letters.
     pub(super) owner: (Key, Token),
     pub(super) topic: TopicId,
     pub(super) partition: PartitionIndex,
     /// Where to begin the search. `None` only asks for the high watermark.
     pub(super) from: Option<Offset>,
-    /// Whether this is the source's last search here. Letters that it misses will be written
-    /// elsewhere.
+    /// Whether this is the source's last search in this partition, because the group's dead-letter
+    /// topic has changed. Letters that the search misses will be written to the new topic.
     pub(super) is_last: bool,
     /// One batch of letters, or none.
     pub(super) batch: Bytes,
@@ -48,8 +54,8 @@ pub(super) struct AppendLettersRequest {
 /// The response to a `AppendLettersRequest`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct AppendLettersResponse {
-    /// The source's replicated letters: all from the search's start up to `searched_to`, and those
-    /// that this call appended.
+    /// The source offsets of the records whose letters are replicated: those that the search found
+    /// up to `searched_to`, and those that this call appended.
     pub(super) written: BTreeSet<Offset>,
     /// Records of the batch that got no letter, because the store has them as finished.
     pub(super) finished: BTreeSet<Offset>,
@@ -73,7 +79,8 @@ impl From<partition::Error> for Failure {
             partition::Error::Append(
                 AppendError::DiskFull(_) | AppendError::TooManyProducers | AppendError::Failed(_),
             ) => Self::Transient(error.to_string()),
-            // The batch's own message only counts the bad records.
+            // The first bad record's message is reported, because the batch's message only counts
+            // them.
             partition::Error::Append(AppendError::InvalidRecord { message, records }) => {
                 Self::Refused(records.into_iter().next().map_or(message, |first| first.message))
             }
@@ -188,6 +195,7 @@ impl Delivery {
     }
 }
 
+/// Whether `offset` lies in one of the sorted `ranges` of records whose letters are due.
 pub(super) fn is_due(ranges: &[Range], offset: Offset) -> bool {
     let index = ranges.partition_point(|range| range.last < offset);
     ranges.get(index).is_some_and(|range| range.first <= offset)

@@ -1,7 +1,8 @@
-//! The user who set up a group's dead letters. They are written with that user's rights.
+//! The *author* of a share group's dead letters: the user who configured its dead-letter topic. The
+//! letters (the records that the group gives up) are written with that user's rights.
 //!
-//! The rights follow the current ACLs and stored group memberships. Groups that came from a login
-//! token stay as they were at that login.
+//! The rights follow the current ACLs, and the author's stored memberships in user groups. User
+//! groups that came from a login token stay as they were at that login.
 
 use purlin_base::types::version::{Feature, MetadataVersion};
 use purlin_metadata::Image;
@@ -53,7 +54,8 @@ impl Author {
     }
 
     /// The stored form: the address, a space and the user's name, or an empty string without a
-    /// session. With a token's groups, it is a JSON array of the address, the name and the groups.
+    /// session. If the user has groups from a login token, it is a JSON array of the address, the
+    /// name and the groups.
     pub(crate) fn encode(&self) -> String {
         let Some(Session { address, principal, groups, .. }) = &self.0 else {
             return String::new();
@@ -120,7 +122,8 @@ impl Author {
     }
 }
 
-/// Refuses a metadata version that would block the letters of an unnamed super user.
+/// Refuses an upgrade to the metadata version `wanted` if some group's author is `UNNAMED`, and
+/// that group's letters would be left with the restricted rights of the anonymous user.
 pub(crate) fn check_upgrade(
     state: &State,
     policy: &Policy,

@@ -1,5 +1,9 @@
 //! Background work: loads the share-partitions that this node has come to lead, so that their dead
 //! letters get written, and keeps their metrics and findings current.
+//!
+//! A *queue* is a loaded share-partition, and takes one of the node's limited *slots*. A *job* is a
+//! record to deliver. The *store* is the share coordinator, and a *finding* is a problem that the
+//! health report shows.
 
 use super::inspection::Inspection;
 use super::queue::{Queue, is_read_only};
@@ -20,12 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Pause between two downloads that serve only the age of the oldest record.
+/// The shortest time between two downloads from the bucket whose only purpose is to learn the age
+/// of a queue's oldest record.
 const AGE_DOWNLOAD_MS: i64 = 300_000;
 /// Share-partitions that a leader loads at once without a client.
 const DISCOVERY_LOADS_MAX: usize = 64;
-/// Share-partitions for which there is no free slot are looked at only this rarely, since each load
-/// writes to the store.
+/// Share-partitions for which there is no free slot are loaded only once in this many rounds of
+/// `discover`, since each load writes to the store.
 const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
 /// How long health reports that the store was full.
 const STORE_FULL_REPORT_MS: i64 = 60_000;
@@ -57,7 +62,8 @@ impl Delivery {
                 queues.rotate_left(first);
                 for queue in queues {
                     first += usize::from(!inspection.is_exhausted());
-                    // A queue that is no longer led closes itself here.
+                    // The error is ignored. If this node no longer leads the partition, `refresh`
+                    // has closed the queue.
                     let _ = queue.refresh().await;
                     self.assess(&queue, &mut inspection).await;
                     if let Ok(mut reader) = queue.reader.try_lock() {
@@ -96,6 +102,8 @@ impl Delivery {
         }
     }
 
+    /// Loads the share-partitions that this node leads and has not loaded, first those with dead
+    /// letters to write. `round` counts the calls.
     async fn discover(self: &Arc<Self>, round: usize) {
         let mut listed = self.handles.coordinators.shares().led_here().await;
         {
@@ -155,6 +163,7 @@ impl Delivery {
         queue.lock().risks.assess(&config, &Backlog { oldest, age_ms, bytes });
     }
 
+    /// Forgets the counters of closed queues whose group and topic have no loaded queue left.
     fn prune_closed_totals(&self) {
         if !self.closed_totals.lock().is_empty() {
             let open: BTreeSet<_> =
@@ -181,7 +190,7 @@ impl Delivery {
         self.loaded_queues().iter().map(|queue| queue.figures(self.handles.node, now)).collect()
     }
 
-    /// Remembers the errors of the store that no other finding explains.
+    /// Notes the time if `error` says that the store is full, which no other finding would report.
     pub(super) fn record_store_error(&self, error: Option<&Error>) {
         if error == Some(&Error::StoreFull) {
             *self.store_full_at_ms.lock() = Some(self.handles.clock.monotonic_ms());
@@ -194,7 +203,8 @@ impl Delivery {
         self.store_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
-    /// Whether the store has recently refused pages of a job index for lack of space.
+    /// Whether the store has recently refused, for lack of space, pages of a job index (the stored
+    /// keys and delivery times of waiting jobs).
     pub fn is_index_full(&self) -> bool {
         let now_ms = self.handles.clock.monotonic_ms();
         self.index_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)

@@ -1,4 +1,6 @@
-//! Parses the batches of one read: finds the deliverable ones, and their records' keys and times.
+//! Parses the batches that one read of the log returned for a share group. It finds the deliverable
+//! batches, and a *scan* lists their records' keys and delivery times. A producer sets a record's
+//! delivery time with the *delay header*, `DELIVER_AT`.
 
 use super::state::{Batch, KeyHash, Scan, ScannedRecord};
 use crate::limits::delivery::SCAN_RECORDS_MAX;
@@ -34,8 +36,10 @@ pub(super) struct ParsedBatches {
 /// What a scan noticed about delivery times that health findings may have to report.
 #[derive(Debug, Default)]
 pub(super) struct DelayAnomalies {
+    /// The offset of the last record whose delay header could not be parsed.
     pub(super) malformed_at: Option<Offset>,
-    /// Milliseconds from a record's timestamp to its delivery time, and its offset.
+    /// The longest time in milliseconds from a record's timestamp to its delivery time, and that
+    /// record's offset.
     pub(super) longest_delay: Option<(i64, Offset)>,
 }
 
@@ -160,7 +164,7 @@ impl Read {
     }
 }
 
-/// The position of the header's name, by Horspool's search, which skips most bytes.
+/// Finds the position of the delay header's name by Horspool's search, which skips most bytes.
 fn find_delay_header(bytes: &[u8]) -> Option<usize> {
     const NAME: &[u8] = DELIVER_AT.as_bytes();
     const LAST: usize = NAME.len() - 1;

@@ -1,7 +1,12 @@
 //! Builds a queue's dead letters, and sends them to the leader of their partition.
 //!
-//! Nothing is ever given up here. A letter that cannot be written keeps its record in Archiving,
-//! and the reason becomes a health finding.
+//! A *queue* is a loaded share-partition, and a *letter* is written for each record that its group
+//! gives up. The *store* is the share coordinator. Before letters are sent, the queue stores a
+//! *mark*: the dead-letter partition, and the offset from which it is searched for letters that
+//! exist already.
+//!
+//! No letter is ever dropped. If it cannot be written, its record stays in the state Archiving, and
+//! the reason appears in the health report.
 
 use super::append_letters::{AppendLettersRequest, AppendLettersResponse, Failure};
 use super::author::Author;
@@ -45,6 +50,7 @@ enum Progress {
     Made,
     /// Nothing can be done until the next write to the store has ended.
     Waits,
+    /// No letter is due.
     Done,
 }
 
@@ -83,6 +89,8 @@ impl Queue {
         }
     }
 
+    /// Records why letters cannot be written, for the health report, and logs the first such
+    /// failure.
     fn report(&self, why: String) {
         if self.lock().problem.replace(why.clone()).is_none() {
             let group = &*self.key.group;
@@ -219,7 +227,8 @@ impl Queue {
 }
 
 impl Delivery {
-    /// Checks the name and the rights, and creates the topic if allowed.
+    /// Resolves the dead-letter topic for records of the topic `source`. Checks its name and the
+    /// rights of the user who configured it, and creates it if the config allows that.
     async fn target(&self, config: &DeadLetters, source: &str) -> Result<DeadLetterTopic, Failure> {
         config.check_name().map_err(Failure::Refused)?;
         self.check_rights(config, source).map_err(Failure::Refused)?;

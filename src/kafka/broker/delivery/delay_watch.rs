@@ -1,8 +1,9 @@
-//! Detects whether a share-partition has delayed jobs. It does no I/O.
+//! Detects whether a share-partition has delayed jobs: records with a *delay header*, which names
+//! the earliest time for their delivery. It does no I/O.
 //!
 //! To obey delays, a leader tracks every record on its own, which costs more than handing out whole
-//! batches. So unless the group sets the config, that tracking starts only at the first batch that
-//! has the delay header.
+//! batches. So unless the group enables delays explicitly in its config, that tracking starts only
+//! at the first batch that has the delay header.
 //!
 //! Invariant: until then, no batch is offered to a member before it was searched for the header.
 
@@ -14,7 +15,8 @@ use std::ops::Range;
 #[derive(Debug)]
 pub(super) struct DelayWatch {
     has_seen_delay: bool,
-    /// The latest run of batches without the header, so that none is decompressed for each fetch.
+    /// The latest range of offsets that was searched and has no delay header. It is remembered so
+    /// that its batches are not decompressed again for each fetch.
     delay_free: Range<Offset>,
     /// The offset at which the background search, which runs without a fetch, continues.
     next_sample_offset: Offset,
@@ -49,8 +51,9 @@ impl DelayWatch {
         };
     }
 
-    /// Where to search next without a fetch, at `earliest` or later. Offsets below `end` that are
-    /// not reported to [`Self::record_sampled`] are left to the fetches.
+    /// Returns the offset, at `earliest` or later, at which the background search continues. The
+    /// next call skips to `end`, unless [`Self::record_sampled`] reports how far this search got.
+    /// Skipped offsets are searched when a fetch reads them.
     pub(super) fn next_sample(&mut self, earliest: Offset, end: Offset) -> Offset {
         std::mem::replace(&mut self.next_sample_offset, end).max(earliest).max(self.delay_free.end)
     }

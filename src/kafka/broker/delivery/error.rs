@@ -12,7 +12,7 @@ pub(crate) enum Error {
     /// Refresh the metadata.
     #[error("this node does not lead the partition")]
     NotLeader,
-    /// Load the queue again. Its locks are lost.
+    /// Load the share-partition again. Its record locks are lost.
     #[error("the delivery state was reset, or another leader has taken it over")]
     Fenced,
     #[error("the group has no state for this partition; join the group and subscribe to the topic")]

@@ -1,8 +1,13 @@
 //! Keeps a dead letter in its topic until its record is stored as finished (decision 070).
 //!
+//! Until then, the writer of the letter may search the topic for it, to avoid writing it twice.
+//! Each writer keeps a *mark*, the offset at which that search starts, in the *store* (the share
+//! coordinator). A *hold* keeps the records from the lowest mark on from deletion and compaction.
+//!
 //! A replica notes its high watermark, and then asks every shard of the store for its marks. A
-//! letter below that watermark was written under a stored mark, so it is *settled* unless a mark
-//! still covers it. It then stays settled, which makes a late response as safe as a fresh one.
+//! letter below that watermark was written under a stored mark, so it is *settled* (free to be
+//! deleted) unless a mark is still at or below its offset. A settled letter stays settled, which
+//! makes a late response of the store as safe as a fresh one.
 
 use super::{Delivery, Error};
 use crate::limits::delivery::RETRY_MS;
@@ -26,8 +31,8 @@ const HOLDS_CALL_MS: u64 = 4_000;
 /// The topics that may have dead letters. No other topic's deletions depend on the store.
 pub struct DeadLetterTopics<'a> {
     image: &'a Image,
-    /// The dead-letter prefix, which also finds topics whose flag was removed. It is `None` until a
-    /// share group has existed.
+    /// The configured name prefix of dead-letter topics. It also matches a topic whose dead-letter
+    /// config flag was removed. It is `None` until a share group has existed.
     prefix: Option<String>,
 }
 

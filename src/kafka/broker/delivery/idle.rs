@@ -1,7 +1,8 @@
-//! Unloads idle queues.
+//! Unloads idle *queues*, the share-partitions that this node has loaded as their leader.
 //!
 //! A queue that nobody reads stays loaded for its metrics, but only while there is capacity. The
-//! store has its state, so the next fetch loads it as it would after a change of leader.
+//! share coordinator has its state, so the next fetch loads it as it would after a change of
+//! leader.
 
 use super::queue::Queue;
 use super::{Delivery, Error};
@@ -41,8 +42,9 @@ impl Delivery {
 }
 
 impl Queue {
-    /// Whether retention threatens the queue, and its backlog. Returns `None` while the queue has
-    /// readers, locks, dead letters, pending acknowledgements or unwritten state.
+    /// Ranks an idle queue by whether retention threatens its records, and then by its backlog. The
+    /// lowest is unloaded first. Returns `None` while the queue has readers, locks, dead letters,
+    /// pending acknowledgements or unwritten state.
     fn keep_priority_if_idle(&self) -> Option<(bool, u64)> {
         let inner = self.lock();
         if inner

@@ -1,4 +1,8 @@
 //! Reads a queue's log in the background, without a fetch. Each refresh reads a bounded amount.
+//!
+//! A *queue* is a loaded share-partition, a *job* is one of its records, and a *refresh* is the
+//! node's periodic pass over all queues. The reads find jobs with a later delivery time, and
+//! waiting jobs that compaction has removed.
 
 use super::Error;
 use super::batches::Read;
@@ -71,7 +75,8 @@ impl<'a> Inspection<'a> {
         };
         let result = queue.scan(&Acquisition::probe(), read_ahead_range, None, sizes, admit).await;
         if self.bytes > before {
-            // A job may be due before the store's task would wake.
+            // The task that writes to the share coordinator also times the delayed jobs. It is
+            // woken, because a job that was just read may be due before its next wakeup.
             queue.store_wakeup.notify_one();
         }
         result.map(drop)
@@ -122,8 +127,9 @@ impl<'a> Inspection<'a> {
 }
 
 impl Queue {
-    /// Follows the downloads that fetches begin and do not wait for, so that health knows of a
-    /// failure while the members work on other jobs. Never returns.
+    /// Waits for the downloads from the bucket that fetches start but do not wait for, and records
+    /// their failures. The health report thus shows a failure even while the members work on other
+    /// jobs. Never returns.
     pub(super) async fn watch_downloads(&self) {
         loop {
             self.downloads_wakeup.notified().await;

@@ -1,4 +1,5 @@
-//! The format of a dead letter (KIP-1191).
+//! The format of a dead letter (KIP-1191): the record that is written to a dead-letter topic when a
+//! share group gives up a record. Its headers name the original record.
 
 use super::state::{Cause, DeadLetter};
 use bytes::Bytes;
@@ -16,13 +17,16 @@ const OFFSET: &str = "__dlq.errors.offset";
 const GROUP: &str = "__dlq.errors.group";
 const DELIVERY_COUNT: &str = "__dlq.errors.delivery.count";
 const MESSAGE: &str = "__dlq.errors.message";
-/// This header is not in Kafka. It distinguishes the source from a later topic of the same name.
+/// This header is not in Kafka. It distinguishes the original record's topic from a later topic of
+/// the same name.
 const TOPIC_ID: &str = "__dlq.errors.topic.id";
 
 /// A header, not in Kafka, that only some letters have.
 pub(super) type OptionalHeader = (&'static str, &'static str);
+/// Marks a letter that lacks the original record's contents, because they did not fit.
 pub(super) const COPY_OMITTED: OptionalHeader = ("__dlq.errors.copy", "omitted: too large");
 pub(super) const ABORTED: OptionalHeader = ("__dlq.errors.transaction", "aborted");
+/// Marks a letter whose original record was in a transaction of still unknown outcome.
 pub(super) const UNDECIDED: OptionalHeader = ("__dlq.errors.transaction", "undecided");
 
 /// The share-partition that a letter comes from.
@@ -33,7 +37,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// The letter for a record. `copy` is the record itself, or empty.
+    /// Builds the letter for the record `due`. `copy` is the original record if its contents are to
+    /// be copied, and otherwise an empty record.
     pub(super) fn letter(
         &self,
         topic_id: TopicId,
@@ -79,7 +84,8 @@ impl Source {
         (0..i64::MAX).contains(&offset).then_some(Offset(offset))
     }
 
-    /// The offsets that this source's letters stand for. Their topic may have compressed them.
+    /// The offsets of the original records of this source's letters in `batches`. This may
+    /// decompress, because the dead-letter topic may have compressed the batches.
     pub(super) fn offsets_in(&self, batches: &Bytes) -> Result<Vec<Offset>, BatchError> {
         let mut offsets = Vec::new();
         for batch in BatchIter::new(batches) {

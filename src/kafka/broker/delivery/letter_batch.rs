@@ -1,6 +1,8 @@
-//! Builds one batch of dead letters that their topic can take.
+//! Builds one batch of dead letters within the size limit of the dead-letter topic. A *letter*
+//! stands for a record that a share group has given up, and may contain a *copy* of that record.
 //!
-//! A letter that is too large goes alone and compressed, or else without its copy.
+//! A letter that is too large is sent compressed, in a batch of its own. If it is still too large,
+//! it is sent without its copy.
 
 use super::batches::Read;
 use super::letter::{ABORTED, COPY_OMITTED, OptionalHeader, Source, UNDECIDED};
@@ -26,6 +28,7 @@ pub(super) struct LetterBatchBuilder {
     source_id: TopicId,
     due: VecDeque<DeadLetter>,
     batch: BatchBuilder,
+    /// A compressed batch with one large letter, which is sent instead of `batch`.
     compressed: Option<Bytes>,
     bytes_max: usize,
 }
@@ -87,8 +90,8 @@ impl LetterBatchBuilder {
         }
     }
 
-    /// Adds the letters up to the end of a read. A record that compaction has removed still gets
-    /// one.
+    /// Adds the letters whose records lie before the end of `read`, with copies of those records. A
+    /// record that compaction has removed gets a letter without a copy.
     pub(super) fn add_copies(
         &mut self,
         read: &Read,

@@ -1,10 +1,13 @@
 //! Divides a node's memory for waiting records among its share-partitions.
+//!
+//! A *waiting record* is one that a share-partition tracks in memory until it is delivered, for
+//! example because it is delayed, or an earlier record of its key is unfinished.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Unfinished records that one share-partition tracks. Its stored state has at most twice as many
-/// ranges.
+/// The most unfinished records that one share-partition tracks. Its stored state has at most twice
+/// as many offset ranges.
 const TRACKED_RECORDS_MAX: i64 = 1_500_000;
 /// The records that a share-partition may track even if the node has no free memory.
 const TRACKED_RECORDS_MIN: i64 = 16_000;
@@ -30,8 +33,8 @@ impl WaitingMemory {
         self.records.load(Ordering::Relaxed) as usize * WAITING_RECORD_BYTES
     }
 
-    /// Whether jobs that no fetch has asked for may be read. Most of the memory is kept for
-    /// fetches.
+    /// Whether the leader may read and track records that no fetch has asked for yet. Most of the
+    /// memory is kept for fetches.
     pub(super) fn allows_read_ahead(&self) -> bool {
         self.records.load(Ordering::Relaxed) < self.records_max / 4
     }

@@ -1,12 +1,15 @@
 //! Delivers a partition's records to the members of share groups (KIP-932).
 //!
 //! [`state`] makes the decisions for one share-partition, and a `Queue` does its I/O on the leader.
-//! The *store* is the share coordinator, which persists that state.
+//! A *job* is a record to deliver. The *store* is the share coordinator, which persists that state,
+//! and gives each leader that loads it a new fencing *token*. A *receipt* lets an HTTP caller,
+//! which has no share session, acknowledge a job that it has locked.
 //!
 //! `read` offers batches to the state, and `store` keeps the coordinator's copy current.
-//! `dead_letters` builds the letters of records that are given up, and `append_letters` appends
-//! them on the dead-letter partition's leader. `holds` keeps a letter from deletion while a search
-//! may need it. `sessions` tracks the members, and `inspection` reads the log without a fetch.
+//! `dead_letters` builds the *letters* that go to a dead-letter topic for records that are given
+//! up, and `append_letters` appends them on the dead-letter partition's leader. `holds` keeps a
+//! letter from deletion while its writer may still search for it to avoid a duplicate. `sessions`
+//! tracks the members, and `inspection` reads the log without a fetch.
 //!
 //! Invariants:
 //! - A queue lasts for one unbroken leadership and one token of the store.
@@ -72,13 +75,15 @@ use tokio::sync::{Semaphore, watch};
 
 /// Batches that a node decompresses at once, for their keys or for dead letters.
 const DECODERS_MAX: usize = 2;
-/// Locks that serialise the dead letters of one source on their leader.
+/// The number of locks in `Delivery::letter_locks`.
 const DEAD_LETTER_LOCKS: usize = 64;
 
-/// A queue, or `None` while it loads. Nobody waits for a load that is [`Error::Downloading`].
+/// A queue's entry in the node's table: the result of loading it, or `None` while it loads. A load
+/// that waits for the bucket shows [`Error::Downloading`] meanwhile, so that requests do not wait
+/// for it.
 type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;
 
-/// The totals of closed queues, by group and topic.
+/// The metric counters of closed queues, by group and topic.
 type ClosedTotals = BTreeMap<[String; 2], Totals>;
 
 /// The share-partitions that this node leads, and its share sessions.
@@ -90,7 +95,7 @@ pub struct Delivery {
     peer_slots: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
     /// Shares the last quarter of the queue slots among users, each of whom gets at most a fifth of
-    /// it. It is `None` without ACLs.
+    /// that quarter. It is `None` without ACLs.
     per_user_slots: Option<FairSemaphore>,
     sessions: Mutex<sessions::Sessions>,
     client_shutdown: OnceLock<Shutdown>,
@@ -106,6 +111,8 @@ pub struct Delivery {
     waiting_memory: Arc<memory::WaitingMemory>,
     /// The bytes of [`Pool::JOB_BATCHES`].
     batch_memory: Arc<Semaphore>,
+    /// Serialise the appends of one share-partition's dead letters. A hash of the share-partition
+    /// picks the lock.
     letter_locks: Vec<tokio::sync::Mutex<()>>,
 }
 
@@ -151,7 +158,8 @@ impl Delivery {
         user: &str,
     ) -> Result<Arc<Queue>, Error> {
         let known = self.queues.lock().get(key).and_then(loaded);
-        // A queue of an earlier epoch closes itself here.
+        // If the leadership was interrupted since the queue was loaded, `check_leader` closes the
+        // queue, and it is loaded again below.
         if let Some(queue) = known.filter(|queue| queue.check_leader().is_ok()) {
             return Ok(queue);
         }
@@ -179,7 +187,7 @@ impl Delivery {
             None if queues.len() >= SHARE_PARTITIONS_MAX => return Err(Error::TooManyQueues),
             _ => {}
         }
-        // A queue that is loaded again must not lose its slot.
+        // The per-user limit applies only to new queues, so that a reloaded queue keeps its slot.
         let is_new = !queues.contains_key(key);
         let user_limit = self.per_user_slot_limit(queues.len()).filter(|_| is_new);
         let permit = user_limit
@@ -247,8 +255,8 @@ impl Delivery {
 
     /// Releases a member's records in all partitions, also in those that left its session.
     fn release_all(&self, group: &Arc<str>, owner: Owner) {
-        // The connections close because this node stops, so the members still work on their
-        // records.
+        // Nothing is released while this node stops. It closes the connections itself then, and the
+        // members are still working on their records.
         if !self.client_shutdown.get().is_some_and(Shutdown::has_begun) {
             self.queues_of_group(group, usize::MAX)
                 .iter()

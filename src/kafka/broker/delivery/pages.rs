@@ -1,4 +1,8 @@
 //! Encodes and decodes a page of the job index. FORMAT.md has the layout.
+//!
+//! A *job* is a record that a share group delivers. The *job index* stores the key hashes and
+//! delivery times of waiting jobs in the share coordinator, so that a new leader need not read them
+//! from the log.
 
 use super::batches::KeySeed;
 use super::state::{KeyHash, PAGE_JOBS_MAX, Page, PageContents, ScannedRecord};
@@ -14,6 +18,7 @@ const FLAG_BITS: u32 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PageMetadata {
     pub(super) leader_epoch: LeaderEpoch,
+    /// The secret with which the keys were hashed.
     pub(super) seed: KeySeed,
     /// The longest delay in milliseconds, and its job's offset. A later leader compares it with the
     /// retention.
@@ -86,7 +91,7 @@ pub(super) fn encode(page: &Page, page_metadata: &PageMetadata) -> IndexPage {
     IndexPage { first: page.first, bytes: out.into() }
 }
 
-/// An upper bound of the page's jobs.
+/// An upper bound on the number of jobs in the page, found without decoding it.
 pub(super) fn jobs_max(stored: &IndexPage) -> i64 {
     stored.bytes.len().min(PAGE_JOBS_MAX) as i64
 }

@@ -1,4 +1,5 @@
-//! The RPCs with which nodes append dead letters and collect each other's queue metrics.
+//! The RPCs between nodes for share groups: appending dead letters on their partition's leader, and
+//! collecting the *figures* (metrics) of each node's *queues* (loaded share-partitions).
 
 use super::Delivery;
 use super::append_letters::{AppendLettersRequest, AppendLettersResponse, Failure};
@@ -24,6 +25,7 @@ enum Call {
     /// This call was replaced by `FiguresWithWaits` and is declined. It stays so that the variants
     /// keep their indexes on the wire.
     Figures(Reply<Vec<QueueFigures>>),
+    /// Asks for the metrics of the receiver's queues. Their `waits` field travels beside the rest.
     FiguresWithWaits(Reply<Vec<(Waits, QueueFigures)>>),
 }
 
@@ -58,7 +60,8 @@ impl Delivery {
         };
         Box::pin(async move {
             let call = call.decode()?;
-            // An append bounds its own waits, and keeps its lock until its letters are stored.
+            // The call gets no timeout here. An append has its own deadlines, and must not be
+            // cancelled, because it has to keep its lock until its letters are stored.
             self.handles.peers.serve(Duration::MAX, async move { respond(call).await }).await
         })
     }

@@ -1,4 +1,8 @@
 //! One loaded share-partition: its state machine behind a lock, and the requests that wait for it.
+//!
+//! The *store* is the share coordinator, which persists the state. A *job* is a record to deliver.
+//! A *receipt* lets an HTTP caller, which has no share session, acknowledge a job that it has
+//! locked.
 
 use super::batches::KeySeed;
 use super::delay_watch::DelayWatch;
@@ -31,7 +35,9 @@ pub(super) type Ticket = oneshot::Sender<Result<(), Error>>;
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(super) key: Key,
+    /// The fencing token that the store issued for this load. A later load invalidates it.
     pub(super) token: Token,
+    /// The secret with which record keys are hashed.
     pub(super) seed: KeySeed,
     pub(super) partition: Arc<Partition>,
     leader_epoch: AtomicI32,
@@ -39,6 +45,7 @@ pub(crate) struct Queue {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) decoders: Arc<Semaphore>,
     metadata: purlin_metadata::Handle,
+    /// The node's metric counters of closed queues. This queue adds its own when it closes.
     closed_totals: Arc<Mutex<ClosedTotals>>,
     /// The state. If this mutex is poisoned, the queue is fenced, because a change may be half
     /// done.
@@ -62,8 +69,7 @@ pub(crate) struct Queue {
 pub(super) struct Inner {
     pub(super) state: SharePartition,
     pub(super) settings: ShareSettings,
-    /// The applied count of the metadata that `settings` came from. `None` makes them be read
-    /// again.
+    /// The number of applied metadata entries when `settings` was read. `None` forces a new read.
     pub(super) applied_count: Option<u64>,
     /// The partition's offsets as of the last [`Queue::lock_refreshed`].
     pub(super) offsets: Offsets,
@@ -73,6 +79,7 @@ pub(super) struct Inner {
     pub(super) confirmed_at: Instant,
     /// When a reader without a session last fetched.
     pub(super) polled_at: Option<Instant>,
+    /// Why the queue was closed, if it was.
     pub(super) closed: Option<Error>,
     /// The oldest unfinished offset when it was last read, and its batch's timestamp.
     pub(super) oldest: Option<(Offset, TimestampMs)>,
@@ -137,7 +144,8 @@ fn policy(settings: &ShareSettings, has_delays: bool, memory: &MemoryAccount) ->
     }
 }
 
-/// Whether the topic is read-only, as during a copy. This cluster must not give up its jobs yet.
+/// Whether the topic is read-only, as while it is mirrored or restored. This cluster must not give
+/// up the topic's jobs during that time.
 pub(super) fn is_read_only(image: &purlin_metadata::Image, partition: &Partition) -> bool {
     let topic = &partition.topic_partition().topic;
     image.state().read_only_reason(topic.as_str()).is_some()
@@ -154,7 +162,9 @@ fn epoch_end(partition: &Partition, epoch: LeaderEpoch) -> Offset {
     }
 }
 
-/// Resolves `share.auto.offset.reset`. `initial` is the leader epoch in which the group subscribed.
+/// Resolves `share.auto.offset.reset`. `initial` is the leader epoch in which the group subscribed,
+/// and `epoch` is the current one. `on_download` is called before a search that may have to wait
+/// for the bucket.
 async fn first_offset(
     partition: &Arc<Partition>,
     settings: &ShareSettings,
@@ -179,7 +189,8 @@ async fn first_offset(
     }
     let resolved = partition.lookups().list_offset(spec, isolation, epoch).await;
     if may_download && resolved.is_err() {
-        // The next fetch starts another load, which costs a write to the store.
+        // The failure is delayed, because the next fetch starts another load, and each load costs a
+        // write to the store.
         tokio::time::sleep(Duration::from_millis(SEARCH_RETRY_MS)).await;
     }
     let mut resolved = resolved?.offset;
@@ -344,8 +355,8 @@ impl Queue {
                 |offsets| {
                     match offsets.leader_epoch.0 - known {
                         0 => {}
-                        // Nobody led in between, as when a follower is removed, so the locks stay
-                        // valid.
+                        // The epoch rose by one, as when a follower is removed. No other node can
+                        // have led in between, so the locks stay valid.
                         1 => drop(self.leader_epoch.fetch_max(known + 1, Ordering::AcqRel)),
                         _ => return Err(Error::NotLeader),
                     }
@@ -431,13 +442,15 @@ impl Queue {
         Ok(results)
     }
 
-    /// Notes a reader that has no session.
+    /// Notes the time of a fetch without a share session, which keeps the queue from counting as
+    /// idle.
     pub(crate) fn record_poll(&self) {
         self.lock().polled_at = Some(Instant::now());
     }
 
-    /// Makes sure that this queue was still the valid one at some time after `since`. The write of
-    /// any member's acknowledgements proves that too.
+    /// Checks that no other leader had taken over the share-partition at some time after `since`.
+    /// Any successful call to the store that began after `since` proves that, so it waits for a new
+    /// call only if there was none.
     pub(crate) async fn confirm(&self, since: Instant) -> Result<(), Error> {
         let ticket = {
             let mut inner = self.lock();

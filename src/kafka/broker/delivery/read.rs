@@ -1,4 +1,10 @@
-//! Reads the log for a fetch, and offers the batches to the state machine.
+//! Reads the log for a ShareFetch, and lets the share-partition's state pick the records to
+//! acquire.
+//!
+//! A *queue* is a loaded share-partition, a *job* is one of its records, and the *store* is the
+//! share coordinator. A *scan* reads records' keys and delivery times ahead of their delivery. A
+//! *turn* is a bounded number of scans and reads. A *receipt* stands for the lock of an HTTP
+//! caller.
 
 use super::batches::{ParsedBatches, Read};
 use super::queue::{Inner, Queue};
@@ -24,6 +30,7 @@ use tokio::time::timeout;
 /// The limits on what a fetch may still acquire.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits<'a> {
+    /// Keeps a read from loading a batch for which the fetch has no memory.
     pub(crate) batch: &'a Arc<BatchLimit>,
     pub(crate) records_max: i64,
     /// Whether `records_max` holds within a batch too.
@@ -54,7 +61,9 @@ pub(crate) struct FetchedRecords {
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) sizes: SizeEstimates,
+    /// Recently decompressed batches, from which later fetches take their records.
     pub(super) recent: UnpackedCache,
+    /// How much was read in the background since the last fetch.
     pub(super) ahead: ReadAhead,
 }
 
@@ -131,7 +140,8 @@ impl Queue {
             Records::Ready(bytes) if next_offset(&bytes).is_none_or(|next| next >= end) => {
                 bytes.len()
             }
-            // There is more, or the records are too old to wait for others.
+            // The log has more than this read returned, or the records are not in memory. The fetch
+            // should not wait for more in either case.
             _ => enough,
         })
     }
@@ -143,7 +153,8 @@ impl Queue {
         at_least_one: bool,
         isolation: Isolation,
     ) -> ReadRequest {
-        // Only committed records are read, which are the same in every epoch.
+        // The leader epoch is not checked, because only committed records are read, and those are
+        // the same in every epoch.
         ReadRequest {
             offset,
             bytes_max,
@@ -173,7 +184,8 @@ impl Queue {
         Ok(Read::new(self.partition.reads().load(records).await?, read_result.aborted))
     }
 
-    /// Acquires records for a member. The caller has confirmed the queue since its request came.
+    /// Acquires records for a member. The caller has checked with the store, after the request
+    /// arrived, that no other leader has taken over the share-partition.
     pub(crate) async fn acquire_records(
         &self,
         owner: Owner,
@@ -239,7 +251,8 @@ impl Queue {
     /// fails only if it has acquired none.
     async fn acquire_one_turn(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
         let Fetch { acquisition, limits, reader, .. } = fetch;
-        // Records that are ready do not wait for later ones that cannot be read.
+        // An error of the scan is returned only if nothing is acquired below, so that ready records
+        // do not wait for later ones that cannot be read.
         let scanned = self
             .scan(acquisition, unread, Some(limits.batch), &mut reader.sizes, |_, _| true)
             .await;
@@ -248,7 +261,8 @@ impl Queue {
             has_more = match self.read_and_acquire(fetch).await {
                 Ok(has_more) => has_more || fetch.acquisition.try_again(),
                 Err(error) if fetch.chunks.is_empty() => return Err(error),
-                // The records that are locked already must reach their owner.
+                // The error is dropped, because the records that are locked already must reach
+                // their owner.
                 Err(_) => false,
             };
             if !has_more {
@@ -261,8 +275,8 @@ impl Queue {
         Ok(has_more)
     }
 
-    /// The local log's start, if `acquisition` waits for the bucket although fresh jobs would not
-    /// have to.
+    /// Returns the start of the local log if the next records for `acquisition` are only in the
+    /// bucket, while the jobs that the queue has not seen yet are all local.
     async fn end_of_remote_jobs(&self, acquisition: &Acquisition) -> Option<Offset> {
         let (next, fresh) = {
             let inner = self.lock();
@@ -280,8 +294,9 @@ impl Queue {
         (next < start && start <= fresh).then_some(start)
     }
 
-    /// Waits until the locks of key order and of receipts are stored. After an error, the records
-    /// are free again and must not be sent.
+    /// Waits until the fetched records' locks are stored, which is needed if the group delivers in
+    /// key order or the owner gets receipts. After an error, the records are free again and must
+    /// not be sent.
     pub(crate) async fn wait_for_stored_locks(
         &self,
         owner: Owner,
@@ -343,6 +358,7 @@ impl Queue {
         Ok(true)
     }
 
+    /// Runs `work` on a blocking thread if it has to decompress batches, and otherwise in place.
     pub(super) async fn unpack<T: Send + 'static>(
         &self,
         is_compressed: bool,

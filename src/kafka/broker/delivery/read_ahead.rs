@@ -1,12 +1,15 @@
 //! How far a leader reads ahead of a group's fetches, in search of delayed jobs. It does no I/O.
 //!
-//! Delayed jobs are read once, and then stored in the index. Other records use up a budget that
-//! only a fetch renews, so the backlog of a stopped group costs little.
+//! A *delayed job* is a share group's record whose delivery time lies in the future. Such jobs are
+//! read once, and then kept in an index in the share coordinator, so they do not count against the
+//! budget. Other records use up a budget that only a fetch renews, so the backlog of a stopped
+//! group costs little.
 
 use super::state::Scan;
 use crate::limits::delivery::AHEAD_RECORDS_MAX;
 use purlin_base::types::TimestampMs;
 
+/// The most bytes of records without a delay that are read ahead between two fetches.
 const BYTES_MAX: usize = 4 << 20;
 
 /// The records without a delay that were read ahead since the last fetch.

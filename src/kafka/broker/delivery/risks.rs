@@ -22,13 +22,17 @@ pub(super) struct Backlog {
 pub(super) struct RiskTracker {
     /// The latest offset with a malformed delivery time, and the monotonic time when it was seen.
     malformed: Option<(Offset, i64)>,
+    /// Why the next record cannot be downloaded from the bucket.
     unreadable: Option<String>,
+    /// The longest delivery delay in milliseconds, and the offset of its record.
     longest_delay: Option<(i64, Offset)>,
+    /// The message that says which record retention is about to delete.
     risk: Option<String>,
     /// The records that were deleted while unfinished, including those under earlier leaders.
     expired: ExpiredCount,
-    /// How many of this leader's expired records were counted. The next field has those logged.
+    /// How many of the records that expired under this leader were added to `expired`.
     expired_counted: u64,
+    /// How many of the records in `expired_counted` were reported in the node's log.
     expired_logged: u64,
 }
 
@@ -50,7 +54,8 @@ impl RiskTracker {
         self.longest_delay = self.longest_delay.max(anomalies.longest_delay);
     }
 
-    /// Adds this leader's `total` of expired records, and returns what to store.
+    /// Takes the running `total` of records that expired under this leader, and returns the count
+    /// over all leaders, which the caller stores in the share coordinator.
     pub(super) fn record_expired(&mut self, total: u64, now: TimestampMs) -> ExpiredCount {
         let new = total - std::mem::replace(&mut self.expired_counted, total);
         if new > 0 {
@@ -60,6 +65,7 @@ impl RiskTracker {
         self.expired
     }
 
+    /// Returns how many records have expired since the last call, for a log message.
     pub(super) fn take_unlogged(&mut self) -> u64 {
         self.expired_counted - std::mem::replace(&mut self.expired_logged, self.expired_counted)
     }
@@ -100,7 +106,7 @@ impl RiskTracker {
         Waits {
             retention_risk: self.risk.clone(),
             expired: self.expired.count,
-            // An earlier leader's clock may have been ahead.
+            // The difference is absolute, because an earlier leader's clock may have been ahead.
             has_expired_recently: self.expired.count > 0
                 && now.0.abs_diff(self.expired.at_ms) < INCIDENT_REPORT_MS.unsigned_abs(),
             malformed_at: self

@@ -41,7 +41,8 @@ pub(crate) struct SessionRequest<'a> {
 pub(crate) struct Member {
     pub(crate) group: Arc<str>,
     name: Arc<str>,
-    /// A reopened session keeps the owner, and so its records.
+    /// The identity under which the member locks records. A reopened session keeps it, and so keeps
+    /// its records.
     pub(crate) owner: Owner,
     session_id: u64,
     /// Whether the request ends the session.
@@ -51,14 +52,16 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// The sender of a request with receipts, which has no session.
+    /// The member that a node runs on behalf of an HTTP caller. It has no session: the caller gets
+    /// a *receipt* for each locked record, with which it acknowledges the record later.
     pub(crate) fn with_receipts(group: &str, mode: FetchMode, partitions: &[PartitionId]) -> Self {
         let (holder, is_take) = match mode {
             FetchMode::Take { holder, .. } => (holder, true),
             FetchMode::Watch => (Holder(0), false),
         };
         let mut partitions: Vec<_> = partitions.iter().map(|id| (*id, is_take)).collect();
-        // Holder ids are random, so each partition comes first equally often.
+        // The list is rotated by the id of the locks' holder. That id is random, so each partition
+        // comes first equally often.
         let first = (holder.0 as usize).checked_rem(partitions.len()).unwrap_or(0);
         partitions.rotate_left(first);
         Self {
@@ -79,6 +82,7 @@ struct Session {
     connection: u64,
     next_epoch: i32,
     partitions: BTreeSet<PartitionId>,
+    /// The number of fetches so far, by which the order of the partitions rotates.
     fetches: usize,
 }
 

@@ -1,4 +1,8 @@
-//! What members and readers of the dead-letter topic may see. Shares no code with delivery.
+//! Checks what the members of a simulated share group, and the readers of its dead-letter topic,
+//! observe. It shares no code with delivery.
+//!
+//! A *receipt* is a lock of a worker without a session, its *holder*, and stays valid when the
+//! leader changes. An acknowledgement is *confirmed* once its sender has got a successful response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +15,11 @@ struct Claim {
     until_ms: i64,
     /// Its acknowledgement has no response yet.
     is_pending: bool,
-    /// Its member has tried to end it, or is gone, so it binds no other leader.
+    /// Its member has sent an acknowledgement that ends it, so other leaders need not respect it.
     has_ended: bool,
 }
 
-/// The latest receipt of a record, which binds every leader.
+/// The latest receipt of a record. Every leader must respect it.
 #[derive(Debug)]
 struct Receipt {
     holder: usize,
@@ -35,15 +39,17 @@ pub(super) struct DeliveryChecker {
     pub(super) delays: BTreeMap<i64, i64>,
     /// Records that a member has rejected, or has had for the last time.
     pub(super) given_up: BTreeSet<i64>,
-    /// By leader and offset.
+    /// The locks, by leader and offset.
     claims: BTreeMap<(usize, i64), Claim>,
-    /// An accept without a confirmation may take effect too.
+    /// The records for which an accept was applied. That includes unconfirmed accepts, which may
+    /// take effect too.
     accepted: BTreeSet<i64>,
     /// The step in which an accept was first confirmed.
     confirmed: BTreeMap<i64, u64>,
     /// The step in which a record was first delivered.
     delivered: BTreeMap<i64, u64>,
     receipts: BTreeMap<i64, Receipt>,
+    /// The records that have a dead letter.
     lettered: BTreeSet<i64>,
 }
 
@@ -143,6 +149,7 @@ impl DeliveryChecker {
         Ok(())
     }
 
+    /// Checks that a leader was right to report the holder's receipt as lost.
     pub(super) fn may_be_lost(&self, holder: usize, offset: i64, now_ms: i64) -> CheckResult {
         if self.live_receipt(offset, now_ms).is_some_and(|receipt| receipt.holder == holder) {
             return Err(format!("the receipt of {offset} was lost before its time"));
@@ -150,6 +157,7 @@ impl DeliveryChecker {
         Ok(())
     }
 
+    /// Checks that the receipt that ended a lock was the record's latest.
     pub(super) fn may_end_lock(&self, holder: usize, offset: i64) -> CheckResult {
         if self.receipts[&offset].holder != holder {
             return Err(format!("a stale receipt ended a lock on {offset}"));
@@ -203,6 +211,8 @@ impl DeliveryChecker {
         }
     }
 
+    /// Ends the lock of (leader, member, offset). With `is_accept`, the record must not be
+    /// delivered to a fetch that is sent after `step`.
     pub(super) fn confirm(&mut self, at: (usize, usize, i64), is_accept: bool, step: u64) {
         if self.claim(at.0, at.1, at.2).is_some() {
             self.claims.remove(&(at.0, at.2));
@@ -212,6 +222,7 @@ impl DeliveryChecker {
         }
     }
 
+    /// Notes that the acknowledgement of (leader, member, offset) has failed.
     pub(super) fn refuse(&mut self, at: (usize, usize, i64)) {
         if let Some(claim) = self.claim(at.0, at.1, at.2) {
             claim.is_pending = false;

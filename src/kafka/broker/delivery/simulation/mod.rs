@@ -1,7 +1,9 @@
-//! Runs the state machines of delivery and of the store through crashes, planned moves, and calls
-//! that are lost, late or repeated. Deposed leaders keep running until the store fences them.
+//! Runs the state machines of share-group delivery and of the *store* (the share coordinator)
+//! through crashes, planned leader moves, and calls that are lost, late or repeated. Deposed
+//! leaders keep running until the store fences them.
 //!
-//! `PURLIN_TEST_SEED` sets the first seed, and `PURLIN_SIMULATION_SECONDS` makes it a soak.
+//! `PURLIN_TEST_SEED` sets the first seed, and `PURLIN_SIMULATION_SECONDS` keeps trying further
+//! seeds for that long.
 
 mod checker;
 mod redrive;

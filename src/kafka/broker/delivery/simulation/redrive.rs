@@ -1,6 +1,10 @@
-//! Redrives of one dead-letter partition, by the client's own rules. Runs overlap and are killed at
-//! any step, their batches arrive late, records become invalid meanwhile, and the cluster is
-//! copied.
+//! Simulates *redrives* of one dead-letter partition, with the client's real decision logic. A
+//! redrive (or *run*) writes the *letters* in that partition back to their *source* topic as new
+//! jobs. The *ledger* stores which letters are done, and the *intent*, the batch that a run is
+//! about to write.
+//!
+//! Runs overlap and are killed at any step, their batches arrive late, records become invalid
+//! meanwhile, and the cluster is copied, which gives the ledger a new producer id.
 
 use super::checker::CheckResult;
 use super::world::Safeguard;
@@ -21,6 +25,7 @@ enum Phase {
 
 struct Run {
     epoch: i16,
+    /// Whether the run also sends the letters whose records are invalid.
     forces: bool,
     done: Done,
     phase: Phase,
@@ -40,6 +45,7 @@ pub(super) struct Redrives {
     done: Done,
     /// The length of each producer's batch in the source.
     batches: BTreeMap<Producer, usize>,
+    /// The batches that killed runs have sent, and that have not arrived yet.
     late: Vec<Intent>,
     /// The source offsets of the letters that some run has read.
     sources: BTreeMap<Offset, Offset>,
@@ -47,9 +53,11 @@ pub(super) struct Redrives {
     sent: BTreeSet<Offset>,
     /// The highest epoch that the source has seen of each producer id.
     highest: BTreeMap<ProducerId, i16>,
+    /// The safeguard that this simulation leaves out, to show that it is needed.
     pub(super) omitted: Option<Safeguard>,
-    /// For the world: the records to append to the source, and the rare states.
+    /// The original offsets of the redriven records, which `World` appends to the source's log.
     pub(super) jobs: Vec<Offset>,
+    /// The rare states that occurred, which `World` counts.
     pub(super) reached: Vec<&'static str>,
 }
 
@@ -75,7 +83,7 @@ impl Redrives {
                     Phase::Send(attempt) if attempt.step() == Step::Write && random.chance(40) => {
                         self.late.push(attempt.intent().clone());
                     }
-                    // It stalls, so that other runs overtake it.
+                    // The run stalls before it closes, so that other runs overtake it.
                     Phase::Close if random.chance(90) => self.runs.push(run),
                     _ => self.advance(run, letters)?,
                 }
@@ -109,7 +117,8 @@ impl Redrives {
         });
     }
 
-    /// The source's leader. Returns whether it has this batch.
+    /// Appends the intent's batch as the source's leader would. Returns whether the source now has
+    /// exactly this batch.
     fn write(&mut self, intent: &Intent) -> Result<bool, String> {
         let (id, ProducerEpoch(epoch)) = intent.producer;
         let highest = self.highest.entry(id).or_default();

@@ -1,5 +1,10 @@
-//! One share-partition with its log, store, dead-letter topics, leaders and members. Leaders
-//! follow the shell's protocol, one step at a time, so that anything can happen between two steps.
+//! Simulates one share-partition with its log, *store* (share coordinator), dead-letter topics,
+//! leaders and members. Leaders follow the protocol of the real `Queue`, one step at a time, so
+//! that anything can happen between two steps.
+//!
+//! A *deposit* is a call that appends dead *letters*. It first searches for earlier copies from the
+//! *mark*, a stored position in the dead-letter topic. A *redrive* writes letters back to the log,
+//! and first stores the batch as its *intent*. A *receipt* is a lock of a worker without a session.
 
 mod receipts;
 
@@ -25,6 +30,7 @@ use std::ops::Range;
 
 const TOPIC: TopicId = TopicId([1; 16]);
 const DEAD_LETTERS: [TopicId; 2] = [TopicId([2; 16]), TopicId([3; 16])];
+/// The metadata that every page of the job index gets.
 const STAMP: pages::PageMetadata =
     pages::PageMetadata { leader_epoch: LeaderEpoch(0), seed: [0; 16], longest_delay: None };
 const MEMBERS: usize = 3;
@@ -62,11 +68,12 @@ pub(super) const RARE: [&str; 24] = [
 /// What a run can leave out, to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Safeguard {
-    /// Deletions wait for the marks.
+    /// Letters at or after a stored mark are not deleted.
     Hold,
-    /// The store confirms each deposit.
+    /// Before a deposit appends letters, it asks the store whether they are still due.
     Fence,
-    /// A mark is sealed before its last search.
+    /// Before a leader searches a former dead-letter topic for the last time, it stores the mark as
+    /// sealed, which refuses further letters there.
     Seal,
     /// A redrive's intent keeps the letters of its longer batches.
     OmittedLetters,
@@ -74,7 +81,7 @@ pub(super) enum Safeguard {
     FencedClose,
     /// A redrive fences a batch that it skips whole.
     FencedBatch,
-    /// The locks that key order rests on outlive their leader.
+    /// With key order, locks are stored, so that the next leader respects them.
     StoredLocks,
 }
 
@@ -82,6 +89,7 @@ pub(super) enum Safeguard {
 struct DeadLetterLog {
     /// `None` is a deleted letter, or a record of another source.
     letters: Vec<Option<Offset>>,
+    /// The letters below this position may be deleted.
     settled: usize,
     redrives: Redrives,
 }
@@ -104,7 +112,7 @@ fn key() -> Key {
     Key { group: "workers".into(), topic: TOPIC, partition: PartitionIndex(0) }
 }
 
-/// Numbers beyond the members' are holders of receipts.
+/// The lock owner for a member's number. Numbers from `MEMBERS` on stand for holders of receipts.
 fn owner(member: usize) -> Owner {
     if member >= MEMBERS {
         return Owner::receipt(Holder(member as u64));
@@ -176,10 +184,11 @@ pub(super) struct World {
     dead_letters: BTreeMap<TopicId, DeadLetterLog>,
     destination: TopicId,
     epoch: i32,
-    /// By the step that started them. The last one is current, unless it has crashed.
+    /// The running leaders, keyed by the step that started them. The last one is current, unless it
+    /// has crashed.
     leaders: BTreeMap<usize, Leader>,
     current: usize,
-    /// With the leader and the id of the call.
+    /// The messages in flight, each with the id of its leader and the id of its call.
     network: Vec<(usize, u64, Message)>,
     /// Deposits that arrive long after their calls have timed out.
     delayed: Vec<(usize, u64, Message)>,
@@ -187,7 +196,7 @@ pub(super) struct World {
     /// Whether member 0 stands for workers with receipts.
     has_receipts: bool,
     receipts: Vec<Receipt>,
-    /// Of the responses in this step.
+    /// The checker's verdicts on the responses to receipt acknowledgements in this step.
     outcomes: Vec<CheckResult>,
     checker: DeliveryChecker,
     pub(super) reached: BTreeMap<&'static str, u64>,
@@ -266,6 +275,7 @@ impl World {
         self.random.below(bound as u64) as usize
     }
 
+    /// Counts an occurrence of one of the `RARE` states.
     fn reach(&mut self, name: &'static str) {
         *self.reached.entry(name).or_default() += 1;
     }
@@ -337,7 +347,7 @@ impl World {
     }
 
     fn elect(&mut self) {
-        // Otherwise the same node loads the share-partition again.
+        // The epoch usually rises. If it does not, the same node loads the share-partition again.
         self.epoch += i32::from(self.random.chance(80));
         let claim = Operation::Load { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
         let Ok(Outcome::Loaded(claimed, _)) = self.apply(claim) else { panic!("no claim") };
@@ -514,6 +524,7 @@ impl World {
         Some(Scan { offsets: from..end, records: present.map(seen).collect() })
     }
 
+    /// Lets leader `id` acquire records for one fetch whose call to the store has succeeded.
     fn take(&mut self, id: usize) -> CheckResult {
         let Some((member, requested_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
         let count = 1 + self.below(8) as i64;

@@ -1,4 +1,5 @@
-//! Acknowledgements: all of one request for one partition apply, or none.
+//! Applies a share group member's acknowledgements to a share-partition's state. Either all that
+//! one request has for the partition apply, or none. The *store* is the share coordinator.
 
 use super::runs::{Cause, Durability, Lock, Owner, State, Undo};
 use super::{SharePartition, overlap};
@@ -56,7 +57,9 @@ impl SharePartition {
                 AckKind::Renew => {
                     let until_ms = now_ms.saturating_add(policy.lock_ms);
                     run.state = State::Acquired(Lock { until_ms, ..lock });
-                    // A successor's copy of the lock must not have started before the renewal.
+                    // A stored lock is written again before the response, so that a later leader,
+                    // which restarts the lock when it loads it, cannot have done so before the
+                    // renewal.
                     needs_write |= run.stores_lock();
                     return;
                 }
@@ -95,7 +98,7 @@ impl SharePartition {
         if offsets.end > self.runs.end() {
             return Err(AckError::PastEnd(offsets.start.max(self.runs.end())));
         }
-        // A gap may cover finished offsets.
+        // An acknowledgement of type `Gap` may also cover offsets that are already finished.
         let is_gap = *kind == AckKind::Gap;
         let mut next = offsets.start;
         for run in self.runs.overlapping(&offsets) {

@@ -1,6 +1,11 @@
-//! Decides which records a fetch gets.
+//! Decides which records of a share-partition a ShareFetch gets.
 //!
-//! The queue asks what to read ([`SharePartition::next_read_range`]), reads without the state's
+//! *Active* records are tracked in `Runs`, and only they can be acquired. *Waiting* records are
+//! kept in a compact set until they are activated. A *repeat* is a retry, or the next record of a
+//! *busy key*: one whose previous record has just finished, under key order. A *poison* record
+//! fails on every delivery.
+//!
+//! The caller asks what to read ([`SharePartition::next_read_range`]), reads without the state's
 //! lock, and offers the batches ([`SharePartition::acquire`]), which decides again from the current
 //! state.
 
@@ -11,7 +16,7 @@ use crate::limits::delivery::{ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX};
 use purlin_base::types::Offset;
 use std::ops::Range;
 
-/// How many more waiting records are made active than a fetch asks for.
+/// When waiting records are activated for a fetch, this many are activated beyond what it asks for.
 const READY_RECORDS_SPARE: i64 = 256;
 /// Fetches in a row that may get only retries and the next records of busy keys.
 const REPEAT_FETCHES_MAX: u8 = 8;
@@ -44,7 +49,8 @@ pub(crate) struct Acquisition {
     cursor: Offset,
     /// The offsets below this one cannot be read now.
     readable_from: Offset,
-    /// The delivery count of its records, if one of them is suspected to be poison.
+    /// The delivery count that all records of this fetch must have, if they are suspected to be
+    /// poison.
     suspect: Option<u16>,
     is_last_attempt: bool,
     /// Whether the fetch skips retries and the next records of busy keys, so that others get a
@@ -130,8 +136,9 @@ impl Acquisition {
         }
     }
 
-    /// Isolates a poison record. From half the delivery limit on, each delivery is half as large
-    /// as the one before and holds no other records, and the last attempt is alone.
+    /// Whether this fetch may take records of `run`. The rule isolates a poison record: from half
+    /// the delivery limit on, each delivery is half as large as the one before and holds no other
+    /// records, and the last attempt is alone.
     fn admits(&mut self, policy: &Policy, run: &Run) -> bool {
         let limit = policy.delivery_limit;
         let is_suspect = limit > 2 && run.deliveries >= limit.div_ceil(2);
@@ -272,9 +279,10 @@ impl SharePartition {
         }
     }
 
+    /// Whether fewer records are ready than `acquisition` may still take.
     pub(super) fn needs_more(&self, acquisition: &Acquisition) -> bool {
-        // The total would include unreadable records. Those that the fetch can use are active
-        // already.
+        // If the fetch skips unreadable offsets, the waiting records are not counted, because their
+        // total includes unreadable ones. Those that the fetch can use are active already.
         let is_total_usable = acquisition.readable_from == Offset::ZERO;
         let waiting = if is_total_usable {
             self.waiting.total(ready_classes(acquisition.skips_repeats))
@@ -301,7 +309,8 @@ impl SharePartition {
                 first = first.min(run.offsets.start);
             }
         }
-        // A scan tracks the new records itself.
+        // If the group scans records for keys or delivery times first, the scan starts to track
+        // them, so the fetch may track none.
         let window_max = if self.policy.scans() {
             0
         } else {
@@ -360,7 +369,8 @@ impl SharePartition {
             if batch.offsets.end <= at {
                 continue;
             }
-            // Offsets that were left out must not be taken for a gap.
+            // The loop stops once a limit has left offsets untracked, because `skip` would take
+            // them for a gap and finish them.
             if at > self.runs.end() {
                 break;
             }
@@ -393,7 +403,8 @@ impl SharePartition {
     }
 
     /// Finishes offsets without a deliverable record, except locked ones, which their member
-    /// reports. Jobs count as lost only in a gap (`is_gap`), and not in an aborted batch.
+    /// acknowledges. `is_gap` means that the log has no batch there, so records that were known
+    /// there count as lost. Otherwise the batch is not deliverable, as when it was aborted.
     fn skip(&mut self, offsets: Range<Offset>, is_gap: bool) {
         if offsets.is_empty() {
             return;

@@ -113,8 +113,9 @@ impl<T: Entry> Blocks<T> {
         Some(entry)
     }
 
-    /// Lets `modify_blocks` change and remove entries in the blocks from `key` on whose summary is
-    /// wanted, until it returns false.
+    /// Calls the closure `modify_blocks` with the entries of each block, from `key` on, whose
+    /// summary satisfies `is_wanted`. The closure may change and remove entries, and returns false
+    /// to stop.
     pub(super) fn modify_blocks(
         &mut self,
         key: T::Key,

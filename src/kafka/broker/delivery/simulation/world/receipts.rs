@@ -1,4 +1,5 @@
-//! Workers with receipts. They acknowledge at any leader, late, and more than once.
+//! Simulates workers without a share session. For each record that they lock they get a *receipt*,
+//! with which they acknowledge at any leader, late, and more than once.
 
 use super::{CheckResult, Ticket, World};
 use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
@@ -19,11 +20,12 @@ pub(super) struct PendingReceiptAck {
     result: ReceiptAckResult,
     ends_lock: bool,
     now_ms: i64,
-    /// The judgement of `result`, which counts only if the leader gets to send it.
+    /// The checker's verdict on `result`. It counts only if the leader gets to send `result`.
     outcome: CheckResult,
 }
 
 impl World {
+    /// Sends random acknowledgements for the workers' receipts to leader `id`.
     pub(super) fn use_receipts(&mut self, id: usize) {
         for receipt in std::mem::take(&mut self.receipts) {
             let verb = match self.below(100) {
@@ -65,7 +67,8 @@ impl World {
         self.leader(id).tickets.push(Ticket::Receipt(redeeming));
     }
 
-    /// The call to the store has succeeded.
+    /// Responds to an acknowledgement, after leader `id`'s call to the store (the share
+    /// coordinator) has succeeded.
     pub(super) fn redeemed(&mut self, id: usize, redeeming: PendingReceiptAck) {
         let PendingReceiptAck { receipt, verb, result, ends_lock, now_ms, outcome } = redeeming;
         let Receipt { leader, holder, offset } = receipt;
