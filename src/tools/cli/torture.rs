@@ -1,4 +1,9 @@
 //! `purlin torture`: Jepsen-style failure tests of this build, or of an existing cluster.
+//!
+//! A single fault (`FaultKind`) is one kind of failure, such as a kill or a network partition. A
+//! composed fault (`Scenario`) is several faults in a fixed order. A chore is a step of planned
+//! maintenance, which `--faults routine` runs instead of faults. The "usual" faults are those that
+//! `--faults all` or `--faults composed` includes.
 
 use super::topic::print_notice;
 use clap::ValueEnum as _;
@@ -39,7 +44,8 @@ const SWARM: &str = "swarm";
 const SWARM_SINGLES: [FaultKind; 5] =
     [FaultKind::Kill, FaultKind::Stop, FaultKind::Pause, FaultKind::Partition, FaultKind::Power];
 
-/// The workloads that [`Workload`] has no variant for.
+/// This and the next three constants are the `--workload` values that `Workload` has no variant
+/// for.
 const TXN: &str = "txn";
 const STATE: &str = "state";
 const SHARE: &str = "share";
@@ -101,8 +107,9 @@ fn workload_names() -> PossibleValuesParser {
     )
 }
 
-/// Whether the swarm of this seed includes the fault. Every swarm includes `kill`, so that none is
-/// empty, and `bucket`, which applies only if the run has a bucket.
+/// Whether `--faults swarm` picks the fault `name` with this seed. It always picks `kill`, so that
+/// there is at least one fault, and `bucket`, which applies only if the run has an object storage
+/// bucket.
 fn is_in_swarm(name: &str, seed: u64) -> bool {
     let name_hash = u64::from(crc32c::crc32c(name.as_bytes())) << 32;
     [FaultKind::Kill.name(), Scenario::Bucket.name()].contains(&name)
@@ -291,7 +298,8 @@ fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
     Ok(exit_code(&results))
 }
 
-/// Runs the test. If it can have namespaces of its own, it runs this command again inside them.
+/// Runs the test. If the machine lets it create Linux namespaces for the nodes' network, it runs
+/// this command again inside them.
 fn run_test(args: &TortureArgs) -> Result<u8, Failure> {
     let seed = args.seed.unwrap_or_else(|| u64::from(rng::positive_i32().unsigned_abs()));
     let faults = args.faults(seed)?;
@@ -434,6 +442,7 @@ fn rerun_in_namespaces(seed: u64) -> Result<u8, Failure> {
 }
 
 impl TortureArgs {
+    /// The single faults that `--faults` asks for, whether or not this machine supports them.
     fn faults(&self, seed: u64) -> Result<Vec<FaultKind>, Failure> {
         let has = |name: &str| self.faults.iter().any(|requested| requested == name);
         if let Some(alone) = [NONE, ROUTINE].into_iter().find(|name| has(name)) {
@@ -456,6 +465,7 @@ impl TortureArgs {
         self.faults.iter().any(|name| name == ROUTINE)
     }
 
+    /// The settings of planned maintenance, or `None` without `--faults routine`.
     fn routine(&self) -> Option<Routine> {
         let must_do_all = !self.chores.is_empty();
         let chores = if must_do_all { &self.chores } else { Chore::value_variants() };
@@ -469,7 +479,8 @@ impl TortureArgs {
         })
     }
 
-    /// Refuses flags that would have no effect.
+    /// Refuses flags that do not fit `--faults routine`, and flags that apply only to it if it is
+    /// not given.
     fn check_routine(&self) -> Result<(), Failure> {
         let others = [
             ("--workload", !self.workload.is_empty()),
@@ -494,7 +505,7 @@ impl TortureArgs {
         }))
     }
 
-    /// The flag that a composed fault needs, unless it is given.
+    /// The flag that a composed fault needs and the command line lacks, if any.
     fn missing_flag(&self, scenario: Scenario) -> Option<String> {
         scenario.missing_flag(self.tiered, self.has_workload(STATE))
     }
@@ -520,7 +531,7 @@ impl TortureArgs {
     }
 
     /// Keeps the faults that this cluster supports. Fails if one that the user named is not
-    /// supported.
+    /// supported. `missing_requirement` returns what a fault needs and the run lacks, if anything.
     fn supported_faults<F: Copy>(
         &self,
         mut faults: Vec<F>,

@@ -169,6 +169,7 @@ struct Description {
     timeout_ms: i32,
     /// When the latest transaction began, in milliseconds since 1970.
     started_ms: Option<i64>,
+    /// How long the current transaction has been open, or `None` if none is open.
     open_ms: Option<i64>,
     partitions: Vec<PartitionRow>,
 }
@@ -258,6 +259,8 @@ async fn abort_by_id(admin: &Admin, id: &str, output: &Output) -> Result<(), Fai
     )
 }
 
+/// Aborts a hanging transaction: one that is open in a partition but unknown to its coordinator.
+/// `txn_start` is the partition and the transaction's first offset in it.
 async fn abort_hanging(
     admin: &Admin,
     topic: &str,

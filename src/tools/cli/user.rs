@@ -81,7 +81,7 @@ pub(super) struct DeleteArgs {
     cluster: ClusterArgs,
 }
 
-/// Parses a user's name, and catches a principal in its place.
+/// Parses a user's name. It refuses the principal form `User:NAME`.
 pub(super) fn user_name(text: &str) -> Result<String, String> {
     if let Some(name) = text.strip_prefix("User:") {
         return Err(format!("give the name without User:, as in {name:?}"));
@@ -143,11 +143,13 @@ async fn look_up_user(
     Ok((mechanisms, all.into_iter().map(|credential| credential.user).collect()))
 }
 
+/// The failure for a user that does not exist. It suggests a similar name from `known`.
 fn unknown(name: &str, known: &[String]) -> Failure {
     let hint = did_you_mean(name, known.iter().map(String::as_str));
     Failure::new(format!("user '{name}' does not exist{hint}"), SHOW_COMMAND)
 }
 
+/// Runs `user create` if `creates` is set, and otherwise `user set-password`.
 async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> {
     let name = args.name.as_str();
     let password = match &args.password_file {
@@ -167,7 +169,8 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
     if !creates {
         confirm::show_risk(risks::SET_PASSWORD);
     }
-    // The file comes first: a failure must not leave a user whose password nobody has.
+    // The client file is written before the password is set, so that a failed write does not leave
+    // a user whose password nobody has.
     let file = args.client_file.as_deref();
     if let Some(path) = file {
         let settings = client_file::for_user(&cluster, name, password.expose())?;

@@ -194,10 +194,11 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
     let cluster = args.connect.options()?;
     let security = args.connect.security()?;
     if args.png {
-        // This finds a missing converter before the run instead of after it.
+        // The SVG converter is tried now, so that its absence is reported before the run, not
+        // after.
         rasterise(&["--version"], Path::new("."))?;
     }
-    // Each client takes a connection to each node.
+    // The limit on open files is raised, because each client opens a connection to each node.
     descriptors::raise_limit();
     let name = || PathBuf::from(format!("bench-{}-{}", SystemClock.now(), std::process::id()));
     let folder = args.dir.clone().unwrap_or_else(name);
@@ -219,7 +220,8 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
         }
     });
     if result.is_err() {
-        // This removes the directory only if it is empty.
+        // A failed run leaves no empty results directory behind. `remove_dir` keeps one that has
+        // files.
         let _ = std::fs::remove_dir(&folder);
     }
     let report = result?;

@@ -1,4 +1,5 @@
-//! The flags for keys and values from Kafka's serializers for numbers.
+//! `--key-format` and `--value-format` of `produce` and `consume`, for keys and values that are
+//! binary numbers, as Kafka's serializers write them.
 
 use purlin_records::typed::{NumberFormat, NumberFormats};
 

@@ -1,4 +1,5 @@
-//! Framing: how records are separated in a byte stream, for both input and output.
+//! Framing: how records are separated in the byte stream that `purlin produce` reads or `purlin
+//! consume` writes.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use purlin_terminal::failure::Failure;
@@ -93,6 +94,7 @@ pub(crate) struct Frames<R> {
     buffer: BytesMut,
     /// How many bytes at the start of the buffer are known to hold no delimiter.
     searched: usize,
+    /// Whether the current call may read from the stream, which can block.
     may_read: bool,
     ended: bool,
 }
@@ -204,6 +206,8 @@ impl<R: Read> Frames<R> {
         Ok(true)
     }
 
+    /// Reads once into the buffer, and returns the number of new bytes, which is 0 at the end of
+    /// the stream. Fails with `WouldBlock` unless `may_read` is set.
     fn fill(&mut self) -> io::Result<usize> {
         if self.ended {
             return Ok(0);

@@ -1,7 +1,7 @@
 //! This crate holds the commands that handle records: `produce`, `consume`, `bench` and `log`.
 //!
-//! They have a crate of their own so that a release build need not optimise the other commands.
-//! The rules of `purlin_cli` apply.
+//! They have a crate of their own so that a release build need not optimise the other commands,
+//! which are in `purlin_cli`. The conventions in that crate's documentation apply here too.
 
 pub mod bench;
 pub mod consume;

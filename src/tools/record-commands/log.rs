@@ -78,7 +78,7 @@ pub fn run(command: LogCommand) -> Result<(), Failure> {
     let mut out = BufWriter::with_capacity(limits::CLI_WRITE_BUFFER_BYTES, io::stdout().lock());
     let result = dump_all(&args, &mut out);
     let flushed = out.flush();
-    // Bytes that could not be written are not tried again when the buffer is dropped.
+    // Taking the writer apart discards unwritten bytes, which a drop would try to write again.
     let _ = out.into_parts();
     let problems = result?;
     flushed?;
@@ -89,6 +89,7 @@ pub fn run(command: LogCommand) -> Result<(), Failure> {
     }
 }
 
+/// Prints the entries of all the files, and returns the number of problems found in them.
 fn dump_all(args: &DumpArgs, out: &mut impl Write) -> Result<u64, Failure> {
     let mut problems = 0;
     let mut first = true;
@@ -129,7 +130,8 @@ fn dump_all(args: &DumpArgs, out: &mut impl Write) -> Result<u64, Failure> {
     Ok(problems)
 }
 
-/// The entries of any file that can be dumped.
+/// Opens a file of any kind that `log dump` knows, and returns its entries: the batches, index
+/// entries or properties that it prints. With `deep`, each batch's records are included.
 fn entries_of(file: &Path, deep: bool) -> Result<Entries, Failure> {
     let Some(fields) = describe_file(&RealDisk, file) else {
         let opened = dump(&RealDisk, file, deep);
@@ -147,11 +149,13 @@ fn entries_of(file: &Path, deep: bool) -> Result<Entries, Failure> {
     Ok(Box::new(entries.into_iter().map(Ok)))
 }
 
+/// Describes a record's value as an entry of the metadata log.
 fn metadata_entry(record: &RecordEntry) -> String {
     let described = describe_entry(record.value.as_deref().unwrap_or_default());
     described.unwrap_or_else(|why| format!("no metadata entry: {why}"))
 }
 
+/// Formats an entry as JSON. With `metadata`, a record is also decoded as a metadata log entry.
 fn json(entry: &Entry, metadata: bool) -> Result<Value, Failure> {
     let mut value = serde_json::to_value(entry).map_err(io::Error::from)?;
     if let (Entry::Record(record), Value::Object(object)) = (entry, &mut value) {
@@ -171,6 +175,7 @@ fn json(entry: &Entry, metadata: bool) -> Result<Value, Failure> {
     Ok(value)
 }
 
+/// Stores bytes as text under `field`. If they had to be encoded, `FIELD_encoding` says how.
 fn put_bytes(object: &mut Map<String, Value>, field: &str, bytes: Option<&Bytes>) {
     let Some(bytes) = bytes else {
         object.insert(field.to_owned(), Value::Null);
@@ -183,7 +188,8 @@ fn put_bytes(object: &mut Map<String, Value>, field: &str, bytes: Option<&Bytes>
     }
 }
 
-/// Formats an entry as a human-readable line.
+/// Formats an entry as a human-readable line. With `metadata`, a record is shown as a metadata log
+/// entry.
 fn line(entry: &Entry, metadata: bool) -> String {
     match entry {
         Entry::Batch(batch) => batch_line(batch),

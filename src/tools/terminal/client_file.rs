@@ -21,7 +21,8 @@ pub fn render(mut entries: Entries) -> Result<Zeroizing<String>, Failure> {
         } else if key.ends_with(".location") && !value.is_empty() && !value.starts_with("${") {
             *value = absolute(value)?;
         } else if value.contains("-----BEGIN") {
-            // The client restores the line breaks.
+            // A PEM value is joined into one line. The client restores the line breaks when it
+            // reads it.
             *value = value.split_whitespace().collect::<Vec<_>>().join(" ");
         }
     }
@@ -30,7 +31,9 @@ pub fn render(mut entries: Entries) -> Result<Zeroizing<String>, Failure> {
             |(key, value): &(String, String)| format!("{key}={}\n", value.replace('\\', backslash));
         Zeroizing::new(entries.iter().map(line).collect::<String>())
     };
-    // A backslash is an escape only in a file with Java's keys.
+    // The parser treats a backslash as an escape only if the file has the Java client's keys. So
+    // the text is rendered with single and with doubled backslashes, and the first form that parses
+    // back to the same settings is used.
     let reads_back = |text: &Zeroizing<String>| {
         !text.contains('\r') && parse(text).is_ok_and(|parsed| parsed == entries)
     };
@@ -44,7 +47,8 @@ fn absolute(path: &str) -> Result<String, Failure> {
     Ok(std::path::absolute(path)?.display().to_string())
 }
 
-/// The settings with which a SCRAM user reaches the cluster as this command does.
+/// Builds the client settings of a SCRAM user: this command's broker addresses and TLS trust
+/// settings, with the user's name and password.
 pub fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<Entries, Failure> {
     if [name, password]
         .iter()

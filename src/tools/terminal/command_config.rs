@@ -102,7 +102,8 @@ impl UnmergedSettings {
         Some((self.variable.as_deref()?, &self.file))
     }
 
-    /// The login variables that take effect, each with whether it replaces a different login.
+    /// The names of those `VARIABLES` that take effect, each with whether it overrides or conflicts
+    /// with a login that the file or `-X` gives.
     pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
         let active = self.login().filter(|(_, key, _)| last_value(&self.flags, &[key]).is_none());
         let has_jaas = last_value(&self.file, &["sasl.jaas.config"]).is_some();
@@ -137,9 +138,9 @@ impl UnmergedSettings {
         })
     }
 
-    /// Adds a context's settings with the lowest precedence. If the file has security settings,
-    /// they replace all of the context's, so that one user's password is never sent with another's
-    /// certificate.
+    /// Adds the settings of a context (a saved connection profile) with the lowest precedence. If
+    /// the file has security settings, they replace all of the context's, so that one user's
+    /// password is never sent with another's certificate.
     pub(super) fn inherit(&mut self, mut context: Vec<(String, String)>) {
         if self.file.iter().any(|(key, _)| Security::is_key(key)) {
             context.retain(|(key, _)| !Security::is_key(key));
@@ -201,13 +202,15 @@ pub fn arguments() -> impl Iterator<Item = String> {
     })
 }
 
+/// Whether the commands read the client setting with this key.
 fn is_used(key: &str) -> bool {
     Security::is_key(key)
         || ExternalSettings::is_key(key)
         || [BOOTSTRAP, "metadata.broker.list", CLIENT_ID, REQUEST_TIMEOUT].contains(&key)
 }
 
-/// A file may also serve other clients, so it may have other keys, unless they look misspelled.
+/// Refuses an unknown key if it came from `-X` (`is_flag`), or looks like a misspelling of a known
+/// one. Other unknown keys are allowed in a file, because it may also serve other clients.
 fn check_key(key: &str, is_flag: bool) -> Result<(), Failure> {
     if is_used(key) {
         return Ok(());
@@ -253,7 +256,8 @@ impl ClientSettings {
         last_value(&self.others, &[REQUEST_TIMEOUT]).map(parse).transpose()
     }
 
-    /// The settings of an outside schema registry. Its URL is empty if there is none.
+    /// The settings of a schema registry other than the cluster's own. The URL is empty if none is
+    /// configured.
     pub fn registry(&self) -> Result<ExternalSettings, Failure> {
         let mut outside = ExternalSettings::default();
         for (key, value) in &self.others {

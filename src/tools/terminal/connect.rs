@@ -1,4 +1,6 @@
 //! Flags of every command that talks to a cluster, and the runtime it runs in.
+//!
+//! A context is a saved, named connection profile, with a cluster's addresses and client settings.
 
 use super::command_config::{ClientSettings, CommandConfig};
 use super::context::{ContextFlag, Selection, conflict};
@@ -16,9 +18,10 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long the check for addresses of other clusters waits for a response. A destructive command
-/// waits longer.
+/// How long to wait for the bootstrap addresses to respond, when checking that they all belong to
+/// the same cluster.
 const FOREIGN_CHECK_WAIT: Duration = Duration::from_millis(250);
+/// The same wait before a destructive change, for which a wrong cluster matters more.
 const FOREIGN_CHECK_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
 
 /// How to reach the cluster.
@@ -54,6 +57,7 @@ pub struct Connect {
 #[derive(Debug, Clone)]
 struct LoadedSettings {
     settings: ClientSettings,
+    /// Which context is in use, and which environment variables override it.
     selection: Selection,
 }
 
@@ -149,8 +153,9 @@ impl Connect {
         printable(&flags).to_string()
     }
 
-    /// Handles a variable that replaces a context's schema registry. That is an error if the user
-    /// named the context, and a warning if it is only the current one.
+    /// Reports that the environment variable `variable` replaces a context's schema registry. That
+    /// is an error if the user asked for the context by name, and a warning if it is just the
+    /// default.
     pub(super) fn check_registry_override(&self, variable: &str) -> Result<(), Failure> {
         match &self.loaded()?.selection {
             Selection { context: Some(name), is_requested: true, .. } => {
@@ -174,7 +179,8 @@ impl Connect {
         Ok(self.loaded()?.settings.security.clone())
     }
 
-    /// The settings of an outside schema registry. Its URL is empty if there is none.
+    /// The settings of a schema registry other than the cluster's own. The URL is empty if none is
+    /// configured.
     pub(super) fn outside_registry(&self) -> Result<ExternalSettings, Failure> {
         self.loaded()?.settings.registry()
     }
@@ -229,7 +235,7 @@ impl Connect {
     }
 }
 
-/// Runs a command's future on this thread, with two more for connections.
+/// Runs a command's future on this thread. Two worker threads run its tasks, such as connections.
 pub fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     block_on_boxed(Box::pin(future))
 }

@@ -31,9 +31,11 @@ pub(crate) struct DeleteArgs {
 pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
     let subject = args.subject.as_str();
     let registry = args.common.open_to_change().await?;
-    // These are the subject's version numbers, each with whether it is soft-deleted.
+    // `selected` starts as the subject's version numbers, each with whether it is soft-deleted. It
+    // is `None` if the user may not read them.
     let mut selected = match registry.numbers(subject).await {
-        // A user may have the right to delete, and none to read.
+        // The deletion goes ahead without the list, because a user may have the right to delete and
+        // none to read. Only `latest` cannot be resolved without reading.
         Err(error) if error.is_forbidden() && args.number != Some(Selector::Latest) => None,
         result => Some(with_subject_advice(&registry, subject, result).await?),
     };
@@ -71,6 +73,7 @@ pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
         }
         false => format!("Delete {target}? Records that use it stay readable."),
     })?;
+    // A permanent deletion also starts with a soft one, which may have been done already.
     match registry.delete(subject, number, false).await {
         Err(error) if args.permanent && error.is_not_found() => {}
         result => with_subject_advice(&registry, subject, result).await?,

@@ -1,4 +1,7 @@
 //! A schema file with its format and references. Only the named file is ever read.
+//!
+//! `purlin schema register`, `check` and `diff` read such a file. Other schemas that it refers to
+//! are looked up in the registry, not on disk.
 
 use super::with_subject_advice;
 use purlin_base::types::text::shell_word;
@@ -10,8 +13,8 @@ use serde_json::Value;
 use std::io::Read;
 use std::path::Path;
 
-/// The largest schema file. It exceeds the limit on the text, because UTF-16 takes up to twice the
-/// bytes, and a carriage return doubles a line end.
+/// The size of the largest schema file that is read. It exceeds `TEXT_BYTES_MAX`, the limit on the
+/// decoded schema, because UTF-16 takes up to twice the bytes, and CRLF doubles a line end.
 const FILE_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX + 2;
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -32,6 +35,7 @@ struct ReferenceArg {
     version: Selector,
 }
 
+/// Parses a `--reference` argument. Without a version, it means the subject's latest.
 fn named(text: &str) -> Result<ReferenceArg, &'static str> {
     let pair = text.split_once('=').filter(|(name, rest)| !name.is_empty() && !rest.is_empty());
     let (name, rest) = pair.ok_or("write NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
@@ -60,6 +64,7 @@ pub(super) struct FileFlags {
 }
 
 pub(super) struct SchemaFile {
+    /// The path, or `stdin`, for messages.
     pub(super) name: String,
     format: Format,
     /// Whether neither a flag nor the extension names the format.
@@ -127,7 +132,9 @@ impl FileFlags {
 }
 
 impl SchemaFile {
-    /// The schema as a version of `subject`, with a reference for each name that can be found.
+    /// Builds the schema to send for `subject`. Each name that it imports is resolved by
+    /// `--reference`, else as in the subject's latest version, else to the subject of that name. A
+    /// name that cannot be resolved gets no reference.
     pub(super) async fn source(
         &self,
         registry: &Registry,
@@ -140,7 +147,8 @@ impl SchemaFile {
             let version = with_subject_advice(registry, &other, result).await?.version;
             references.push(Reference { name: name.clone(), subject: given.clone(), version });
         }
-        // A user may have the right to register, and none to read.
+        // `latest` treats a forbidden read like a missing subject, because a user may have the
+        // right to register and none to read.
         let latest = async |subject: &str| match optional(
             registry.version(subject, Selector::Latest, false).await,
         ) {
@@ -148,7 +156,8 @@ impl SchemaFile {
             result => result,
         };
         let current = latest(subject).await?.map(|current| current.source);
-        // Avro and JSON Schema can look alike: `{"type": "string"}` is both.
+        // A guessed format gives way to the subject's current format, because Avro and JSON Schema
+        // can look alike: `{"type": "string"}` is both.
         let format = match (current.as_ref().map(|current| current.format), self.format) {
             (Some(current_format @ (Format::Avro | Format::Json)), Format::Avro | Format::Json)
                 if self.is_guessed =>
@@ -176,7 +185,8 @@ impl SchemaFile {
         Ok(Source { format, text: self.text.as_str().into(), references })
     }
 
-    /// The failure of a request with this file's schema.
+    /// Converts the error of a request that sent this file's schema. If the schema was invalid, it
+    /// adds advice on `--reference` and `--type`.
     pub(super) fn failure(&self, source: &Source, error: Error) -> Failure {
         if !matches!(error, Error::Invalid(_)) && error.code() != Some(Error::INVALID_SCHEMA) {
             return error.into();

@@ -46,6 +46,7 @@ impl std::fmt::Debug for ImportArgs {
 }
 
 impl ImportArgs {
+    /// Opens the registry to copy from.
     fn source(&self) -> Result<Registry, Failure> {
         let mut settings = ExternalSettings::default();
         if let Some(path) = &self.source_config {
@@ -60,6 +61,7 @@ impl ImportArgs {
     }
 }
 
+/// Formats up to `LISTED_MAX` problems to follow a message, each on a new line.
 fn problem_lines(problems: &[impl ToString]) -> String {
     let mut problems = Vec::from_iter(problems.iter().map(ToString::to_string));
     problems.dedup();

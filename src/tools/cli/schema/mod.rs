@@ -64,8 +64,9 @@ impl CommonFlags {
         }
     }
 
-    /// Opens the registry for a change. It first prints the context, unless the command line names
-    /// the registry.
+    /// Opens the registry for a command that changes it. Unless the command line names the
+    /// registry, it first prints the context (the saved connection profile) in use, so that the
+    /// user sees the target.
     async fn open_to_change(&self) -> Result<Registry, Failure> {
         if !self.registry.is_given() {
             self.connect.show_context()?;

@@ -13,7 +13,7 @@ use purlin_terminal::progress::note;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// Unchanged lines around each change.
+/// The number of unchanged lines that `diff` prints around each change.
 const CONTEXT_LINES: usize = 3;
 
 /// Flags of `schema list`.
@@ -86,6 +86,7 @@ fn schema_id(text: &str) -> Result<SchemaId, &'static str> {
     text.parse().ok().map(SchemaId::Id).or_else(guid).ok_or("write a number or a GUID")
 }
 
+/// Describes a version for the output of `list` and `show`.
 fn row(version: &Version) -> Value {
     json!({
         "subject": version.subject,
@@ -97,8 +98,9 @@ fn row(version: &Version) -> Value {
     })
 }
 
-/// The row of a subject's latest version. It has only the name if the schema is gone by now, or is
-/// hidden from this user.
+/// The row that `list` prints for a subject: its latest live version, or else its last soft-deleted
+/// one. The row has only the subject's name if the schema is gone by now, or is hidden from this
+/// user.
 async fn latest_row(registry: &Registry, subject: String) -> Result<Value, Error> {
     let latest = async {
         if let Some(live) = optional(registry.version(&subject, Selector::Latest, false).await)? {
@@ -187,7 +189,8 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
     })
 }
 
-/// The schema as this client prints it, so that two registries' layouts do not count as a change.
+/// Rewrites a schema in this client's formatting, so that `diff` does not report mere differences
+/// of formatting. A schema that cannot be parsed is returned unchanged.
 async fn reformatted(registry: &Registry, subject: &str, source: Source) -> Source {
     registry.parse(subject, &source).await.map_or(source, |schema| schema.stored(false))
 }
@@ -236,6 +239,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
     }
 }
 
+/// Selects the last version before `of` in its subject that is not soft-deleted.
 async fn previous(registry: &Registry, of: &Version) -> Result<Selector, Failure> {
     let numbers = registry.versions(&of.subject, false).await?;
     let earlier = numbers.into_iter().rfind(|number| *number < of.version);

@@ -50,8 +50,9 @@ pub(crate) struct CheckArgs {
     common: CommonFlags,
 }
 
-/// Returns warnings about misleading parts of the schema, and about values that the change from
-/// `version` alters. A warning is left out if the user may not read what it needs.
+/// Returns warnings about misleading parts of the schema `source`. If `version` is given, it also
+/// warns where the change from that version to `source` would alter values as they are read. A
+/// warning is left out if the user may not read the schemas that it needs.
 async fn warnings(
     registry: &Registry,
     subject: &str,
@@ -83,7 +84,8 @@ pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
     let file = args.flags.read(&args.file)?;
     let registry = args.common.open().await?;
     let source = file.source(&registry, subject).await?;
-    // These lookups only serve the report, since a user may register without the right to read.
+    // The lookups only tell the output whether the schema is new, and which version it has. A
+    // refusal is ignored, because a user may register without the right to read.
     let look_up = async || registry.look_up(subject, &source, args.normalize).await.ok().flatten();
     let before = match registry.look_up(subject, &source, args.normalize).await {
         Err(error @ (Error::Absent | Error::Unavailable(_))) => return Err(error.into()),

@@ -81,6 +81,8 @@ async fn warn_if_unknown(registry: &Registry, subject: Option<&str>) {
     }
 }
 
+/// Prints one row of settings. The first column, the subject, is left out if the settings are those
+/// of the whole registry.
 fn print(common: &CommonFlags, columns: &[&str], row: &Value) -> Result<(), Failure> {
     let columns = &columns[usize::from(row["subject"].is_null())..];
     common.output.one(row, |row| table(columns, std::slice::from_ref(row)))

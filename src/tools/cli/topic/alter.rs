@@ -14,8 +14,8 @@ use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
 use serde::Serialize;
 
-/// The most rounds of planning. It repeats because a rebalance may change partitions between a plan
-/// and its start.
+/// The most times that a change of the replication factor is planned and started. It is repeated if
+/// a rebalance ran meanwhile, because that may change partitions between a plan and its start.
 const ROUNDS_MAX: usize = 3;
 
 /// Flags of `topic alter`.
@@ -75,6 +75,7 @@ struct AlterReport<'a> {
     configs: Vec<&'a str>,
     partitions: Option<i32>,
     replication_factor: Option<i16>,
+    /// Whether the topic is now pinned, which means that rebalances do not move its replicas.
     pinned: Option<bool>,
     /// The number of partitions whose replicas change.
     reassigned: usize,
@@ -144,8 +145,9 @@ async fn set_replication_factor(
     let Some(factor) = args.replication_factor else { return Ok(0) };
     let activity = format!("raising or lowering to {factor} replicas");
     if admin.features().metadata_version().await?.supports(Feature::GrowingReplication) {
-        // The plan is checked first, so that a refused factor does not stop the topic's factor from
-        // growing as nodes join.
+        // By default a topic's replication factor may grow as nodes join, and `KeepFactor` turns
+        // that off. A trial plan comes first, so that a factor that is refused leaves the growth
+        // on.
         plan(admin, topic, factor).await?;
         let submitted =
             admin.rebalancer().submit(&Order::KeepFactor { topic: topic.cloned() }).await;
@@ -173,9 +175,9 @@ async fn set_replication_factor(
     Ok(count)
 }
 
-/// Returns the reassignments, and whether a rebalance ran while they were planned. They replace
-/// that rebalance's moves, and also moves that only add replicas, which the controller starts when
-/// a node joins.
+/// Plans the reassignments that give each partition `factor` replicas. Returns them, and whether a
+/// rebalance ran during the planning. The reassignments replace that rebalance's moves, and also
+/// moves that only add replicas, which the controller starts when a node joins.
 async fn plan(
     admin: &Admin,
     topic: Option<&String>,
@@ -198,7 +200,8 @@ async fn plan(
             && i16::try_from(partition.replicas.len()) == Ok(factor)
             && topic.is_none_or(|topic| *topic == partition.topic)
         {
-            // Repeating the move changes nothing, and lets the command wait for it.
+            // A move to `factor` replicas is already under way. It is added to the plan again,
+            // which changes nothing, so that the command waits for it.
             awaited.push(Reassignment {
                 topic: partition.topic.clone(),
                 partition: partition.partition,

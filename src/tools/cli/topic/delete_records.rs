@@ -38,6 +38,7 @@ pub(crate) struct DeleteRecordsArgs {
     cluster: ClusterArgs,
 }
 
+/// The outcome for one partition, as it is printed.
 #[derive(Serialize)]
 struct Row {
     topic: String,
@@ -106,8 +107,8 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     failure.map_or(Ok(()), Err)
 }
 
-/// Assesses what the deletion would destroy. Without a terminal, it only checks in a dry run
-/// whether the cluster would refuse.
+/// Assesses what the deletion would destroy, for the user to review. If stderr is not a terminal,
+/// the assessment is empty, except that a dry run still reports whether the cluster would refuse.
 async fn assess(
     admin: &Admin,
     topic: &str,
@@ -126,9 +127,12 @@ async fn assess(
     assessor.record_deletion(topic, before.iter().map(deleted).collect_tree()).await
 }
 
+/// Converts the error of a partition's deletion into a failure with advice.
 async fn explain(cluster: &Cluster, topic: &str, error: Error) -> Failure {
     match &error {
-        // Only a protected topic's refusal has a message.
+        // A policy violation without a message means that the topic is a mirror or is only
+        // compacted. A topic that is protected from deletion is refused with a message, which the
+        // last arm shows.
         Error::Refused { code: ErrorCode::PolicyViolation, message: None, .. } => {
             crate::mirror::refusal(cluster, topic).await.unwrap_or_else(|| Failure::new(
                 format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),
@@ -151,8 +155,8 @@ fn no_quorum() -> Failure {
     )
 }
 
-/// Explains a failed offset lookup. It checks for a lost quorum, which a lookup shows only as a
-/// leader that is unreachable or has no offset.
+/// Explains a failed offset lookup. It checks whether the metadata quorum is lost, because the
+/// lookup's own error then only says that a leader is unreachable or has no offset.
 async fn lookup_failure(admin: &Admin, error: Error) -> Failure {
     if !error.is_retriable() {
         return error.into();

@@ -47,7 +47,7 @@ struct PartitionRow {
     /// The replicas that an ongoing move adds. `removing` has those that it removes.
     adding: Vec<i32>,
     removing: Vec<i32>,
-    /// Whether a rebalance leaves its replicas alone.
+    /// Whether the partition is pinned, which means that rebalances do not move its replicas.
     pinned: bool,
     /// Whether the pin is soft, so that replicas are still moved off a dead node or a full disk.
     soft_pin: bool,
@@ -55,6 +55,7 @@ struct PartitionRow {
     log_end_offset: Option<i64>,
     /// The partition's size on the leader's disk.
     bytes: Option<i64>,
+    /// The partition's offsets and sizes in tiered storage, if a broker reports any.
     #[serde(flatten)]
     tiers: Option<TierUsage>,
 }

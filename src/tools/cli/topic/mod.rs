@@ -119,7 +119,8 @@ pub(super) fn print_notice(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
-/// The change that each `KEY=VALUE` of a flag stands for.
+/// Parses each `KEY=VALUE` in `texts`, and makes a config change of it with `change`. `flag` names
+/// the command-line flag in an error message.
 pub(super) fn changes_of(
     flag: &str,
     texts: &[String],
@@ -148,8 +149,8 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
         configs: configs.clone(),
     };
     let topics: Vec<NewTopic> = args.topics.iter().map(new_topic).collect();
-    // A dry run checks the topics' total capacity here. In a real run, each topic's check counts
-    // those created before it.
+    // A dry run checks here that the cluster has room for all the topics together. A real run need
+    // not, because the creation of each topic counts the topics created before it.
     if args.dry_run && topics.len() > 1 {
         admin.check_capacity(&topics).await?;
     }
@@ -247,7 +248,8 @@ async fn known_keys(admin: &Admin) -> Vec<String> {
         .collect()
 }
 
-/// A topic's configs, plus the defaults of those that Purlin lists only where they are set.
+/// All configs of a topic. A Purlin broker omits some configs unless they are set, so those are
+/// added here with their defaults.
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
     if admin.features().is_purlin().await? {
@@ -345,8 +347,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
             purlin_terminal::failure::warn(&format!(
                 "topic '{name}' is internal: it holds {contents}"
             ));
-            // An interactive command is confirmed by the review below, so only a script prompts
-            // here.
+            // Only a script is prompted here, because `review` below asks an interactive user to
+            // confirm the deletion.
             if !super::confirm::is_run_interactively() {
                 args.confirm.prompt("Delete it?")?;
             }
@@ -375,7 +377,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     failure.map_or(printed, Err)
 }
 
-/// What the cluster itself keeps in a topic.
+/// Describes what an internal topic holds, for the warning before its deletion. Returns `None` for
+/// other topics.
 fn internal_contents(topic: &str) -> Option<&'static str> {
     match topic {
         "__consumer_offsets" => Some("the members and committed offsets of every group"),
@@ -385,10 +388,11 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
     }
 }
 
-/// Runs a deletion that may include records which are not yet in the bucket. `delete` takes whether
-/// to keep such records, and returns its outcome and a description of them. A user at a terminal
-/// decides whether to delete them, unless the assessment has already warned of them. Anyone else
-/// gets a warning.
+/// Runs a deletion that may include unsaved records: those that are not yet uploaded to the object
+/// storage bucket, so that their deletion cannot be undone. `delete` takes whether to keep unsaved
+/// records, and returns its outcome and a description of any that it found. A user at a terminal
+/// decides whether to delete them, unless `assessment`, which the user has reviewed, already warned
+/// of them. Otherwise they are deleted with a warning.
 async fn delete_checking_unsaved<T>(
     confirm: &Confirm,
     assessment: &Assessment,

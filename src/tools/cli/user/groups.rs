@@ -75,7 +75,8 @@ fn member_name(text: &str) -> Result<String, String> {
     check_member_name(name).map(|()| name.to_owned())
 }
 
-/// Warns if the cluster does not enforce ACLs for groups. `stored` is from `Users::memberships`.
+/// Warns if the cluster does not enforce ACLs for groups. `stored` is the cluster's list of
+/// memberships, or `None` if the cluster cannot store memberships.
 pub(crate) fn warn_unless_enforced(stored: Option<&MembershipList>) {
     match stored {
         Some(list) if list.is_enforced => {}
@@ -96,6 +97,7 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
     }
 }
 
+/// Fetches the group memberships that the cluster stores. Fails if it cannot store any.
 async fn stored(admin: &Admin) -> Result<MembershipList, Failure> {
     admin.users().memberships().await?.ok_or_else(|| {
         let next = "upgrade every node, then run purlin cluster upgrade finalize";
@@ -122,7 +124,8 @@ async fn add(args: MemberArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let existing = stored(&admin).await?;
     let additions = args.memberships();
-    // A name with `=` may be a certificate's distinguished name, in which commas are normal.
+    // A comma suggests that several users were given as one, so it gets a warning. A name with `=`
+    // is exempt, because it may be a certificate's distinguished name, in which commas are normal.
     if let Some(list) = args.users.iter().find(|user| user.contains(',') && !user.contains('=')) {
         warn(&format!("'{}' is taken as one user; separate several by spaces", printable(list)));
     }

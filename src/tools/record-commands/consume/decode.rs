@@ -1,4 +1,5 @@
-//! `consume --decode` and the number formats: keys and values become JSON before they are filtered and printed.
+//! Turns keys and values into JSON before `purlin consume` filters and prints them. `--decode` does
+//! so by their registered schemas, and `--key-format` and `--value-format` for binary numbers.
 
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::Schemas;
@@ -10,6 +11,7 @@ use purlin_terminal::text::counted;
 /// Decodes keys and values, and counts the records for which that fails.
 pub(super) struct Decoding {
     decoder: Decoder,
+    /// Which of a record's two parts, the key and the value, are decoded.
     parts: Vec<Part>,
     /// The number of records whose key or value could not be decoded.
     failed: usize,
@@ -28,7 +30,8 @@ impl Decoding {
     }
 
     /// Decodes the key and the value in place. A part that cannot be decoded stays as it is, so
-    /// that one bad record does not stop the command.
+    /// that one bad record does not stop the command. Returns the schemas that the parts were
+    /// written with, and the positions of the strings in their JSON that stand for numbers.
     pub(super) async fn apply(
         &mut self,
         record: &mut ConsumerRecord,
@@ -42,8 +45,9 @@ impl Decoding {
                 Ok(Some(decoded)) => {
                     *part.pick(&mut schemas.key, &mut schemas.value) = Some(decoded.written);
                     decoded.apply(part, record, &mut numbers);
-                    // The schema header is dropped, because it describes the encoded bytes and
-                    // would be wrong if the output were produced again.
+                    // A record header that names this part's schema is dropped, because it
+                    // describes the encoded bytes and would be wrong if the output were produced
+                    // again.
                     record.headers.retain(|header| !part.is_named_by(header));
                 }
                 Err(Error::Invalid(cause)) if self.failed == 0 && !has_failed => {
@@ -62,6 +66,8 @@ impl Decoding {
         Ok((schemas, numbers))
     }
 
+    /// Reports how many records could not be decoded, if more than the first, which `apply`
+    /// reported.
     pub(super) fn finish(&self) {
         if self.failed > 1 {
             warn(&format!("{} could not be decoded", counted(self.failed, "record")));

@@ -228,6 +228,7 @@ impl ConsumeArgs {
         }
     }
 
+    /// Parses `--until`, the position before which reading stops.
     fn until(&self) -> Result<Option<StartAt>, Failure> {
         let Some(text) = &self.until else { return Ok(None) };
         match start_at(text, SystemClock.now()) {
@@ -291,11 +292,13 @@ async fn consume(
     let exit_watchdog = spawn::spawn("last-resort", exit_after_interrupt(interrupts.clone()));
     let result = until_stopped(print_all(&mut source, &mut sink), &mut interrupts).await;
     if let Some((topic, partition, offset)) = sink.unfinished() {
-        // The unprinted rest of the batch must not be committed.
+        // The source is rewound to the first unprinted record, so that the rest of its batch is not
+        // committed.
         source.seek(&topic, partition, offset);
     }
     let completeness = sink.check_complete();
-    // What was read before an error is printed before the error.
+    // The output is flushed even after an error, so that the records read so far appear before the
+    // error message.
     let written = sink.finish();
     exit_watchdog.abort();
     if written.is_ok() {

@@ -1,4 +1,5 @@
-//! `consume --share`: records from a queue, each accepted only after it was written out.
+//! `purlin consume --share`: prints records as a member of a share group. Each record is
+//! acknowledged as accepted only after it was written to stdout.
 
 use super::sink::Sink;
 use super::{ConsumeArgs, exit_after_interrupt, until_stopped};
@@ -25,10 +26,11 @@ use std::time::{Duration, Instant};
 /// How long a poll waits, and how often `--exit-at-end` looks at the group's progress.
 const POLL: Duration = Duration::from_millis(500);
 
-/// How often accepts are sent while a slow reader holds up the records of one poll.
+/// How often acknowledgements are sent while the records of one poll are being printed, which takes
+/// long if stdout is read slowly.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 
-/// How long the group's configs may take to arrive.
+/// The timeout for reading the group's configs from the cluster.
 const CONFIG_WAIT: Duration = Duration::from_secs(5);
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
@@ -38,6 +40,7 @@ pub(super) struct Queue {
     consumer: ShareConsumer,
     admin: Admin,
     group: String,
+    /// The most records that one poll fetches, unless `--count` allows fewer.
     records_max: usize,
     /// With `--exit-at-end`, the end offset of each partition when the command started.
     ends: Option<Offsets>,
@@ -90,7 +93,8 @@ async fn init_start_offsets(
     }
     match admin.seek_share_group(group, &offsets).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
-            // Another member that started at the same time may have set the offsets.
+            // A group with members cannot be moved. That is no error if another member has set the
+            // start offsets meanwhile, or if the group's config leads to the same start.
             if !retain_unstarted(&mut offsets).await?
                 || reset_config_matches(cluster, group, start).await
             {
@@ -110,7 +114,8 @@ async fn init_start_offsets(
     }
 }
 
-/// Whether the group's own config is known to mean `start`.
+/// Whether the group's `share.auto.offset.reset` selects the same position as `start`. It is false
+/// if the config cannot be read.
 async fn reset_config_matches(cluster: &Arc<Cluster>, group: &str, start: StartAt) -> bool {
     const KEY: &str = SHARE_AUTO_OFFSET_RESET.name;
     let expected = match start {
@@ -239,7 +244,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Whether the whole group has finished what the topics held at the start.
+    /// With `--exit-at-end`, whether the whole group has finished the records that the topics held
+    /// when the command started.
     async fn is_at_end(&self) -> Result<bool, Failure> {
         let Some(ends) = &self.ends else { return Ok(false) };
         let known = or_no_group(self.admin.share_offsets(&self.group).await)?;

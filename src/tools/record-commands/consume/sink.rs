@@ -1,4 +1,7 @@
 //! The output of `consume`: decodes and filters records, and writes them to stdout.
+//!
+//! The filter is the jq expression of `--filter`. Records are queued in it, and their results are
+//! collected later. A "job" is a record that is read through a share group.
 
 use super::ConsumeArgs;
 use super::decode::Decoding;
@@ -21,7 +24,8 @@ use std::sync::Arc;
 enum OnFailure {
     /// The other records are still filtered, as in jq, and the command fails at its end.
     Continue,
-    /// The command fails before the record, because the group would otherwise skip it for good.
+    /// The command fails and leaves the record uncommitted, because the consumer group would
+    /// otherwise skip it for good.
     Stop,
     /// The share group's record is rejected, as `--drop-unmatched` requests.
     Reject,
@@ -30,6 +34,7 @@ enum OnFailure {
 pub(super) struct Sink {
     out: BufWriter<io::StdoutLock<'static>>,
     printer: Printer,
+    /// What is printed in place of a null key or value.
     null: &'static [u8],
     decoding: Option<Decoding>,
     filter: Option<Filter>,
@@ -42,14 +47,15 @@ pub(super) struct Sink {
     remaining: u64,
     /// How many records of a share group the filter did not select.
     unselected: usize,
-    /// Whether the filter's warning has been printed.
+    /// Whether the warning that the filter may give has been printed. It is printed only once.
     has_warned: bool,
     on_failure: OnFailure,
-    /// Whether the first failure is still to be shown at once, because the command may never end.
+    /// Whether to print a warning as soon as the filter first fails. It is set if the command has
+    /// no end at which to report failures, and cleared once the warning is printed.
     reports_failure: bool,
     /// The partition of the batch in progress.
     topic_partition: Option<AssignedPartition>,
-    /// In that partition, the records before this offset are printed or filtered out.
+    /// In `topic_partition`, the records before this offset have been printed or filtered out.
     resume_offset: Offset,
 }
 
@@ -105,7 +111,7 @@ impl Sink {
             .map(|(topic, partition)| (topic, partition, self.resume_offset))
     }
 
-    /// Prints a batch, up to as many records as are left.
+    /// Prints the records of a batch, but no more than `--count` still allows.
     pub(super) async fn print(&mut self, batch: Batch) -> Result<(), Failure> {
         (self.topic_partition, self.resume_offset) = (Some(batch.place()), batch.from());
         for record in batch {
@@ -222,7 +228,7 @@ impl Sink {
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.progress.line.finish();
         let written = self.printer.finish(&mut self.out).and_then(|()| self.out.flush());
-        // Bytes that could not be written are not tried again when the buffer is dropped.
+        // Taking the writer apart discards unwritten bytes, which a drop would try to write again.
         let _ = self.out.into_parts();
         self.decoding.iter().for_each(Decoding::finish);
         if self.unselected > 0 {

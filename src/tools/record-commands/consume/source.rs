@@ -112,6 +112,7 @@ impl Source {
         }
     }
 
+    /// Whether more records have been fetched already, so that `next` need not wait.
     pub(super) fn has_ready(&self) -> bool {
         match self {
             Self::Standalone(consumer) => consumer.has_ready(),
@@ -189,6 +190,8 @@ async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs, until:
     }
 }
 
+/// Warns if open transactions hide records in the `selected` partitions of one topic, or in any if
+/// `selected` is empty. Returns `None` if it gave no warning.
 async fn warn_if_held_back(
     cluster: &Cluster,
     topic: &str,

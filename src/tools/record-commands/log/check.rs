@@ -1,4 +1,5 @@
-//! `purlin log verify` and `purlin log repair`: the logs of a stopped node.
+//! `purlin log verify` and `purlin log repair`: find and repair corruption in the partition logs,
+//! metadata log and write-ahead log of a stopped node.
 
 use purlin_base::env::clock::SystemClock;
 use purlin_base::env::disk::{Disk, RealDisk};
@@ -53,12 +54,14 @@ fn partition_name(text: &str) -> Result<TopicPartition, &'static str> {
 enum Status {
     Ok,
     Corrupt,
+    /// The bytes are either corrupt or from a write that a power loss tore.
     Suspect,
     Repaired,
+    /// The log could not be checked or repaired.
     Failed,
 }
 
-/// A healthy log, or one fault.
+/// One line of the output, which describes either a healthy log or one fault in a log.
 #[derive(Debug, Serialize)]
 struct Row {
     log: String,
@@ -66,6 +69,7 @@ struct Row {
     first_offset: Option<i64>,
     last_offset: Option<i64>,
     detail: String,
+    /// What a repair does about the fault.
     repair: Option<String>,
 }
 
@@ -83,6 +87,7 @@ impl Row {
 }
 
 const COLUMNS: [&str; 6] = ["log", "status", "first_offset", "last_offset", "detail", "repair"];
+/// The advice to let the node recover from other replicas, which loses no records.
 const PREFER_PEERS: &str = "if another replica is healthy, start the node and it repairs itself";
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
@@ -110,6 +115,7 @@ pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Checks the logs that `args` selects. With `apply`, it also repairs them.
 fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
     let _lock = lock_stopped_data_dir(&args.data_dir)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);

@@ -1,4 +1,8 @@
 //! `purlin log export`: prints the records that a node has quarantined or set aside, as JSON lines.
+//!
+//! A node quarantines bytes that it removes from a log, such as corrupt or divergent ranges, by
+//! saving them in separate files. It sets aside a whole replica by renaming its directory to end in
+//! `.stray`.
 
 use super::missing;
 use bytes::Bytes;
@@ -111,7 +115,8 @@ pub(super) fn records(
     }))
 }
 
-/// Prints the batches of a file that begin at `from` or later.
+/// Prints the records of those batches in `file` that begin at offset `from` or later, and then a
+/// summary on stderr.
 pub(super) fn export(
     file: &QuarantinedFile,
     name: &TopicPartition,

@@ -1,8 +1,9 @@
 //! `purlin log export --missing`: the records that a stopped node has and the cluster lacks.
 //!
-//! Two histories of a partition share a prefix. They may have used the same leader epochs after it,
-//! so only their records show where it ends. A record that retention or compaction has removed from
-//! the cluster counts as missing: the export may be too long, but is never too short.
+//! The node's copy of a partition and the cluster's copy agree up to some offset. Both may have
+//! used the same leader epochs after it, so that offset is found by comparing records. A record
+//! that retention or compaction has removed from the cluster counts as missing, so the output may
+//! have too many records, but never too few.
 
 use super::export::{self, records};
 use super::lock_stopped_data_dir;
@@ -36,7 +37,7 @@ pub(super) async fn export(
     let unreadable =
         |error: purlin_storage::Error| Failure::new(error.to_string(), "check the disk");
     let logs = OfflineLogs::new(Arc::new(RealDisk), data_dir).map_err(unreadable)?;
-    // After a crash, the newest records are only in the write-ahead log.
+    // The write-ahead log is replayed first, because after a crash only it has the newest records.
     logs.replay_wal(Arc::new(SystemClock)).map_err(unreadable)?;
     if let Some(name) = selected.iter().find(|name| !logs.partitions().contains(name)) {
         let cause = format!("{} has no replica of {name}", data_dir.display());
@@ -108,8 +109,10 @@ impl<'a> Remote<'a> {
         Ok(Some(Self { cluster, name, offsets }))
     }
 
-    /// Finds the last batch that the cluster also has. Returns the index of its segment, and an
-    /// offset at or after which only the later batches begin.
+    /// Finds where the missing records begin, by searching for the last local batch that the
+    /// cluster also has. Returns the index of that batch's segment, and the offset after its first
+    /// record: the batches that begin at or after this offset are missing. If no batch is shared,
+    /// both are 0.
     async fn first_missing(
         &self,
         segments: &[QuarantinedFile],
@@ -144,6 +147,7 @@ impl<'a> Remote<'a> {
         Ok(samples)
     }
 
+    /// Whether the cluster has the sampled record, with the same content at the same offset.
     async fn has(&self, sample: Sample) -> Result<bool, Error> {
         let topic = self.name.topic.as_str();
         let index = self.name.partition.0;

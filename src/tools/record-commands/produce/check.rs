@@ -1,6 +1,8 @@
-//! Reads regular files once before anything is sent, so that a bad record leaves the topic as it was.
+//! The check with which `purlin produce` begins: it reads regular files once before anything is
+//! sent, so that a bad record leaves the topic as it was.
 //!
-//! Encoding takes most of the time, and the cluster is idle meanwhile, so several threads share it.
+//! Encoding the records takes most of the time, and nothing is being sent meanwhile, so the work is
+//! spread over several threads.
 
 use super::input::{self, Chunk, Input, RecordSettings};
 use purlin_base::env::sync::Mutex;
@@ -26,6 +28,7 @@ pub(super) struct RecordLimits {
     /// The topic's `max.message.bytes`.
     message_bytes_max: Option<usize>,
     partitions: Option<usize>,
+    /// Whether the topic is compacted, and so refuses records without a key.
     needs_key: bool,
     /// Whether a large record was seen while the topic's limit was unknown.
     has_large_record: AtomicBool,
@@ -47,7 +50,8 @@ impl RecordLimits {
         }
     }
 
-    /// Whether all records that passed this check are certain to pass the limits of `topic` too.
+    /// Whether all records that were checked against `self` are certain to pass the limits in
+    /// `topic` too, so that the files need no second check.
     pub(super) fn implies(&self, topic: &Self) -> bool {
         let highest = usize::try_from(self.highest_partition.load(Relaxed)).unwrap_or(0);
         !self.has_large_record.load(Relaxed)
@@ -56,7 +60,8 @@ impl RecordLimits {
             && topic.partitions.is_none_or(|count| highest < count)
     }
 
-    /// Warns if a record was large enough for the unknown limit to matter.
+    /// Warns if the topic's `max.message.bytes` could not be read, and a record was large enough
+    /// that it may exceed that limit.
     pub(super) fn warn_of_unchecked(&self, topic: &str) {
         if self.has_large_record.load(Relaxed) {
             warn(&format!(
@@ -92,7 +97,8 @@ impl RecordLimits {
         self.needs_key
     }
 
-    /// The size below which a record certainly fits, so that its batch need not be built.
+    /// The size below which a record is taken to fit the limits, so that the check need not build a
+    /// batch to measure it.
     pub(super) fn safe_record_bytes(&self) -> usize {
         self.message_bytes_max.unwrap_or(2 * CLI_LARGE_RECORD_BYTES).min(self.buffer_bytes) / 2
     }
@@ -150,7 +156,7 @@ impl RecordLimits {
     }
 }
 
-/// Fails with the first record of the regular files that would stop the load.
+/// Checks the regular files among `inputs`, and fails at the first record that could not be sent.
 pub(super) fn files(
     inputs: &mut [Input],
     settings: &RecordSettings,
@@ -185,9 +191,11 @@ pub(super) fn files(
         drop(sender);
         read
     });
-    // The reader stops at its own error, so any that a worker found comes before it.
+    // A worker's failure is preferred to a read error. Reading stops at its error, so a record that
+    // a worker refused comes earlier in the input.
     let worker_failure = first_failure().take();
-    // A single record cannot leave a partial load, so it is left to the cluster's own validation.
+    // If the whole input is one record, the worker's failure is dropped and the cluster validates
+    // it, because refusing it cannot leave the input half sent.
     let worker_failure =
         worker_failure.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
     worker_failure.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)

@@ -68,6 +68,8 @@ impl CsvArgs {
         flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
     }
 
+    /// The options of the CSV reader. `has_schema` is whether `--schema` was given, in which case
+    /// the schema decides the types of the cells later.
     pub(super) fn options(&self, has_schema: bool) -> csv::Options {
         csv::Options {
             delimiter: self.csv_delimiter,

@@ -41,15 +41,18 @@ pub(super) struct SchemaArgs {
 }
 
 impl SchemaArgs {
+    /// Whether keys or values are encoded with a schema.
     fn is_used(&self) -> bool {
         self.schema.is_some() || self.key_schema.is_some()
     }
 
+    /// Whether values are encoded with a schema.
     pub(super) fn has_schema(&self) -> bool {
         self.schema.is_some()
     }
 
-    /// Warns if plain JSON enters a topic that has a schema. It is only a hint, so errors are ignored.
+    /// Warns if the subject `TOPIC-value` has a schema. The caller has found that it is sending
+    /// plain JSON to the topic. The warning is only a hint, so errors are ignored.
     pub(super) async fn warn_of_subject(
         &self,
         connect: &Connect,

@@ -1,5 +1,5 @@
-//! Refuses records that are older than their topic's retention. The cluster would acknowledge them,
-//! and delete them within minutes.
+//! Makes `purlin produce` refuse records that are older than their topic's retention. The cluster
+//! would acknowledge them, and delete them within minutes.
 
 use purlin_admin_api::span;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -23,6 +23,7 @@ pub(super) enum RetentionSource {
     Topic,
     /// The topic is yet to be created, with the cluster's defaults.
     Defaults,
+    /// The topic's retention could not be read, so `DEFAULT_RETENTION` is used.
     Assumed,
 }
 
@@ -34,8 +35,8 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    /// Reads the topic's retention. Returns `None` if the timestamps that are sent do not decide
-    /// when the topic deletes its records.
+    /// Reads the topic's retention. Returns `None` if old timestamps do no harm, because the topic
+    /// does not delete by age, or replaces timestamps with the log append time.
     pub(super) async fn of(bulk: &Bulk, topic: &str) -> Result<Option<Self>, Error> {
         let read = async || configs(&bulk.admin, topic).await;
         let (configs, source) = match bulk.retrying(Some(&[]), read).await {
@@ -101,7 +102,8 @@ pub(super) async fn configs(
     match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             match admin.configs_if_created(topic).await {
-                // This broker's metadata does not have the topic yet, so the caller retries.
+                // The topic exists, but the broker that was asked first does not know it yet. Its
+                // error is returned, so that the caller can retry.
                 Err(exists) if exists.code() == Some(ErrorCode::TopicAlreadyExists) => Err(error),
                 configs => Ok((configs?, RetentionSource::Defaults)),
             }

@@ -1,4 +1,8 @@
 //! Reading the input of `produce`, on a thread of its own.
+//!
+//! The input is split into frames, each with the raw bytes of one record, such as a line. The
+//! records built from them are handed over in chunks. Regular files are read in two passes: the
+//! first checks the records, and the second sends them.
 
 mod lines;
 mod rows;
@@ -32,14 +36,17 @@ const CLI_BYTES_PER_HANDOVER: usize = 256 * 1024;
 #[derive(Debug)]
 pub(super) struct RecordSettings {
     pub(super) topic: Arc<str>,
+    /// Whether each line is a JSON object that describes a whole record (`-i jsonl`).
     pub(super) json: bool,
     pub(super) csv: Option<purlin_records::typed::csv::Options>,
     pub(super) framing: Framing,
     pub(super) key_delimiter: Option<Vec<u8>>,
     pub(super) key: Option<Bytes>,
     pub(super) headers: Vec<Header>,
+    /// Whether empty keys and values become null.
     pub(super) null_empty: bool,
     pub(super) partition: Option<i32>,
+    /// Whether a partition that a JSON line names is ignored.
     pub(super) ignore_partition: bool,
     pub(super) timestamp_ms: Option<i64>,
     /// Set if records that are too old for the topic are refused.
@@ -54,6 +61,7 @@ pub(super) struct RecordSettings {
 #[derive(Debug, Clone)]
 pub(super) struct InputPosition {
     input: Arc<str>,
+    /// What `number` counts: "line" or "record".
     unit: &'static str,
     number: u64,
 }
@@ -169,8 +177,8 @@ pub(super) fn read_all(
     }
 }
 
-/// Delivers the records of the regular files before they are encoded, and rewinds the files. Returns
-/// the number of records.
+/// Runs the checking pass: reads the regular files, gives their records to `deliver` without
+/// encoding them, and rewinds the files. Returns the number of records.
 pub(super) fn check_all(
     inputs: &mut [Input],
     settings: &RecordSettings,
@@ -209,7 +217,8 @@ impl<'a> Pass<'a> {
 
     fn read(&mut self, input: &mut Input) -> Result<(), StopReason> {
         let settings = self.settings;
-        // A regular file is read twice, and its warnings were printed in the checking pass.
+        // The sending pass gives no warnings for a regular file, because the checking pass has
+        // already printed them.
         let lines = Lines::new(
             settings,
             input.name.clone(),
@@ -253,8 +262,9 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Counts a CSV row that is known to fit, without building its record. Returns false if the row
-    /// lacks a key that the topic needs, so that it must be checked in full.
+    /// In the checking pass, counts a CSV row that is known to be within the size limits, without
+    /// building its record. Returns false if the row lacks a key that the topic needs, so that it
+    /// must be checked in full.
     fn count_unbuilt_row(&mut self, has_key: bool) -> bool {
         let is_accepted = has_key || !self.record_limits.is_some_and(RecordLimits::needs_key);
         self.records += u64::from(is_accepted);
@@ -277,7 +287,7 @@ impl<'a> Pass<'a> {
         if let Err(failure) = self.settings.check_expiry(record.timestamp_ms) {
             return self.deliver_chunk().and(Err(Some(origin.locate(failure))));
         }
-        // The size of a row is that of its value.
+        // A CSV row counts with the size of its record's value, not of its frame.
         let row_bytes =
             record.value.as_ref().filter(|_| self.settings.csv.is_some()).map(Bytes::len);
         self.chunk.bytes += row_bytes.unwrap_or(bytes) as u64;
@@ -333,6 +343,7 @@ impl<'a> Pass<'a> {
         if continues { Ok(()) } else { Err(None) }
     }
 
+    /// Fails if the input had fewer records than `--skip` leaves out.
     fn finish(&self) -> Result<(), StopReason> {
         let skipped = self.settings.skipped;
         let total = self.records;

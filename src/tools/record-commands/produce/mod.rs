@@ -309,7 +309,8 @@ async fn produce(
     }
     settings.encoders = args.schemas.encoders(&args.cluster.connect, &cluster).await?;
     let mut checked_limits = None;
-    // The checks need the topic's configs, but a bad file must not leave a new topic behind.
+    // The topic is created here, because the checks below need its configs. The files are first
+    // checked against the producer's limits, so that a bad file leaves no new topic behind.
     if args.create && (has_files || args.schedule.is_given()) {
         cluster.refresh(Some(&[&args.topic])).await?;
         if has_files && cluster.topic(&args.topic).is_none_or(|topic| topic.partitions.is_empty()) {
@@ -360,6 +361,8 @@ async fn check_files(
     checked.ok_or_else(|| Failure::plain("the check of the input failed"))?
 }
 
+/// Reads the inputs on a thread and sends their records. `plain_json` is signalled if the first
+/// value is JSON that no schema encodes.
 async fn send(
     args: &ProduceArgs,
     cluster: &Arc<Cluster>,

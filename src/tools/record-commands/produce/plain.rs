@@ -11,8 +11,8 @@ use purlin_terminal::progress::{Progress, note};
 use purlin_terminal::text::counted;
 use tokio::sync::mpsc;
 
-/// Sends all chunks. An interrupt counts as a failure if `is_finite`, which means that all inputs
-/// are regular files.
+/// Sends all the chunks of records that the input thread reads. `is_finite` means that all inputs
+/// are regular files. An interrupt then counts as a failure, because it leaves records unsent.
 pub(super) async fn produce(
     args: &ProduceArgs,
     admin: &Admin,
@@ -47,7 +47,7 @@ pub(super) async fn produce(
     }
 }
 
-/// Sends the reader's chunks, and returns whether an interrupt ended the input.
+/// Sends the chunks of records as they arrive, and returns whether an interrupt ended the input.
 async fn send_chunks(
     args: &ProduceArgs,
     admin: &Admin,
@@ -75,8 +75,9 @@ async fn send_chunks(
             // A large record is checked here, because the cluster would refuse it only after later
             // records have been stored.
             if record_limits.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
-                // A failed lookup is ignored and repeated for the next large record, so that the
-                // producer's timeout governs an outage.
+                // If the topic's limits cannot be read, the record is sent unchecked, and the next
+                // large record tries again. An outage thus ends the command only by the producer's
+                // timeout.
                 record_limits =
                     RecordLimits::of(admin, &args.topic, None, &args.options()).await.ok();
             }

@@ -1,4 +1,5 @@
-//! `--delay` and `--at`: the time before which a share group does not deliver a record.
+//! `--delay` and `--at` of `purlin produce`: they set a record header with the time before which a
+//! share group does not deliver the record.
 
 use super::expiry;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -41,6 +42,7 @@ impl Schedule {
         self.at.or_else(|| Some(self.delay?.saturating_add(SystemClock.now().0)))
     }
 
+    /// Sets the header with the delivery time among a record's headers, if either flag was given.
     pub(super) fn apply(self, mut headers: Vec<Header>) -> Vec<Header> {
         if let Some(ms) = self.due_ms() {
             headers.retain(|header| header.key != DELIVER_AT);

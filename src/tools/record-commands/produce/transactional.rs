@@ -82,7 +82,8 @@ pub(super) async fn produce(
         is_in_doubt: false,
     };
     let written = tokio::select! {
-        // Ctrl-C also ends the program that feeds the pipe, which must not look like the end of input.
+        // The interrupt is checked first. Ctrl-C also ends the program that feeds stdin, and the
+        // resulting end of input must not commit the transaction.
         biased;
         () = interrupts.wait(1) => Err(Failure::plain("interrupted")),
         written = writer.write(&mut chunks) => written,

@@ -1,6 +1,8 @@
-//! Recognises how a text input was saved, and warns of likely mistakes in it.
+//! Handles the encoding and line ends of text that `purlin produce` reads, and warns of likely
+//! mistakes in it.
 //!
-//! Only keyed lines and JSON lines are text. Other input is sent byte for byte.
+//! Only lines that have a key delimiter (`-K`) or hold JSON count as text, and lose their byte
+//! order mark. Other input is sent byte for byte.
 
 use super::RecordSettings;
 use crate::framing::Framing;
@@ -16,7 +18,8 @@ use std::sync::Arc;
 pub(super) struct Lines<'a> {
     settings: &'a RecordSettings,
     name: Arc<str>,
-    /// Whether warnings are suppressed, because the checking pass has already printed them.
+    /// Whether warnings are suppressed, because they were printed when the file was read a first
+    /// time to check it.
     is_quiet: bool,
     /// Whether the file's first line ended in CRLF.
     crlf: bool,
@@ -25,6 +28,7 @@ pub(super) struct Lines<'a> {
     warned_of_quote: bool,
     warned_of_field: bool,
     warned_of_timestamp: bool,
+    /// The number of records that had no key delimiter.
     without_key: usize,
 }
 
@@ -51,7 +55,8 @@ impl<'a> Lines<'a> {
         }
     }
 
-    /// Line `number` without its byte order mark and carriage return.
+    /// Returns line `number`, without its byte order mark if it is text. A line with a key also
+    /// loses the carriage return of a CRLF line end.
     ///
     /// # Errors
     /// The input is not text in a usable encoding.
@@ -84,7 +89,8 @@ impl<'a> Lines<'a> {
             }
             return Ok(line);
         }
-        // Concatenated files have a mark on later lines too, and each has its own line ends.
+        // A byte order mark on a later line starts another concatenated file, so the style of line
+        // ends is detected again.
         if bom_bytes > 0 {
             line = line.slice(bom_bytes..);
             self.crlf = line.ends_with(b"\r");
@@ -164,6 +170,7 @@ impl<'a> Lines<'a> {
         }
     }
 
+    /// Prints the first warning that a schema's encoder gives about a field of a record.
     pub(super) fn warn_of_field(&mut self, number: u64, warning: &str) {
         if !std::mem::replace(&mut self.warned_of_field, true) {
             warn(&format!("{}, line {number}: {warning}", self.name));
@@ -186,6 +193,7 @@ pub(super) fn is_lines(framing: &Framing) -> bool {
     matches!(framing, Framing::Delimiter(delimiter) if delimiter == b"\n")
 }
 
+/// Returns a warning if a timestamp seems to be in another unit than milliseconds.
 pub(super) fn timestamp_warning(ms: i64) -> Option<String> {
     let (unit, intended_ms) = unit_mistaken_for_ms(ms)?;
     let effect = if intended_ms > ms {

@@ -1,4 +1,4 @@
-//! Reads one CSV input.
+//! Reads one input of `purlin produce -i csv`, and turns each row into a record with a JSON value.
 
 use super::lines::Lines;
 use super::{Input, InputPosition, Pass, StopReason};
@@ -7,6 +7,8 @@ use purlin_records::typed::csv::{self, Reader, Row};
 use purlin_terminal::failure::Failure;
 use std::cell::RefCell;
 
+/// Reads all rows of `input` into `pass`, which is one reading of the input, either to check the
+/// records or to send them. `lines` prints the warnings about this input.
 pub(super) fn read(
     input: &mut Input,
     mut reader: Reader,
@@ -21,7 +23,8 @@ pub(super) fn read(
         let (pass, lines, outcome) = &mut *state.borrow_mut();
         let origin = || InputPosition { input: name.clone(), unit: "line", number: line };
         *outcome = match row {
-            // The checking pass builds no JSON for a row that is certain to fit.
+            // When it only checks, the reader builds no JSON for a row that is certain to be within
+            // the size limits. Such a row is just counted.
             Ok(Row { key, json }) if json.is_empty() && pass.count_unbuilt_row(key.is_some()) => {
                 Ok(())
             }
