@@ -69,9 +69,9 @@ pub(super) fn wrapped(prefix: &[String], binary: &Path) -> Command {
 const NAMESPACES: [&str; 6] =
     ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Runs this program again with the arguments `arguments`, in new network, mount and process
-/// namespaces. Killing the returned child kills everything in them. Closing its stdin asks it to
-/// stop. Signals from the terminal do not reach it.
+/// Runs this program again with `arguments`, in new network, mount and process namespaces. Killing
+/// the returned child kills everything in them. Closing its stdin asks it to stop. Signals from the
+/// terminal do not reach it.
 ///
 /// # Errors
 /// When it cannot be started.
@@ -119,7 +119,8 @@ impl Network {
     /// # Errors
     /// When a command fails. The error has its output.
     pub fn new(count: usize) -> io::Result<Self> {
-        // `ip netns` keeps its names here, and the machine has names of its own.
+        // A private `/run` is mounted, because `ip netns` keeps its names there, and they must not
+        // clash with those of the machine.
         run("mount", "-t tmpfs none /run")?;
         enable_loopback()?;
         ip("link add hub type bridge")?;

@@ -1,4 +1,5 @@
-//! What a history records only for its report: how the run was set up, and what each node did.
+//! Notes in the history (the event log) of a torture run that serve only its report: how the run
+//! was set up, and what each node did.
 //!
 //! No check reads these notes, and histories of earlier releases have none.
 
@@ -53,10 +54,11 @@ pub(super) struct Setup {
     pub(super) topics: String,
     /// Whether the cluster is external (`--cluster`), so that the run injected no faults.
     pub(super) is_standing: bool,
+    /// Whether the run performed routine maintenance instead of injecting faults.
     pub(super) is_routine: bool,
-    /// The faults or chores from which the run drew.
+    /// The names of the faults, or of the routine maintenance tasks, from which the run drew.
     pub(super) selected: Vec<String>,
-    /// What the machine or the cluster lacked for a fault, by its name.
+    /// For each fault that could not be injected, by name, what the machine or the cluster lacked.
     pub(super) lacks: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,7 @@
 //! Records the history of a run, in the order in which things happen.
+//!
+//! Besides clients' operations and faults, a torture run's history holds marks. A mark has the form
+//! of a fault entry, but carries an observation for a checker or the report.
 
 use crate::check::NOTE;
 use crate::history::{Action, Fault, Kind, Op, Process, Register, Step};
@@ -48,13 +51,13 @@ impl Recorder {
     ) {
         let records: usize = match &action {
             Action::Steps(steps) | Action::Txn(steps) => steps.iter().map(records_of).sum(),
-            // A record of a reading takes about 16 bytes of text.
+            // A mark may list the records that a reader saw, each in about 16 bytes of text.
             Action::Fault(mark) => mark.what.len() / 16,
             _ => 0,
         };
         self.bytes.fetch_add(ENTRY_BYTES + RECORD_BYTES * records as u64, Ordering::Relaxed);
         let mut ops = self.ops.lock();
-        // Read under the lock, so that times and indexes agree.
+        // The time is read under the lock, so that times and indexes have the same order.
         let time_ns = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let index = ops.len() as u64;
         ops.push(Op { index, time_ns, process, kind, action, error });
@@ -96,7 +99,8 @@ impl Recorder {
         result
     }
 
-    /// Records a completed read of a register.
+    /// Records a completed read of a register, which is a named value that clients overwrite, such
+    /// as a topic setting.
     pub(crate) fn read(&self, process: Process, register: Register, value: Option<u64>) {
         self.record_entry(process, Kind::Invoke, Action::Read(register.clone(), None), None);
         self.record_entry(process, Kind::Ok, Action::Read(register, value), None);

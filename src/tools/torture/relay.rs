@@ -1,4 +1,5 @@
-//! Relays between nodes that share the loopback, so that the network can fail without root.
+//! TCP relays in front of the nodes of a torture run, which simulate network faults on the loopback
+//! without root privileges.
 //!
 //! Each node listens on its own address in 127.0.0.0/8, and advertises the address of its relay.
 //! The relay identifies a calling node by the first bytes of the RPC connection. Every other caller
@@ -50,7 +51,7 @@ struct Links {
     cut: BTreeSet<(usize, usize)>,
     /// Bytes a second that a connection to this node carries.
     slow: BTreeMap<usize, u32>,
-    /// The same for connections from other nodes only, and when that ends.
+    /// The rate limit for connections to this node from other nodes only, and when that limit ends.
     slow_peers: BTreeMap<usize, (u32, Instant)>,
     /// By node, the percentage of incoming buffers that are delayed as if they had been lost.
     lossy: BTreeMap<usize, u8>,
@@ -69,8 +70,8 @@ impl Links {
     }
 }
 
-/// The ports of a run. Services and ephemeral ports are usually outside this range, which matters
-/// because a listener on the wildcard address also takes the port on our addresses.
+/// The range from which a run picks its ports. Services and ephemeral ports are usually outside it,
+/// which matters because a listener on the wildcard address also takes the port on our addresses.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The relays of a cluster. Dropping them ends them.
@@ -198,6 +199,7 @@ impl Relays {
 struct Relay {
     to: usize,
     port: Port,
+    /// The port number, which is the same on the relay and on the node.
     number: u16,
     listen_host: String,
     block: u8,
@@ -209,7 +211,8 @@ impl Relay {
         let refused = Arc::new(Notify::new());
         loop {
             let Some(open) = &listener else {
-                // As long as the node is down, nobody can connect here either.
+                // The node refused a connection, so the relay has closed its listener and refuses
+                // connections too. It listens again once the node is back.
                 tokio::time::sleep(POLL_EVERY).await;
                 if links.has_changed().is_err() {
                     return;
@@ -353,7 +356,7 @@ async fn forward(
     tokio::try_join!(receive, deliver(in_flight, target, link, links)).map(drop)
 }
 
-/// Passes each read on when the link allows it.
+/// Writes each queued buffer to `target`, after the delays that the link's faults cause.
 async fn deliver(
     mut in_flight: mpsc::Receiver<(Instant, io::Result<Vec<u8>>)>,
     mut target: OwnedWriteHalf,

@@ -2,6 +2,8 @@
 //!
 //! It serves the requests of tiered storage. All bucket names mean the same bucket, and signatures
 //! are not checked.
+//!
+//! A test chooses the faults with a rule: a function that maps each request to an action.
 
 use bytes::Bytes;
 use purlin_base::env::sync::{Condvar, Mutex};
@@ -18,6 +20,7 @@ const HEAD_BYTES_MAX: u64 = 64 << 10;
 const BODY_BYTES_MAX: usize = 256 << 20;
 /// The keys in a page of a listing. It is fewer than in S3, so short runs need several pages.
 const PAGE_KEYS: usize = 100;
+/// The error with which S3 refuses a PUT without a checksum under Object Lock.
 const NO_CHECKSUM: &str = "<Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is \
     required for Put Object requests with Object Lock parameters</Message>";
 
@@ -43,7 +46,7 @@ pub enum Action {
     Status(u16),
     /// Fails as a PUT without a checksum does under Object Lock.
     DemandChecksum,
-    /// Waits for the next rule and then takes effect, even if the client has gone.
+    /// Waits until another rule is set, and then takes effect, even if the client has gone.
     Hang,
     /// Takes effect, and closes the connection instead of responding.
     LoseResponse,
@@ -174,7 +177,7 @@ impl Shared {
             let shared = Arc::clone(&self);
             let served = Arc::clone(&stream);
             let thread = Builder::new().name("s3".to_owned()).spawn(move || {
-                // Clients are killed in the middle of requests.
+                // Errors are ignored, because tests kill clients in the middle of requests.
                 let _ = shared.serve(&served);
                 shared.state.lock().connections.remove(&id);
             });
@@ -280,7 +283,8 @@ impl HttpRequest {
     }
 }
 
-/// The keys of a bulk delete. No key of a tier needs escaping in XML.
+/// The keys of a bulk delete. They are not unescaped, because no key that tiered storage uses needs
+/// escaping in XML.
 fn listed_keys(body: &[u8]) -> impl Iterator<Item = String> {
     let parts = str::from_utf8(body).unwrap_or_default().split("<Key>");
     parts.filter_map(|part| Some(part.split_once("</Key>")?.0.to_owned()))

@@ -7,6 +7,9 @@
 //!
 //! The model imports only `std`, so it shares no code with the log. The simulation includes it by
 //! path.
+//!
+//! A view is the list of records seen in one offset range of one partition. A write or transaction
+//! is indeterminate while no client knows whether it took effect.
 
 pub mod copies;
 mod facts;
@@ -26,6 +29,7 @@ use std::collections::BTreeMap;
 pub struct Model {
     partitions: BTreeMap<Partition, PartitionFacts>,
     transactions: BTreeMap<u64, Transaction>,
+    /// The commits of consumer group offsets, each with its outcome, by id.
     commits: BTreeMap<u64, (Commit, Outcome)>,
     views: Vec<View>,
     offset_reads: Vec<OffsetRead>,
@@ -56,11 +60,13 @@ impl PartitionFacts {
     }
 }
 
+/// A write that was sent, with what is known about its result.
 #[derive(Debug)]
 struct Entry {
     write: Write,
     outcome: Outcome,
-    /// From the acknowledgement, or else from the first view that showed it.
+    /// The write's offset, as given by its acknowledgement, or else by the first view that showed
+    /// it.
     offset: Option<i64>,
 }
 
@@ -228,14 +234,16 @@ impl Model {
         self.transactions.get(&id).copied().unwrap_or_default()
     }
 
-    /// Whether something written in `transaction`, if any, may be visible at `time`.
+    /// Whether a record written in `transaction` may be visible at `time`. This is always true for
+    /// a record outside a transaction (`None`).
     fn may_be_committed(&self, transaction: Option<u64>, time: Time) -> bool {
         transaction.map(|id| self.transaction(id)).is_none_or(|transaction| {
             !transaction.aborted && transaction.commit_sent.is_some_and(|sent| sent <= time)
         })
     }
 
-    /// Since when something written in `transaction`, if any, is known to be committed.
+    /// The time since which `transaction` is known to be committed, or `None` if it is not. A
+    /// record outside a transaction counts as committed from the start.
     fn committed_since(&self, transaction: Option<u64>) -> Option<Time> {
         match transaction.map(|id| self.transaction(id)) {
             None => Some(Time::MIN),
@@ -247,11 +255,13 @@ impl Model {
         self.partitions.entry(partition.clone()).or_default()
     }
 
+    /// The facts about the partition to which write `id` was sent.
     fn facts_of_write(&mut self, id: u64) -> Option<&mut PartitionFacts> {
         self.partitions.get_mut(self.write_partitions.get(&id)?)
     }
 }
 
+/// Sets `time` to `at`, unless it already holds an earlier time.
 fn earliest(time: &mut Option<Time>, at: Time) {
     *time = Some(time.map_or(at, |known| known.min(at)));
 }

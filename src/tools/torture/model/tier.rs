@@ -1,13 +1,15 @@
-//! The rules for tiered partitions.
+//! The reference model's checks of partitions whose segments are uploaded to object storage.
 //!
-//! Local retention is no part of a [`super::Policy`], so the rules for views already forbid it to
-//! move the log start or to hide a record. These are checked once all facts and views are known.
+//! The model's retention [`super::Policy`] ignores local retention, so the general checks of what
+//! readers saw already fail if local retention moves the log start or hides a record. The checks in
+//! this file run once all requests, responses and reads are known.
 
 use super::{Anomaly, Kind, Model, Partition, PartitionFacts, Time, View};
 use std::collections::BTreeMap;
 
-/// The offsets that one leader reported, asked for in the order of the fields. Each only rises,
-/// so an earlier one can be compared with a later one.
+/// The offsets that one leader reported for a partition. They are requested one after another, in
+/// the order of the fields. No offset ever falls, so one that was requested earlier can be compared
+/// with one that was requested later.
 #[derive(Debug, Clone)]
 pub struct TierRead {
     pub observer: String,
@@ -15,12 +17,15 @@ pub struct TierRead {
     pub leader_epoch: i32,
     pub began: Time,
     pub log_start: i64,
+    /// The first offset that is still on the leader's disk.
     pub local_start: i64,
     /// The first offset that is not uploaded; -1 before the first upload.
     pub pending: i64,
     /// The last offset that is uploaded; -1 before the first upload.
     pub tiered: i64,
+    /// The last stable offset.
     pub stable: i64,
+    /// The log start offset, requested again after the other offsets.
     pub later_log_start: i64,
     pub ended: Time,
 }
@@ -42,6 +47,8 @@ fn anomaly(observer: &str, partition: &Partition, (kind, detail): (Kind, String)
 }
 
 impl Seek {
+    /// Reports an anomaly if the look-up skipped a matching record, or returned one that is too
+    /// old.
     pub fn validate(&self) -> Option<Anomaly> {
         let Self { timestamp, found, .. } = *self;
         let (offset, time) =
@@ -79,7 +86,8 @@ impl Model {
         Some(anomaly(&read.observer, &read.partition, finding))
     }
 
-    /// An uploaded offset whose transaction went on to commit after the read.
+    /// Finds an offset that `read` reports as uploaded, although the commit of its transaction was
+    /// sent only after `read` ended.
     fn uploaded_while_open(&self, read: &TierRead) -> Option<i64> {
         let partition_facts = self.partitions.get(&read.partition)?;
         partition_facts.offsets.range(..=read.tiered).find_map(|(offset, id)| {

@@ -1,4 +1,6 @@
-//! The rules for views of records.
+//! The reference model's checks of a view, which is the list of records that a reader, a replica or
+//! a backup showed for one offset range of a partition. A view is compared with the writes that
+//! clients sent, and with earlier views.
 
 use super::{Anomaly, Entry, Kind, Model, Outcome, PartitionFacts, Reach, Seen, View};
 use purlin_base::ordered::CollectTree as _;
@@ -23,7 +25,8 @@ impl Model {
         findings.into_iter().map(|(kind, detail)| anomaly(view, kind, detail)).collect()
     }
 
-    /// Finds transactions that one of the views shows, and that another ends before.
+    /// Finds transactions that the views contain only in part: one view shows a record of the
+    /// transaction, while a view ends before another of its records.
     pub(super) fn validate_atomicity(&self, views: &[View]) -> Vec<Anomaly> {
         let views_with_facts =
             || views.iter().filter_map(|view| Some((view, self.partitions.get(&view.partition)?)));
@@ -46,6 +49,7 @@ impl Model {
         torn.collect()
     }
 
+    /// Finds records that the view shows but must not, or shows at the wrong offset.
     fn wrong_records(&self, partition_facts: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
         let mut next = view.start;
         let mut shown = BTreeSet::new();
@@ -87,6 +91,8 @@ impl Model {
         findings.collect()
     }
 
+    /// Finds committed records that the view lacks, and that no deletion, retention or compaction
+    /// may have removed.
     fn missing_records(
         &self,
         partition_facts: &PartitionFacts,
@@ -112,8 +118,9 @@ impl Model {
             if shown.is_some_and(|shown| shown.offset > offset) {
                 return None;
             }
-            // The view has an older value in this record's place. A slow reader may, and so may a
-            // replica that copied a compacted range and does not yet serve all of it.
+            // The view lacks this record, but shows an older value of its key. That is allowed for
+            // a slow reader, and for a replica that copied a compacted range and does not yet serve
+            // all of it.
             if shown.is_some_and(|shown| !shown.tombstone) {
                 let slow = view.ended.saturating_sub(view.began) >= tombstone_life;
                 let overtaken = superseding.get(&write.key).is_some_and(|by| {
@@ -163,7 +170,8 @@ impl Model {
             if !possible || !self.may_be_committed(write.transaction, view.ended) {
                 continue;
             }
-            // An unlocated write, or a second copy of one, may be at any offset.
+            // A write whose offset is unknown, or that may have been appended twice, could be at
+            // any offset, so it is given the highest.
             let offset = offset.filter(|_| !partition_facts.policy.duplicates).unwrap_or(i64::MAX);
             let none = SupersedingOffsets { beyond_end: -1, expired_tombstone: -1 };
             let key: &mut SupersedingOffsets = keys.entry(write.key).or_insert(none);
@@ -180,6 +188,8 @@ impl Model {
         keys
     }
 
+    /// Finds a write beyond the view's end that the view had to include, because it was
+    /// acknowledged and committed before the view began.
     fn stale_end(&self, partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
         let transactional = partition_facts.writes.values().filter(|entry| {
             let write = &entry.write;
@@ -207,7 +217,9 @@ impl Model {
 /// The highest offsets at which writes of one key may be; -1 for none.
 #[derive(Clone, Copy)]
 struct SupersedingOffsets {
+    /// The highest offset of a write at or after the view's end.
     beyond_end: i64,
+    /// The highest offset of a tombstone that is old enough for compaction to remove it.
     expired_tombstone: i64,
 }
 
@@ -216,6 +228,7 @@ fn must_hold_all_live_keys(view: &View) -> bool {
     view.snapshot && matches!(view.reach, Reach::Stable | Reach::Final)
 }
 
+/// Reports a view that starts below a log start offset that a client was told earlier.
 fn regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
     let before = partition_facts.starts.iter().filter(|(_, at)| *at < view.began);
     let reported = before.map(|(offset, _)| *offset).max()?;
@@ -224,7 +237,8 @@ fn regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kin
         .then_some((Kind::StartRegressed, detail))
 }
 
-/// Two whole views with the same end have the same live keys, however far each is compacted.
+/// Reports a key that is live in only one of two views that have the same end and must both hold
+/// all live keys. Compaction cannot explain such a difference.
 fn disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
     let comparable = view.partition == other.partition && view.end == other.end;
     if !comparable

@@ -1,4 +1,6 @@
-//! Composed faults in which the node that could reveal a loss is absent for a long time.
+//! Fault scenarios of the torture test in which the one node that could reveal a loss of data stays
+//! down for a long time. That node is called late. The victim is the one node of a run whose
+//! storage, clock or settings are made faulty.
 //!
 //! Invariants:
 //! - Every acknowledged record stays intact on a node other than the victim.
@@ -20,18 +22,21 @@ use purlin_base::types::NodeId;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How late the complete replica returns.
+/// The range of time for which the late node, which has all records, stays down.
 const LATE_SECONDS_MIN: u64 = 30;
 const LATE_SECONDS_MAX: u64 = 120;
 
-/// How long the outdated voters run alone.
+/// How long the replaced voter and the rolled-back victim run before the other nodes start.
 const OLD_QUORUM_ALONE: Duration = Duration::from_secs(10);
 
 /// What happens to the victim while the complete replica is away.
 #[derive(Debug, Clone, Copy)]
 enum VictimFault {
+    /// A bit flips in the first batch of each partition's newest leader epoch.
     EpochStarts,
+    /// A bit flips at the end of each write-ahead log file.
     WalTail,
+    /// Randomly chosen files are corrupted.
     AnyFiles,
     /// The partitions are rolled back to a snapshot of the victim's last run. The metadata stays,
     /// because only the late voter could reveal its rollback.
@@ -161,6 +166,7 @@ impl AbsenceScenarios {
         Ok(Some(format!("replaced node {dead} and an older copy of node {victim} start first")))
     }
 
+    /// Ends `revive_old_quorum`: after a wait, starts the other nodes and resets the node timeouts.
     pub(super) async fn return_new_quorum(&self, testbed: &mut Testbed) -> Result<(), Error> {
         sleep(OLD_QUORUM_ALONE).await;
         testbed.restore_node_timeouts().await
@@ -188,7 +194,7 @@ impl AbsenceScenarios {
         Ok(Some(format!("node {victim}: {days:+} days, while node {down} is down")))
     }
 
-    /// Corrects the clock, before or after the third node returns.
+    /// Corrects the victim's clock, before or after the node that stayed down returns.
     pub(super) async fn correct_clock(
         &self,
         testbed: &mut Testbed,
@@ -205,7 +211,8 @@ impl AbsenceScenarios {
         testbed.heal_and_follow_advice().await
     }
 
-    /// The victim is the only node that keeps old records by default, and is lost for good.
+    /// Makes the victim the only node whose default retention is unlimited, writes old records, and
+    /// then destroys the victim.
     pub(super) async fn destroy_retaining_node(
         &mut self,
         testbed: &mut Testbed,
@@ -214,7 +221,8 @@ impl AbsenceScenarios {
         let (victim, _) = self.victim.locate(testbed);
         self.victim.restart(testbed, Some(SETTING)).await?;
         if let Some(node) = testbed.test_cluster.node(victim) {
-            // Its successor has the usual settings.
+            // The override is cleared, so that the node that replaces the victim has the usual
+            // settings.
             node.override_setting(None);
         }
         testbed.test_cluster.all_ready().await?;

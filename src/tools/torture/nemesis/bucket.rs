@@ -1,4 +1,5 @@
-//! Faults of the bucket, alone and during other faults.
+//! Injects faults into the S3 bucket of a torture run with tiered storage, alone or during other
+//! faults.
 //!
 //! Invariant: the bucket keeps what it has stored. Only requests and responses go wrong.
 
@@ -14,6 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The ways in which a request can go wrong, each with its description.
 const ACTIONS: [(&str, Action); 7] = [
     ("status 503", Action::Status(503)),
     ("status 403", Action::Status(403)),
@@ -27,7 +29,7 @@ const ACTIONS: [(&str, Action); 7] = [
 /// The state of the bucket's faults.
 #[derive(Debug, Default)]
 pub(super) struct BucketFaults {
-    /// Each action is drawn once before any is repeated.
+    /// The actions that have not been used yet. Each is drawn once before any is repeated.
     undrawn: Vec<(&'static str, Action)>,
     /// The description of the bucket fault that accompanies another fault, if any.
     overlapping: Option<String>,

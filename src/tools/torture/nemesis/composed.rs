@@ -1,4 +1,5 @@
-//! Runs a [`Scenario`].
+//! Runs a [`Scenario`] of the torture test: several faults in a fixed order, with checks between
+//! them. The victim is the one node of a run whose storage, clock or settings are made faulty.
 //!
 //! Invariants, which keep a run inside the fault model:
 //! - Storage faults of all scenarios of a run hit the same node, because corruption can stay
@@ -48,7 +49,8 @@ impl Scenarios {
             progress(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
-        // Other scenarios have deadlines for reads or for health, which need a working bucket.
+        // A bucket fault may overlap only some scenarios. The excluded ones are bucket faults
+        // themselves, or have deadlines for reads or for health that need a working bucket.
         if scenario.is_usual() && !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority)
         {
             testbed.overlap_bucket_fault(progress);
@@ -100,7 +102,8 @@ impl Scenarios {
             Scenario::NodeDeath => {
                 testbed.expect_service(&fault).await;
                 let lost = testbed.replace_node(&fault).await?;
-                // Otherwise the dead node stays registered, which must do no harm either.
+                // The dead node is usually removed. In the other cases it stays registered, which
+                // must do no harm either.
                 if let Some(id) = lost
                     && testbed.rng.chance(70)
                 {
@@ -150,7 +153,8 @@ impl Scenarios {
             testbed.recorder.fault(UNHEALTHY, what, true);
         }
         if let Some(canary) = self.absences.take_canary() {
-            // Retention needs time to act.
+            // The scenario wrote records that must not expire. The check waits, so that retention
+            // has time to delete them if it wrongly would.
             sleep(FAULT_DURATION_MIN).await;
             canary.check(&testbed.world, &fault).await;
         }
@@ -158,7 +162,9 @@ impl Scenarios {
         Ok(())
     }
 
-    /// Starts the fault and describes it. `None` if it would exceed the fault model.
+    /// Starts the fault and describes it. Returns `None` if the cluster's state does not allow the
+    /// fault. The scenarios that isolate a minority or cut links leave their state in `isolated` or
+    /// `cut`, for the caller to watch.
     async fn inject(
         &mut self,
         testbed: &mut Testbed,
@@ -168,7 +174,8 @@ impl Scenarios {
     ) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim.locate(testbed);
         if let Some(admin) = testbed.admin().await {
-            // After earlier faults the victim leads nothing. A refusal only makes the fault milder.
+            // Preferred leaders are elected, because after earlier faults the victim leads nothing.
+            // An error is ignored, since it only makes the fault milder.
             let _ = admin.elect_preferred(None).await;
         }
         Ok(Some(match scenario {
@@ -238,6 +245,7 @@ impl Scenarios {
         }))
     }
 
+    /// Kills, pauses or isolates one node, and describes what it did.
     async fn lose_node(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (nodes, who) = testbed.targets(FaultKind::PartitionOne).await;
         let target_node = nodes.first().copied().unwrap_or(1);

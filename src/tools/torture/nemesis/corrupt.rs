@@ -1,4 +1,5 @@
-//! Corrupts the files of a node. If it runs, files may vanish meanwhile.
+//! Corrupts files in a node's data directory, as a fault of the torture test. The node may be
+//! running, so files can vanish meanwhile.
 
 use crate::random_choice::remove_random;
 use purlin_base::env::rng::Seeded;
@@ -65,7 +66,8 @@ pub(super) fn inject_any(data: &Path, rng: &mut Seeded) -> io::Result<String> {
         }
         return Ok(format!("{corruption:?} in each of {} topic segments", segments.len()));
     }
-    // The kind is drawn first, or the one vote file would rarely be picked among many indexes.
+    // A kind of file is drawn first, and then a file of that kind. Otherwise the single vote file
+    // would rarely be picked among the many indexes.
     let mut kinds: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
     for file in files(data, Path::new(""))? {
         let suffix = file.extension().or(file.file_name()).map(ToOwned::to_owned);
@@ -108,7 +110,8 @@ pub(super) fn flip_tails(data: &Path, rng: &mut Seeded) -> io::Result<String> {
 
 /// Flips a bit in the first batch of the newest leader epoch of each of the run's partitions.
 pub(super) fn flip_epoch_starts(data: &Path) -> io::Result<String> {
-    // Positions in a batch. Its length counts from the epoch.
+    // These are byte positions in a record batch's header. The length field counts the bytes from
+    // the epoch field on.
     const LENGTH: usize = 8;
     const EPOCH: usize = 12;
     const CHECKSUM: usize = 17;
@@ -159,7 +162,7 @@ pub(super) fn uncached_files(data: &Path, rng: &mut Seeded) -> io::Result<Vec<Pa
         picked.extend((!files.is_empty()).then(|| remove_random(&mut files, rng)));
     }
     for file in &picked {
-        // The FUSE disk keeps no pages across an open.
+        // Opening the file drops its cached pages, because the FUSE disk keeps none across an open.
         unless_vanished(File::open(data.join(file)))?;
     }
     Ok(picked)
@@ -242,7 +245,7 @@ fn try_apply(corruption: Corruption, path: &Path, rng: &mut Seeded) -> io::Resul
         Corruption::Truncation => file.set_len(at)?,
         Corruption::Deletion => fs::remove_file(path)?,
     }
-    // A later power cut must not undo it.
+    // The corruption is synced, so that a later power cut does not undo it.
     file.sync_all()?;
     path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }

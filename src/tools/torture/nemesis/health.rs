@@ -1,4 +1,8 @@
 //! Runs `purlin cluster health` as an operator would, with the binary that the nodes run.
+//!
+//! The torture test uses the report, called "health" below, to wait for recovery and to check that
+//! faults are noticed. It also follows the report's advice: the commands and restarts that the
+//! messages recommend.
 
 use super::testbed::{FAULT_DURATION_MIN, SYNC_MAX, Testbed};
 use crate::check::{HEALTH, HealthSample, REACHED, SERVING, STALL_MAX, UNHEALTHY};
@@ -13,7 +17,7 @@ use tokio::time::sleep;
 /// Pause between two runs of the command.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 
-/// A stall is watched for this long past its bound.
+/// How long writes are still tried after the longest allowed write stall has passed.
 const STALL_MARGIN: Duration = Duration::from_secs(5);
 
 /// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
@@ -37,6 +41,7 @@ struct Report {
     findings: Vec<Finding>,
 }
 
+/// A problem that one node reports about itself.
 #[derive(serde::Deserialize)]
 struct Finding {
     node: i32,
@@ -46,6 +51,7 @@ struct Finding {
 
 #[derive(serde::Deserialize)]
 struct Quorum {
+    /// How many voters can fail without the loss of the quorum.
     may_fail: usize,
 }
 
@@ -57,7 +63,8 @@ pub(super) enum Advice {
     Restart(i32),
 }
 
-/// The steps in a message of `node`, or of the cluster, except in clauses that accept a loss.
+/// Extracts the advised steps from a message about `node`, or about the cluster if that is `None`.
+/// Clauses that tell the operator how to accept a loss are skipped.
 fn advice_in(message: &str, node: Option<i32>) -> Vec<Advice> {
     let mut steps = Vec::new();
     for clause in message.split(';').filter(|clause| !clause.contains("accept")) {
@@ -95,7 +102,8 @@ impl Testbed {
         for step in advice {
             let (what, has_succeeded) = match step {
                 Advice::Verify => ("verified", self.run_command(&["cluster", "verify"]).await?),
-                // The run still needs a node that is only late.
+                // The advice is ignored for a node that still belongs to the test cluster, because
+                // that node will return.
                 Advice::Remove(id) if self.test_cluster.number_of(id).is_some() => continue,
                 Advice::Remove(id) => (
                     "removed a node",
@@ -187,7 +195,8 @@ impl Testbed {
         self.wait_healthy().await
     }
 
-    /// Holds the fault while writing to every partition and sampling health, for the checker.
+    /// Waits while the fault is in effect, and meanwhile writes to every partition and samples
+    /// health. The history's checker later judges from these whether the cluster kept serving.
     pub(super) async fn expect_service(&self, fault: &str) {
         self.recorder.fault(SERVING, fault, true);
         let hold = self.plan.interval.max(FAULT_DURATION_MIN);
@@ -198,7 +207,8 @@ impl Testbed {
         self.recorder.fault(SERVING, fault, false);
     }
 
-    /// Waits for a finding whose code has this word.
+    /// Waits for a finding whose code contains `code_part`, and records a failure if none appears
+    /// in time.
     pub(super) async fn expect_finding(&self, code_part: &str, fault: &str) {
         let until = Instant::now() + DETECTION_MAX;
         while !self.findings().await.iter().any(|code| code.contains(code_part)) {
@@ -215,7 +225,8 @@ impl Testbed {
         let until = Instant::now() + span;
         while Instant::now() < until && !self.is_over() {
             sleep(ADVICE_EVERY).await;
-            // Without a quorum the command can take long, and must not delay the late node.
+            // The command gets a timeout, because it can take long without a quorum, and the caller
+            // may have to start a node when `span` ends.
             let left = until.saturating_duration_since(Instant::now());
             let advice = tokio::time::timeout(left, self.advice()).await.unwrap_or_default();
             self.apply_advice(advice).await?;

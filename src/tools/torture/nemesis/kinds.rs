@@ -72,7 +72,9 @@ enum MaxTargets {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Requirement {
     Nothing,
+    /// Links between the nodes that can be cut or degraded.
     Network,
+    /// Simulated FUSE disks.
     Disks,
     Clock,
 }
@@ -235,8 +237,8 @@ impl FaultKind {
             Requirement::Disks if !Path::new(FUSE).exists() => {
                 Some(format!("{FUSE} (modprobe fuse)"))
             }
-            // A real file system that runs out of blocks or cannot flush fails as a whole,
-            // including the node's metadata.
+            // The other disk faults are unavailable under a real file system. When that runs out of
+            // blocks or cannot flush, it fails as a whole, including the node's metadata.
             Requirement::Disks if !works_under_file_system => {
                 local_cluster.file_system.map(FileSystem::requirement_text)
             }

@@ -1,4 +1,6 @@
-//! Cuts one pattern of links after another, and checks what each leaves writable.
+//! The torture scenario `links`. It cuts a set of links between nodes (a pattern), and checks that
+//! the nodes that still form a majority accept writes. Each turn of the scenario uses another
+//! pattern. A key is the number by which the test's history identifies a partition.
 
 use super::testbed::Testbed;
 use crate::check::{STALL_MAX, UNHEALTHY};
@@ -21,8 +23,9 @@ const CHANGES_MAX: i32 = 4;
 /// Pairs of node numbers: no packet of the first reaches the second.
 pub(super) type Pattern = Vec<(usize, usize)>;
 
-/// Every pattern among three nodes. Among four or five, every shape, with random nodes and
-/// directions. Among more, a random one.
+/// The patterns to try among `count` nodes. Up to three nodes, these are all possible patterns. For
+/// four or five, there is one for each graph shape, with random nodes and directions. For more,
+/// there is a single random pattern.
 fn patterns(count: usize, rng: &mut Seeded) -> Vec<Pattern> {
     let mut links = Vec::new();
     for first_node in 0..count {
@@ -55,7 +58,7 @@ fn patterns(count: usize, rng: &mut Seeded) -> Vec<Pattern> {
     all
 }
 
-/// Keeps one of the graphs that differ only in the numbering of their nodes.
+/// Removes each graph that differs from an earlier one only in the numbering of its nodes.
 fn shapes(count: usize, mut graphs: Vec<Pattern>) -> Vec<Pattern> {
     let mut seen = Vec::new();
     graphs.retain(|graph| {
@@ -100,7 +103,9 @@ fn majority(count: usize, voters: &[usize], cut: &Pattern) -> Vec<usize> {
 pub(super) struct ActivePattern {
     pattern: Pattern,
     majority: Vec<usize>,
+    /// The partitions that must stay writable during the cut.
     keys: Vec<crate::history::Key>,
+    /// The leader epoch of each partition before the cut.
     epochs: BTreeMap<String, i32>,
 }
 
@@ -138,8 +143,8 @@ impl LinkFaults {
 }
 
 impl ActivePattern {
-    /// Checks that writes resume, that leaders then stay, and that health names a broken link.
-    /// Returns a summary for the progress output.
+    /// Checks that writes resume, that leaders then stop changing, and that `purlin cluster health`
+    /// reports a broken link. Returns a summary for the progress output.
     pub(super) async fn watch(self, testbed: &Testbed, fault: &str) -> String {
         let report_violation = |what: String| {
             testbed.recorder.fault(UNHEALTHY, format!("{what} during {fault}"), true)

@@ -12,15 +12,18 @@ use purlin_client_core::Address;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// A node is in read-only mode within 5 s of losing the quorum. Late clients start after that.
+/// How long the scenario waits before it starts new clients on the isolated nodes. A node is in
+/// read-only mode within 5 s of losing the quorum.
 const READ_ONLY_AFTER: Duration = Duration::from_secs(6);
 
 /// The isolated nodes, and the clients that began on them.
 pub(super) struct IsolatedMinority {
     pub(super) nodes: Vec<usize>,
     addresses: Vec<Address>,
+    /// What each client must achieve to count as having reached the majority.
     goal: ClientGoal,
     clients: Vec<PinnedClient>,
+    /// One reader for each isolated node, which keeps fetching from that node.
     probes: Vec<Probe>,
 }
 
@@ -32,7 +35,8 @@ impl IsolatedMinority {
         let (first, _) = testbed.targets(FaultKind::PartitionOne).await;
         let mut nodes: Vec<usize> = first.into_iter().take(1).collect();
         majority.retain(|node| !nodes.contains(node));
-        // Only three nodes are sure to vote, so a larger minority could hold the quorum.
+        // The rest of the minority is drawn from the learners, unless all nodes vote. Only three
+        // nodes are sure to vote, so a minority with two voters could hold the quorum.
         let voters = testbed.voters().await;
         let mut learners = majority.clone();
         learners.retain(|node| !voters.is_empty() && !voters.contains(node));

@@ -94,7 +94,8 @@ impl Nemesis {
             return Box::pin(operator.run(until, &self.testbed.plan.stop)).await;
         }
         if self.testbed.plan.kinds.contains(&FaultKind::Membership) {
-            // A node that joins is wiped even if its removal fails, so it must not be given replicas.
+            // The membership fault adds a temporary node and later wipes it, even if removing it
+            // failed, so the rebalancer must not give it replicas.
             self.testbed.run_command(&["cluster", "rebalance", "--auto", "off"]).await?;
         }
         let mut undrawn = Vec::new();
@@ -187,7 +188,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Looks for processes that ended by themselves.
+    /// Reports and restarts the nodes that exited by themselves, and waits until all are ready.
     pub(super) async fn check_processes(&mut self) -> Result<(), Error> {
         self.testbed.restart_exited_nodes().await?;
         self.testbed.test_cluster.all_ready().await

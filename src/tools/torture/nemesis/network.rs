@@ -87,7 +87,8 @@ fn split(
             Ok(format!("nodes {} from the others", names.join(", ")))
         }
         FaultKind::PartitionRing => {
-            // Each sees its neighbours, so that majorities overlap and none agrees with another.
+            // Each node reaches only its two neighbours, so every node sees a different part of the
+            // cluster, and those parts overlap.
             for node in 1..=count {
                 for other in (node + 1)..=count {
                     let distance = (other - node).min(count - (other - node));

@@ -1,4 +1,9 @@
-//! A node is lost for good, and the cluster has to heal without an operator.
+//! Torture faults in which a node is lost for good, and the cluster has to heal without an
+//! operator.
+//!
+//! The node timeout is how long a node may be down before the cluster rebuilds its replicas
+//! elsewhere. A node's number is its position in the test cluster. A replacement keeps the number,
+//! but has a new id.
 
 use super::FaultKind;
 use super::health::{ADVICE_EVERY, Advice};
@@ -14,7 +19,7 @@ use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// The victim's node timeout.
+/// The short node timeout that is set for a node before it is lost.
 pub(super) const TIMEOUT_MS: u64 = 3_000;
 
 /// The default node timeout.
@@ -77,7 +82,8 @@ impl Testbed {
         Ok(Some(id))
     }
 
-    /// Waits until the node has neither replicas nor a vote. False, with a finding, if it keeps them.
+    /// Waits until the node has neither replicas nor a vote. If that takes too long, records a
+    /// failure in the history and returns false.
     pub(super) async fn expect_replacement(&self, id: NodeId, fault: &str) -> bool {
         let until = Instant::now() + SYNC_MAX;
         while !self.is_replaced(id).await {
@@ -117,7 +123,8 @@ impl Testbed {
         }
     }
 
-    /// Starts all nodes, and keeps later faults from causing a replacement.
+    /// Starts all nodes, and restores the default node timeout, so that later faults do not cause a
+    /// node to be replaced.
     pub(super) async fn restore_node_timeouts(&mut self) -> Result<(), Error> {
         self.heal_and_follow_advice().await?;
         for number in self.test_cluster.numbers() {
@@ -126,7 +133,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Follows health's advice until that has removed a node.
+    /// Does what `purlin cluster health` advises, until that has removed a node.
     pub(super) async fn remove_as_advised(&mut self, fault: &str) -> Result<(), Error> {
         let until = Instant::now() + SYNC_MAX;
         while !self

@@ -1,4 +1,4 @@
-//! The composed faults, and what each requires.
+//! The torture test's scenarios, each composed of several faults, and what each requires.
 
 use super::FaultKind;
 use crate::test_cluster::LocalCluster;
@@ -109,7 +109,8 @@ impl Scenario {
         self.equivalent_fault().needs_clocks()
     }
 
-    /// Whether it checks expiry with a topic of its own.
+    /// Whether it writes to a topic of its own, to check that retention does not delete records
+    /// early.
     pub(crate) fn has_canary(self) -> bool {
         matches!(self, Self::BootClock | Self::NodeRemoval)
     }
@@ -129,8 +130,10 @@ impl Scenario {
         )
     }
 
-    /// Whether `composed` and `swarm` include it. Other faults and the workload `state` rely on
-    /// the node ids staying the same, or pin partitions. Scenarios with a long absence are too slow.
+    /// Whether the fault selections `composed` and `swarm` include this scenario. Those that
+    /// replace a node are excluded, because other faults and the workload `state` rely on stable
+    /// node ids or pin partitions. Those in which a node stays down for long are excluded as too
+    /// slow.
     pub fn is_usual(self) -> bool {
         !matches!(
             self,

@@ -17,6 +17,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct ActiveFault {
     pub(super) kind: FaultKind,
+    /// The description of the fault for the history and the progress output.
     pub(super) what: String,
     nodes: Vec<usize>,
 }
@@ -29,6 +30,7 @@ pub(super) struct SingleFaults {
 }
 
 impl SingleFaults {
+    /// Draws a kind of fault that may run together with the `active` ones, if there is any.
     pub(super) fn pick(&self, testbed: &mut Testbed, active: &[ActiveFault]) -> Option<FaultKind> {
         let must_run_alone = |kind: &FaultKind| kind.may_destroy_replica();
         if active.iter().any(|fault| must_run_alone(&fault.kind)) {
@@ -52,7 +54,7 @@ impl SingleFaults {
         kind: FaultKind,
     ) -> Result<ActiveFault, Error> {
         if kind.may_destroy_replica() && !testbed.wait_in_sync().await {
-            // The fault could destroy the only copy of some records.
+            // The fault is skipped, because it could destroy the only copy of some records.
             return Ok(ActiveFault {
                 kind,
                 what: "left out: replicas are missing".to_owned(),
@@ -78,7 +80,8 @@ impl SingleFaults {
             FaultKind::Moves => "leaders and replicas".to_owned(),
             _ => format!("{who}: {}", names(&nodes)),
         };
-        // These may be refused or reduced to a kill, so they are recorded only afterwards.
+        // Most faults are recorded before they are injected. These three may be refused or reduced
+        // to a kill, so they are recorded only afterwards.
         let cannot_be_refused =
             !matches!(kind, FaultKind::Corrupt | FaultKind::Drain | FaultKind::Wipe);
         if cannot_be_refused {
@@ -158,7 +161,8 @@ impl SingleFaults {
             }
             FaultKind::Corrupt => {
                 testbed.test_cluster.kill(nodes).await?;
-                // A replica may have fallen behind in the last moment.
+                // The files stay intact unless every partition has an in-sync replica on another
+                // node. A replica may have fallen behind just before the kill.
                 if !testbed.has_isr_outside(nodes).await {
                     return Ok(Some(FaultKind::Kill));
                 }
@@ -217,7 +221,8 @@ impl SingleFaults {
                 if node.state == State::Paused { node.resume() } else { Ok(()) }
             })?,
             FaultKind::SyncError => {
-                // What was never synced is gone with the page cache, as after a real failure.
+                // The power is cut, so that unsynced data is lost, as it is after a real sync
+                // failure.
                 testbed.test_cluster.cut_power(nodes, |_| PowerCut::Everything).await?;
                 testbed.launch(nodes).await?;
             }
@@ -255,7 +260,8 @@ impl SingleFaults {
         Ok(())
     }
 
-    /// Moves replicas of some partitions elsewhere, and leaderships back. Refusals are fine.
+    /// Reassigns some partitions to other nodes, and elects the preferred leaders. Errors are
+    /// ignored.
     async fn move_replicas(&self, testbed: &mut Testbed) {
         let Some(admin) = testbed.admin().await else { return };
         let Ok(topics) = admin.all_topics().await else { return };

@@ -1,4 +1,7 @@
 //! The cluster under test, with the operations and queries that all families of faults build on.
+//!
+//! A node's number is its position in the test cluster, from 1. A replacement keeps the number, but
+//! has a new node id. A finding is a failure that is recorded in the run's history.
 
 use super::bucket::BucketFaults;
 use super::{FaultKind, FaultTarget, Scenario};
@@ -30,7 +33,8 @@ pub(super) const FULL_DISK_BYTES: u64 = 1;
 /// `errno` of a sync that fails: EIO.
 pub(super) const IO_ERROR: i32 = 5;
 
-/// A minority fault lasts at least this long, so that the cluster has to react to it.
+/// A fault during which the cluster must keep serving lasts at least this long, so that the cluster
+/// has to react to it.
 pub(super) const FAULT_DURATION_MIN: Duration = Duration::from_secs(10);
 
 /// The chance that a bucket fault overlaps another fault, in percent.
@@ -42,12 +46,12 @@ pub(crate) struct Plan {
     /// The single faults. [`FaultKind::lacks`] must report no missing requirement for them.
     pub(crate) kinds: Vec<FaultKind>,
     pub(crate) scenarios: Vec<Scenario>,
-    /// Planned work instead of faults, and the runner for its commands.
+    /// Routine maintenance to perform instead of faults, and the runner for its commands.
     pub(crate) routine: Option<(Routine, CommandRunner)>,
     pub(crate) fault_targets: Vec<FaultTarget>,
     /// How long a fault lasts, about.
     pub(crate) interval: Duration,
-    /// Ends the faults early when it begins.
+    /// The signal that ends the faults early.
     pub(crate) stop: Shutdown,
 }
 
@@ -128,6 +132,7 @@ impl Testbed {
         Ok(true)
     }
 
+    /// Ends all bucket, network, clock and disk faults, and resumes or starts every node.
     pub(super) async fn heal_all(&mut self) -> Result<(), Error> {
         self.restart_exited_nodes().await?;
         self.bucket.heal(&self.test_cluster, &self.recorder);
@@ -174,6 +179,7 @@ impl Testbed {
         }
     }
 
+    /// The node's id as text, for a command line.
     pub(super) fn id_of(&self, number: usize) -> String {
         self.node_id(number).to_string()
     }
@@ -236,7 +242,8 @@ impl Testbed {
         voters.iter().filter_map(|voter| self.test_cluster.number_of(voter.id.0)).collect()
     }
 
-    /// The leader epoch of each main partition, by name. It is empty if no node responds.
+    /// The leader epoch of each partition of the workloads' main topics, by `topic-index`. The map
+    /// is empty if no node responds.
     pub(super) async fn leader_epochs(&self) -> BTreeMap<String, i32> {
         let mut epochs = BTreeMap::new();
         let Some(admin) = self.admin().await else { return epochs };
@@ -244,7 +251,7 @@ impl Testbed {
         for (name, topic) in
             topics.topics.iter().filter(|(name, _)| self.world.key(name, 0).is_some())
         {
-            // A node without a quorum shows old epochs.
+            // Read-only partitions are skipped, because a node without a quorum shows old epochs.
             for (index, partition) in
                 topic.partitions.iter().enumerate().filter(|(_, p)| !p.is_read_only())
             {

@@ -1,4 +1,5 @@
-//! Composed faults that try to make one replica's history differ from the others'.
+//! Fault scenarios of the torture test that try to make one node's replicas differ from the others.
+//! That node is the victim, and it is the same for the whole run.
 //!
 //! Invariant: only the victim's storage, clock and settings go wrong. Other nodes only crash or lag.
 
@@ -22,7 +23,8 @@ use tokio::time::sleep;
 const WRONG_SETTINGS: [&str; 3] =
     ["log.retention.ms=1000", "log.cleanup.policy=compact", "log.cleaner.delete.retention.ms=0"];
 
-/// Delays one node's cleaner. A compaction lag would not do: the largest applies on every node.
+/// The setting that delays one node's log cleaner. A compaction lag would not do, because the
+/// largest lag of any node applies on every node.
 const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 
 /// The index of the node whose storage, clock and settings go wrong in composed faults.
@@ -70,7 +72,8 @@ impl Victim {
     /// Sets or removes the cleaner's back-off on every node but the victim, with retries.
     pub(super) async fn delay_peer_compaction(&self, testbed: &Testbed, is_delayed: bool) {
         let (victim, _) = self.locate(testbed);
-        // A cleaner notices the removal only after its pause.
+        // The back-off is no longer than needed, because a cleaner notices that the setting was
+        // removed only after its current pause.
         let pause_ms = (state_workload(&testbed.world).expiry() + FAULT_DURATION_MIN).as_millis();
         let change = [match is_delayed {
             true => ConfigChange::Set(CLEANER_BACKOFF.to_owned(), pause_ms.to_string()),
@@ -132,7 +135,8 @@ impl Victim {
     pub(super) async fn corrupt_tail(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, data) = self.locate(testbed);
         let run = state_workload(&testbed.world);
-        // The victim has to lead first.
+        // The caller has just elected the preferred leaders. This wait lets the victim take over
+        // its partitions.
         sleep(Duration::from_secs(1)).await;
         let producer = run.writer().connected_producer().await;
         testbed.crash(&self.peers(testbed)).await?;
@@ -153,7 +157,8 @@ impl Victim {
     ) -> Result<String, Error> {
         let (victim, _) = self.locate(testbed);
         let run = state_workload(&testbed.world);
-        // With new records, the longer logs would win the election.
+        // The writers are paused, because new records would make the peers' logs longer than the
+        // victim's, and the victim could then not win the election.
         run.writer().pause_writers(60_000);
         sleep(Duration::from_secs(3)).await;
         testbed.crash(&[victim]).await?;
@@ -208,7 +213,8 @@ impl Victim {
         Ok(())
     }
 
-    /// Restarts the victim if it has ended, and does what health advises.
+    /// Ends the victim's disk faults, restarts it if it has exited, and does what `purlin cluster
+    /// health` advises.
     pub(super) async fn follow_advice(&self, testbed: &mut Testbed) -> Result<(), Error> {
         let (victim, _) = self.locate(testbed);
         testbed.test_cluster.on_disks(&[victim], |disk| disk.lift_faults());
@@ -220,6 +226,7 @@ impl Victim {
         testbed.apply_current_advice().await.map(drop)
     }
 
+    /// Applies `fault` to the victim's disk, and returns a description of the node.
     pub(super) fn on_disk(&self, testbed: &mut Testbed, fault: impl FnOnce(&PowerDisk)) -> String {
         let (victim, _) = self.locate(testbed);
         fault(
@@ -228,7 +235,8 @@ impl Victim {
         format!("node {victim}")
     }
 
-    /// Copies the stopped victim, and lets it run on. Returns how it was stopped.
+    /// Stops or kills the victim, copies its data directory, and starts it again. Returns how it
+    /// was stopped.
     pub(super) async fn copy_data(&self, testbed: &mut Testbed) -> Result<FaultKind, Error> {
         let (victim, data) = self.locate(testbed);
         let stop = if testbed.rng.chance(50) { FaultKind::Stop } else { FaultKind::Kill };
@@ -246,13 +254,13 @@ impl Victim {
     pub(super) async fn snapshot_data(&self, testbed: &mut Testbed) -> Result<(), Error> {
         let (victim, data) = self.locate(testbed);
         testbed.signal(FaultKind::Pause, &[victim]).await?;
-        // System calls in flight still complete.
+        // The copy waits a moment, because system calls in flight still complete after the pause.
         sleep(Duration::from_millis(500)).await;
         rollback::replace(&testbed.test_cluster.copy_folder(victim), &data)?;
         testbed.test_cluster.node(victim).map_or(Ok(()), |node| node.resume())
     }
 
-    /// Restores a copy of the victim during an outage.
+    /// Copies the victim's data directory, later crashes all nodes, and then restores the copy.
     pub(super) async fn roll_back(&self, testbed: &mut Testbed) -> Result<Option<String>, Error> {
         let (victim, data) = self.locate(testbed);
         let stop = self.copy_data(testbed).await?;
@@ -265,7 +273,8 @@ impl Victim {
         Ok(Some(format!("node {victim}: restored from a copy taken after a {}", stop.name())))
     }
 
-    /// Starts the nodes after an outage, interrupted `crashes` times. One may be left for later.
+    /// Starts the nodes after an outage. The start is interrupted `crashes` times by a crash of the
+    /// victim and of random other nodes. One node may stay down, for the caller to start.
     pub(super) async fn boot(&self, testbed: &mut Testbed, crashes: u64) -> Result<(), Error> {
         let (victim, _) = self.locate(testbed);
         let all = testbed.test_cluster.numbers();

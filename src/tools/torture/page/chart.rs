@@ -1,4 +1,5 @@
-//! Draws a stretch of the timeline as SVG: a lane for each node, and below them what the clients got.
+//! Draws a stretch of a torture run's timeline as SVG, for the HTML report. Each node has a lane (a
+//! horizontal band), and curves below the lanes show the rate and latency of clients' writes.
 //!
 //! Invariant: a row holds at most one bar for every two pixels, so a chart's size is bounded.
 
@@ -25,6 +26,7 @@ const LETTER_WIDTH: f64 = 6.4;
 /// How many faults of one lane are drawn above each other.
 const ROWS_MAX: usize = 3;
 const TICKS_MAX: f64 = 12.0;
+/// The most points in one curve.
 const POINTS_MAX: f64 = 240.0;
 const LABEL_BYTES_MAX: usize = 32;
 const TOOLTIP_BYTES_MAX: usize = 160;
@@ -42,6 +44,7 @@ struct Bar {
 
 pub(super) struct Chart<'a> {
     timeline: &'a Timeline,
+    /// The stretch of the run that the chart shows.
     window: Span,
     svg: String,
     /// The top of the next row.
@@ -77,7 +80,9 @@ impl<'a> Chart<'a> {
             chart.node_lane(*node, lane);
         }
         chart.machine_lane();
-        // The workloads `state` and `share` keep their writes in entries of another kind.
+        // The curves are left out if they would show under a tenth of the acknowledged records.
+        // That can happen because the timeline lacks the writes of the workloads `state` and
+        // `share`.
         let drawn: usize = timeline.acks.iter().map(|ack| ack.records).sum();
         if drawn > 0 && drawn as u64 >= results.totals.acknowledged / 10 {
             chart.curves();
@@ -175,6 +180,7 @@ impl<'a> Chart<'a> {
         self.y = self.y.max(top + BAR_HEIGHT) + PADDING;
     }
 
+    /// Draws when the node ran, led partitions, was the controller, and was paused or down.
     fn roles(&mut self, lane: &Lane) {
         let end_s = self.timeline.end_s;
         let bar = |class, span, label: &str, tooltip: &str| {
@@ -203,6 +209,7 @@ impl<'a> Chart<'a> {
         self.y += BAR_HEIGHT + CONTROLLER_HEIGHT - 2.0;
     }
 
+    /// Draws when the test was starved of CPU, if that happened in the window.
     fn machine_lane(&mut self) {
         let starved = &self.timeline.starved;
         if starved.iter().any(|span| span.overlaps(self.window)) {
@@ -218,6 +225,7 @@ impl<'a> Chart<'a> {
         }
     }
 
+    /// Plots the rate and the latency of acknowledged writes.
     fn curves(&mut self) {
         let step_s = (self.window.length_s() / POINTS_MAX).max(0.5);
         let length_s = self.window.to_s.min(self.timeline.end_s) - self.window.from_s;

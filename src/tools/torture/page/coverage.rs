@@ -1,4 +1,6 @@
-//! What a run did not test: the faults that it did not inject, and the anomalies that it could not show.
+//! The sections of the HTML report that say what a torture run did not test: the faults that it did
+//! not inject, and the anomalies that it could not have shown. A routine run injects no faults, but
+//! performs chores, which are maintenance tasks such as a rolling restart.
 
 use super::words::{count, meaning, text};
 use super::{card, details_element, table};
@@ -27,7 +29,9 @@ pub(super) fn effect(name: &str) -> String {
 /// Why a fault was not injected. The order is that of the page.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reason<'a> {
+    /// The fault was selected, but the run ended before it was picked.
     NotDrawn,
+    /// The machine or the cluster lacks this requirement.
     Lacks(&'a str),
     NotSelected,
     /// Histories of earlier releases do not say why.
@@ -45,7 +49,8 @@ pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> S
         setup.is_some_and(|setup| setup.selected.iter().any(|selected_name| selected_name == name))
     };
     let chores: Vec<PossibleValue> = values(Chore::value_variants()).collect();
-    // `drain` and `moves` are both faults and chores.
+    // A history without a setup counts as routine if it has a chore. `drain` and `moves` prove
+    // nothing, because they are names of both faults and chores.
     let is_only_chore = |name: &str| FaultKind::from_str(name, false).is_err();
     let did_chores =
         chores.iter().any(|chore| was_injected(chore) && is_only_chore(chore.get_name()));
@@ -77,6 +82,7 @@ pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> S
     card(TITLE, "<span class=\"muted\">This run says nothing about them</span>", &html)
 }
 
+/// The HTML for the faults that did not run for one reason. `flag` is the option that selects them.
 fn group(reason: &Reason, flag: &str, faults: &[PossibleValue]) -> String {
     let reason = match reason {
         Reason::NotDrawn => "Not reached: raise --time".to_owned(),

@@ -1,4 +1,5 @@
-//! The HTML report of a history: one file without scripts, in the console's style.
+//! The HTML report of a torture run, built from its history (the log of operations and faults). It
+//! is one file without scripts, in the style of the web console.
 //!
 //! `console.css` and `logo.svg` are links to the console's files, because this crate must not
 //! depend on a broker.
@@ -38,6 +39,7 @@ const SHORT_RUN_S: f64 = 150.0;
 const PART_S: f64 = 120.0;
 const PARTS_MAX: f64 = 15.0;
 
+/// How many caveats are listed. A caveat is a reason why the run is inconclusive.
 const CAVEATS_SHOWN: usize = 10;
 const FAULTS_SHOWN: usize = 500;
 
@@ -82,7 +84,9 @@ pub fn page(ops: &[Op], results: &CheckResults) -> String {
 
 /// The result in plain words.
 struct Outcome {
+    /// The CSS class that colours the result.
     tone: &'static str,
+    /// The SVG path of the icon.
     icon: &'static str,
     headline: &'static str,
     detail: String,

@@ -1,4 +1,5 @@
-//! Shows each finding with the operations that prove it.
+//! The section of the HTML report that shows each finding (a violation that the checks found) with
+//! the history entries that prove it. A key is the number of a partition in the history.
 
 use super::timeline::{Span, Timeline, seconds};
 use super::words::{count, counted, meaning, numbers_after, text};
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 const OPS_SHOWN: usize = 8;
 const FAULTS_NAMED: usize = 4;
 const KEYS_SHOWN: usize = 8;
+/// The most records that are highlighted in one list.
 const MARKS_MAX: usize = 4;
 
 /// A longer list of records is shortened to its ends and what the finding names.
@@ -21,7 +23,8 @@ const NOTATION: &str = "<footer>A key is one partition, and a record is shown as
 
 type Record = (Value, Option<LogOffset>);
 
-/// A card for each anomaly that fails the run. Its first finding is open.
+/// A card for each kind of anomaly that fails the run. Its first finding is shown, and the others
+/// are collapsed.
 pub(super) fn findings(ops: &[Op], timeline: &Timeline, results: &CheckResults) -> String {
     let mut cards = String::new();
     for (anomaly, found) in results.counts.iter().filter(|(anomaly, _)| anomaly.is_fault()) {
@@ -62,7 +65,8 @@ fn finding_html(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
         html += &format!("<pre>{}</pre>", text(log));
     }
     let subject = FindingSubject::of(claim);
-    // No entry shows an absence, but the last read of the key shows where its log ended.
+    // No entry can show that a record is missing, so the last read of its key is added, which shows
+    // where the log ended.
     if finding.anomaly == Anomaly::Unseen && entries.iter().any(|op| !op.steps().is_empty()) {
         entries.extend(ops.iter().rfind(|op| subject.is_read_by(op)));
     }
@@ -79,7 +83,7 @@ fn finding_html(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
     html + &table(&["Entry", "Time", "Who", "Result", "Operation"], &rows) + "</div>"
 }
 
-/// Names the faults from the first entry of a proof to its last, or else the one before.
+/// Names the faults that were in effect during `span`, or else the last fault before it.
 fn describe_faults(timeline: &Timeline, span: Span) -> String {
     let before = timeline.faults_in(Span { from_s: 0.0, ..span }).last();
     let mut faults: Vec<_> = timeline.faults_in(span).collect();
@@ -171,7 +175,8 @@ impl FindingSubject {
         }
         let is_named = |key: &Key| self.is_named(*key);
         let is_txn = matches!(op.action, Action::Txn(_));
-        // What else a transaction did is part of the proof.
+        // Only the keys that the finding names are shown, except for a transaction, whose other
+        // keys are part of the proof.
         if !is_txn && lists.keys().any(|(_, key)| is_named(key)) {
             lists.retain(|(_, key), _| is_named(key));
         }

@@ -1,4 +1,5 @@
-//! What happened when, and to which node, as a history tells it.
+//! Extracts from a torture run's history what happened when, and to which node, for the charts of
+//! the HTML report.
 
 use super::words::{leading_numbers, numbers_after};
 use crate::check::{ALL, Starvation, is_cluster_action};
@@ -6,7 +7,8 @@ use crate::history::{Action, Fault, Kind, Op, Process, Step};
 use crate::note::{Note, Setup, State};
 use std::collections::BTreeMap;
 
-/// A run has up to ten nodes. Of a larger `--cluster`, the first that lead are shown.
+/// The most nodes that get a row. A run starts at most ten nodes. Of a larger external cluster
+/// (`--cluster`), the first nodes that are seen leading a partition are shown.
 const LANES_MAX: usize = 12;
 
 /// A stretch of the run, in seconds since its start.
@@ -76,10 +78,11 @@ pub(super) struct InjectedFault {
     pub(super) name: String,
     pub(super) what: String,
     pub(super) span: Span,
-    /// Empty if it concerns the cluster as a whole.
+    /// The nodes that the fault hit. The list is empty if it concerns the cluster as a whole.
     pub(super) nodes: Vec<u64>,
 }
 
+/// An acknowledged write operation: when it ended, how many records it had, and how long it took.
 #[derive(Debug)]
 pub(super) struct Ack {
     pub(super) second: f64,
@@ -97,6 +100,7 @@ pub(super) struct Timeline {
     pub(super) lanes: BTreeMap<u64, Lane>,
     pub(super) has_leaders: bool,
     pub(super) faults: Vec<InjectedFault>,
+    /// The periods in which the test had to wait long for a CPU.
     pub(super) starved: Vec<Span>,
     /// The acknowledged writes, in the order of time.
     pub(super) acks: Vec<Ack>,
@@ -116,7 +120,7 @@ impl Timeline {
         for span in Starvation::of(ops).spans_ns() {
             let span = Span { from_s: seconds(span.start), to_s: seconds(span.end) };
             match timeline.starved.last_mut() {
-                // Samples that follow each other are a few milliseconds apart.
+                // Consecutive samples are a few milliseconds apart, so spans that close are merged.
                 Some(last) if span.from_s - last.to_s < 0.1 => last.to_s = span.to_s,
                 _ => timeline.starved.push(span),
             }
@@ -145,7 +149,7 @@ struct TimelineBuilder<'a> {
     timeline: Timeline,
     /// When each client began its current operation.
     invoked_s: BTreeMap<Process, f64>,
-    /// The index of the fault of each name that has not ended.
+    /// The faults that have not ended: for each name, the index into `timeline.faults`.
     open: BTreeMap<&'a str, usize>,
     nodes_by_id: BTreeMap<i32, u64>,
 }
@@ -225,7 +229,8 @@ impl<'a> TimelineBuilder<'a> {
 
 /// The nodes that the text of a fault names. Histories have no other record of them.
 pub(super) fn targets(what: &str) -> Vec<u64> {
-    // The node that a bridge names is the only one that it spares.
+    // A bridge partition counts as a fault of the whole cluster, because the node that its text
+    // names is the only one that keeps all its links.
     if what.starts_with("two halves") {
         return Vec::new();
     }

@@ -1,9 +1,11 @@
-//! Formats text for the page, and parses numbers out of a history's texts.
+//! Formats text for the HTML report of a torture run, and parses numbers out of the descriptions of
+//! its faults and findings.
 
 use crate::check::Anomaly;
 use purlin_base::plot::escaped;
 
-/// Enough for the end of a node's log, which a finding may quote.
+/// The longest text that is shown whole. It is enough for the end of a node's log, which a finding
+/// may quote.
 const TEXT_BYTES_MAX: usize = 2_400;
 
 /// Text from a history as HTML, shortened if it is long.
@@ -11,6 +13,7 @@ pub(super) fn text(text: &str) -> String {
     clipped(text, TEXT_BYTES_MAX)
 }
 
+/// Escapes `text` as HTML, and cuts it with an ellipsis if it exceeds `bytes_max`.
 pub(super) fn clipped(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return escaped(text);
@@ -27,6 +30,7 @@ pub(super) fn count(number: u64) -> String {
     }
 }
 
+/// A number with its noun in the singular or plural, as in `2 faults`.
 pub(super) fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
 }

@@ -1,6 +1,8 @@
-//! Reads the commands out of a refusal, as an operator would.
+//! Extracts the commands that the error message of a refused `purlin` command recommends, so that
+//! the torture test can run them as an operator would.
 
-/// Commands that run a node, or that give up records.
+/// Advice that contains one of these phrases is not followed, because it would run a node or give
+/// up records.
 const IGNORED_COMMANDS: [&str; 6] =
     ["node init", "node join", "node start", "node recover", "--unclean", "acknowledge"];
 

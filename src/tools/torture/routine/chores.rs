@@ -1,4 +1,6 @@
-//! The operator's chores, each done as the manual describes it.
+//! The chores of a routine torture run: maintenance tasks that a simulated operator performs as the
+//! manual describes them, while client applications keep running. To deploy the applications is to
+//! restart them one by one.
 
 use super::{Operator, Service, StopReason};
 use crate::random_choice::remove_random;
@@ -12,7 +14,8 @@ use tokio::time::sleep;
 /// How long the machine is suspended: longer than the timeouts of nodes, and shorter than those of clients.
 const SUSPEND: Duration = Duration::from_secs(15);
 
-/// Changes that delete no record of a run.
+/// The config changes that the chore `configs` picks from. None of them deletes a record of the
+/// run.
 const TOPIC_CONFIGS: [(&str, &str); 5] = [
     ("max.message.bytes", "2000000"),
     ("message.timestamp.type", "LogAppendTime"),
@@ -93,8 +96,9 @@ impl Operator<'_> {
                 applications.deploy(pause).await;
             }
         };
-        // Nothing deploys without a majority: a member could not leave its group, which would
-        // then wait for its session to end.
+        // The chores that return here skip the concurrent deployment. In particular, nothing may
+        // deploy while no majority runs: a member could not leave its group, which would then wait
+        // for its session to end.
         let work = match chore {
             Chore::StopInTurn | Chore::StopAtOnce | Chore::StopIdle => {
                 return self.stop_cluster(chore, applications).await;
@@ -136,7 +140,7 @@ impl Operator<'_> {
         numbers.map(|number| self.id(number).to_string()).collect::<Vec<_>>().join(",")
     }
 
-    /// Moves a topic to `count` random nodes, which pins it.
+    /// Moves a topic to `count` random nodes. That pins it, so the rebalancer leaves it there.
     pub(super) async fn reassign(&mut self, topic: &str, count: usize) -> Result<(), StopReason> {
         let ids = self.random_ids(count);
         self.command(&format!("partition reassign {topic} --to {ids}")).await.map(drop)
@@ -165,7 +169,8 @@ impl Operator<'_> {
         for numbers in order.chunks(if chore == Chore::StopAtOnce { order.len() } else { 1 }) {
             self.stop(numbers).await?;
         }
-        // With more than one node late, a partition could lack a majority of its replicas.
+        // Only one node starts late, because with more a partition could lack a majority of its
+        // replicas.
         let order = self.shuffled();
         let (late, early) = order.split_at(1);
         for number in early {

@@ -1,5 +1,8 @@
 //! Checks and restores replication factors. A default factor follows the size of the cluster, and
 //! an explicit one changes only when the operator changes it.
+//!
+//! This is part of a routine torture run, which performs maintenance tasks (chores). A pair is a
+//! combination of a replication factor and a minimum ISR, and the run has one topic for each pair.
 
 use super::{HEALTHY_MAX, Operator, POLL_EVERY, StopReason};
 use crate::check::routine::Event;
@@ -13,8 +16,8 @@ use tokio::time::sleep;
 const SETTLED_MAX: Duration = Duration::from_secs(60);
 
 impl Operator<'_> {
-    /// Reports a topic of `pairs` that does not get the number of replicas that is due. The cluster has
-    /// had as few as `fewest` nodes since the operator last set the factors.
+    /// Waits until each pair's topic has the expected number of replicas, and reports one that does
+    /// not in time. The cluster has had as few as `fewest` nodes since the factors were last set.
     pub(super) async fn expect_factors(&mut self, fewest: usize) -> Result<(), StopReason> {
         let due = |partition: &PairPartition| match self.world.is_chosen(partition.pair) {
             true => partition.pair.factor.min(fewest),
@@ -44,7 +47,8 @@ impl Operator<'_> {
         }
     }
 
-    /// Gives each topic of `pairs` its replication factor again. Chores change it, and so does advice.
+    /// Restores the replication factor of each pair's topic. Chores change it, and so do the
+    /// commands that a refusal recommends.
     pub(super) async fn restore_pairs(&mut self) -> Result<(), StopReason> {
         let replicas = self.pair_replicas().await?;
         let mut changed = BTreeMap::new();
@@ -59,7 +63,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Raises the factors of the topics that have no pair. `--all` would choose one for every topic.
+    /// Raises the replication factor of each topic that has no pair. They are altered one by one,
+    /// because `--all` would give every topic an explicit factor.
     pub(super) async fn raise_other_factors(&mut self) -> Result<(), StopReason> {
         let until = Instant::now() + HEALTHY_MAX;
         let topics = retry_until(until, POLL_EVERY, || self.world.other_topics()).await;

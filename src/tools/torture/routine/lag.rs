@@ -1,4 +1,6 @@
-//! Chores that change leaders while followers are in sync, but far behind writes with `acks=1`.
+//! Maintenance tasks (chores) of a routine torture run that change leaders while followers are
+//! still in the ISR, but far behind. The lag comes from slowing replication and then writing a
+//! burst with `acks=1`.
 
 use super::{Chore, Operator, Service, StopReason};
 use crate::workload::REPLICAS;
@@ -10,8 +12,8 @@ use tokio::time::sleep_until;
 /// What a slow follower receives from each leader. Heartbeats need far less.
 const BYTES_PER_SECOND: u32 = 25_000;
 
-/// However long the burst takes, followers must catch up before they leave the ISR, and before a
-/// stop stops waiting for them. Both happen after 30 s.
+/// The longest slowdown, however long the burst takes. Followers must catch up before they leave
+/// the ISR, and before a stopping leader gives up waiting for them. Both happen after 30 s.
 const SLOW_MAX: Duration = Duration::from_secs(25);
 
 impl Operator<'_> {
@@ -20,10 +22,12 @@ impl Operator<'_> {
         let id = self.id(order[0]);
         let topic = self.world.topics().remove(0);
         if chore == Chore::LaggingElect {
-            // All its partitions now prefer one node, but their leaders stay.
+            // The reassignment makes all partitions of the topic prefer one node, but their leaders
+            // stay.
             self.reassign(&topic, REPLICAS).await?;
         }
-        // A stopping leader must prefer a fast follower.
+        // Sometimes only one follower is slowed, to test that a stopping leader hands over to a
+        // fast one.
         let has_fast_follower = chore == Chore::LaggingStop && self.rng.chance(50);
         let until = self.slow_down(if has_fast_follower { &order[1..2] } else { &order }).await?;
         match chore {
@@ -37,7 +41,8 @@ impl Operator<'_> {
             }
             Chore::LaggingMove => self.move_with_lag(until).await?,
             _ => {
-                // A stopping leader acknowledges only what is committed.
+                // No writes are required during the restart, because a stopping leader acknowledges
+                // only what is committed, even with `acks=1`.
                 self.expect_service(Service::None);
                 self.stop(&order[..1]).await?;
                 self.start(&order[..1]).await?;
@@ -81,7 +86,8 @@ impl Operator<'_> {
         if let Err(refusal) = self.attempt(command).await {
             self.report_refusal(&refusal);
             self.wait_for_slowdown_end(until).await;
-            // Commits show that the followers have caught up.
+            // The applications' progress needs commits, so it shows that the followers have caught
+            // up.
             self.wait_served().await;
             self.command(command).await?;
         }
@@ -91,7 +97,8 @@ impl Operator<'_> {
     /// Moves one topic to a single node, which takes its partitions from the other leaders.
     async fn move_with_lag(&mut self, until: Instant) -> Result<(), StopReason> {
         let mut pairs = self.world.pair_topics();
-        // The move chooses a replication factor.
+        // The move sets an explicit replication factor, so the topic that must keep the default
+        // factor is excluded.
         pairs.retain(|(_, pair)| self.world.is_chosen(*pair));
         let (topic, _) = self.pick(pairs);
         let target = self.random_ids(1);

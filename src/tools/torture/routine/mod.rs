@@ -1,4 +1,6 @@
-//! An operator does planned work while applications run and deploy. `check::routine` checks it.
+//! A routine torture run: instead of injecting faults, a simulated operator performs maintenance
+//! tasks (chores), while client applications run and are redeployed. `check::routine` checks the
+//! resulting history. A key is the number of a partition in that history.
 //!
 //! Invariants:
 //! - Each chore begins on a healthy cluster of the original size, with all applications served.
@@ -63,6 +65,7 @@ impl Routine {
 /// The level of service that the cluster must provide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Service {
+    /// No operation has to succeed.
     None,
     /// Only writes with `acks=1`, because commits wait for slow followers.
     Appends,
@@ -178,6 +181,8 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
+    /// Waits until the applications make progress and the cluster is healthy, and records new
+    /// warnings from the nodes' logs.
     async fn settle(&mut self) -> Result<(), StopReason> {
         self.wait_served().await;
         self.wait_healthy().await?;
@@ -200,7 +205,8 @@ impl<'a> Operator<'a> {
         self.world.observe(&Event::Owed { keys, stall_ms_max: self.stall_ms_max() });
     }
 
-    /// The keys that must accept writes now, beside those of [`Event::Open`].
+    /// The partitions that must accept writes now, in addition to the applications' partitions,
+    /// which [`Event::Open`] covers.
     fn required_keys(&self) -> Vec<Key> {
         match self.service {
             Service::None => Vec::new(),
@@ -219,6 +225,7 @@ impl<'a> Operator<'a> {
         u64::try_from(self.routine.stall_max.as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// The number of partitions in the applications' topics.
     fn keys(&self) -> u32 {
         self.world.load.topics * self.world.load.partitions
     }
@@ -243,7 +250,8 @@ impl<'a> Operator<'a> {
         let begun = Instant::now();
         loop {
             let why = match self.health.query().await {
-                // A node that joins becomes a voter a moment later.
+                // The cluster is healthy, but no voter may fail yet. The wait goes on, because a
+                // node that joins becomes a voter a moment later.
                 Ok(0) if self.test_cluster.nodes.len() >= 3 => "no voter may fail".to_owned(),
                 Ok(_) => return Ok(()),
                 Err(why) => why,
@@ -255,6 +263,7 @@ impl<'a> Operator<'a> {
         }
     }
 
+    /// Records that the operator cannot complete a step.
     fn record_stuck(&mut self, what: String) {
         (self.progress)(&format!("  stuck: {what}"));
         self.world.observe(&Event::Stuck(what));
@@ -283,7 +292,8 @@ impl<'a> Operator<'a> {
                 Err(refusal) => refusal,
             };
             self.report_refusal(&refusal);
-            // Only a removal asks for a replication factor.
+            // If the advice needs a replication factor, it gets one less than the number of nodes,
+            // because only the refusal to remove a node asks for one.
             let advice = advice::commands(&refusal, self.test_cluster.nodes.len() - 1);
             if advice.is_empty() || !followed.insert(advice.clone()) {
                 break;
@@ -347,6 +357,8 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
+    /// The replicas' node ids for each partition of the topics that test other replication factors
+    /// and minimum ISRs.
     async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, StopReason> {
         let until = Instant::now() + HEALTHY_MAX;
         let replicas = retry_until(until, POLL_EVERY, || self.world.pair_replicas()).await;

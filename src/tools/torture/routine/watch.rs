@@ -1,4 +1,6 @@
-//! The operator's monitoring: it copies health's findings and the nodes' warnings into the history.
+//! The monitoring of a routine torture run, which performs maintenance tasks (chores). It copies
+//! the findings of `purlin cluster health` and the warnings in the nodes' logs into the run's
+//! history.
 
 use crate::check::routine::Event;
 use crate::workload::World;
@@ -55,7 +57,8 @@ impl Health {
     pub(super) async fn sample(mut self) -> std::convert::Infallible {
         loop {
             tokio::time::sleep(SAMPLE_EVERY).await;
-            // Chores degrade the cluster. Only the findings count.
+            // An unhealthy result is ignored, because chores degrade the cluster on purpose.
+            // `query` has recorded the findings.
             let _ = self.query().await;
         }
     }

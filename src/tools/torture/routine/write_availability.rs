@@ -6,7 +6,8 @@ use crate::workload::pairs::{Acks, PairPartition};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// With no more nodes than this, the quorum ends when two of them have stopped.
+/// The number of metadata voters. A cluster with no more nodes than this loses its quorum when two
+/// nodes have stopped.
 const VOTERS: usize = 3;
 
 /// Where the replicas are, and which nodes the operator has stopped. Nodes are given by their ids.
@@ -29,7 +30,8 @@ impl WriteAvailability {
         self.node_count = node_count;
     }
 
-    /// These nodes stop at once, so any of them may be the last.
+    /// Records that these nodes stop at the same time, so that any of them may have been the last
+    /// to run.
     pub(super) fn stop(&mut self, ids: &[i32]) {
         let stopped: BTreeSet<i32> = self.stopped_nodes.keys().chain(ids).copied().collect_tree();
         self.stopped_nodes.extend(ids.iter().map(|id| (*id, stopped.clone())));
@@ -47,8 +49,9 @@ impl WriteAvailability {
             Acks::Leader => 1,
             Acks::All => partition.pair.min_isr_size,
         };
-        // A replica that stopped last may have acknowledged writes that the others lack. One of
-        // three may do so only if it can commit alone, and if the quorum outlasts the other two.
+        // The partition need not accept writes while the replica that stopped last is down, if that
+        // replica could acknowledge writes that the others lack. With three replicas, it could only
+        // if the minimum ISR is 1 and the metadata quorum survives the stop of the other two.
         let may_serve_alone = partition.pair.factor == 2
             || (partition.pair.min_isr_size == 1 && self.node_count > VOTERS);
         let stopped_last =

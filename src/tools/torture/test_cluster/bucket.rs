@@ -3,10 +3,10 @@
 use super::TestCluster;
 use std::{fs, io};
 
-/// The directory that gets the objects after a finding.
+/// The directory into which the bucket's objects are saved when the run has found a problem.
 pub(super) const FOLDER: &str = "bucket";
 
-/// The access key of a node, by which the bucket's rules recognize it.
+/// The S3 access key of a node, by which the test's S3 server can aim faults at that node.
 pub(crate) fn access_key(number: usize) -> String {
     format!("torture-node-{number}")
 }

@@ -15,7 +15,9 @@ pub(crate) enum Links {
 }
 
 impl Links {
-    /// A node's host, its ports (Kafka, RPC, admin, HTTP), and the host of its relay.
+    /// A node's host, its ports (Kafka, RPC, admin, HTTP), and the host of the TCP relay that
+    /// simulates its network faults. No relay is returned with namespaces, or if `is_direct` says
+    /// that the caller bypasses it.
     pub(super) fn endpoints(
         &self,
         node: usize,

@@ -6,6 +6,9 @@
 //! Invariant: a node that the run has ended is marked as down. Any other exit is a finding.
 //!
 //! No process outlives the run: dropping the cluster kills every process that it started.
+//!
+//! A relay is a TCP proxy in front of a node that simulates network faults. A node's number is its
+//! position in the cluster, from 1. A replacement keeps the number, but has a new node id.
 
 mod bucket;
 mod links;
@@ -223,7 +226,7 @@ impl TestCluster {
         self.nodes.iter().map(|node| node.kafka().to_owned()).collect()
     }
 
-    /// The HTTP port for every node number, including the spare one.
+    /// The HTTP URL for every node number, including the spare number for a node that joins later.
     pub(super) fn http_urls(&self) -> Vec<String> {
         let scheme = if self.plan.secrets.is_some() { "https" } else { "http" };
         let url = |number| format!("{scheme}://{}", self.http_address(number));
@@ -332,7 +335,8 @@ impl TestCluster {
         cut: impl Fn(usize) -> PowerCut,
     ) -> Result<(), Error> {
         self.send_kill(numbers)?;
-        // A killed process finishes its current sync. With the power off, that sync saves nothing.
+        // The disks go off before the wait, because a killed process still finishes its current
+        // sync, which must save nothing.
         self.on_disks(numbers, PowerDisk::power_off);
         self.kill(numbers).await?;
         for number in numbers {
@@ -361,7 +365,7 @@ impl TestCluster {
     }
 
     fn end_nodes(&mut self) {
-        // A process in a hung sync cannot be reaped.
+        // Hung syncs are released first, because a process that waits in one cannot be reaped.
         self.disks.iter().for_each(|disk| disk.hang_syncs(false));
         self.nodes.clear();
     }

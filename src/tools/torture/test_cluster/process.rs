@@ -41,7 +41,8 @@ pub(crate) struct Node {
     has_http: bool,
     /// Listeners: kafka, rpc, admin, http.
     listeners: [String; 4],
-    /// The advertised Kafka and RPC addresses, if there are relays.
+    /// The advertised Kafka and RPC addresses, if the node is behind relays, which are the TCP
+    /// proxies that simulate network faults.
     relays: Option<[String; 2]>,
     folder: PathBuf,
     binary: PathBuf,
@@ -146,7 +147,7 @@ impl Node {
             command.args(["--http", http]);
         }
         let child = command
-            // Ctrl-C is for the run, not for the nodes.
+            // The node gets its own process group, so that Ctrl-C reaches only the test runner.
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(File::create(self.stdout_file())?)
@@ -157,6 +158,7 @@ impl Node {
         Ok(())
     }
 
+    /// Sets the node's state, and records the change in the run's history.
     fn enter(&mut self, state: State) {
         self.state = state;
         self.recorder.annotate(&Note::Process { node: self.number, state });

@@ -76,7 +76,8 @@ impl Proxy {
                 command.args(["-db", "-n", "400", "-f"]).arg(&config);
             }
         }
-        // Ctrl-C is for the run, whose clients still need the proxy.
+        // The proxy gets its own process group, so that it survives Ctrl-C. The run's clients still
+        // need it then.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
         let mut proxy = Self { address, child: command.stderr(File::create(&log)?).spawn()? };
         let deadline = Instant::now() + START_MAX;
@@ -104,7 +105,8 @@ impl Drop for Proxy {
 }
 
 /// Configures nginx as one process that writes only to its folder. The upstream is called
-/// `localhost` because nginx sends that name as `Host`, which a port on loopback checks.
+/// `localhost` because nginx sends that name as `Host`, and a node that listens on loopback checks
+/// that header.
 fn nginx_config(address: SocketAddr, nodes: &[String], has_tls: bool) -> String {
     let servers: String = nodes.iter().map(|node| format!("server {node}; ")).collect();
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];

@@ -13,7 +13,8 @@ use std::path::PathBuf;
 const CA: &str = "ca.pem";
 const COMMAND_CONFIG: &str = "admin.properties";
 
-/// The clients' files. They are outside the nodes' disks, which fail.
+/// The CA certificate and the client properties. They are kept outside the nodes' disks, into which
+/// faults are injected.
 pub(super) const FILES: [&str; 2] = [CA, COMMAND_CONFIG];
 
 /// The secrets of one run.
@@ -29,7 +30,7 @@ impl Secrets {
         Self { cluster: generate(), password: generate() }
     }
 
-    /// Variables of every node.
+    /// The environment variables that give every node these secrets.
     pub(super) fn variables(&self) -> [(String, String); 2] {
         [("PURLIN_CLUSTER_SECRET", &self.cluster), ("PURLIN_ADMIN_PASSWORD", &self.password)]
             .map(|(name, secret)| (name.to_owned(), secret.expose().to_owned()))

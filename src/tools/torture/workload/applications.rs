@@ -1,7 +1,10 @@
-//! The applications of a routine run. They keep the client's defaults, and never crash.
+//! The client applications of a routine torture run, which performs maintenance instead of
+//! injecting faults. They keep the client's defaults, and never crash. A key is the number of a
+//! partition in the run's history.
 //!
 //! The first topic is written with `acks=1`, the second by an idempotent and a transactional
-//! producer, and one group reads both. Two more producers write to the topics of `pairs`.
+//! producer, and one group reads both. Two more producers write to the pair topics, each of which
+//! has another pair of replication factor and minimum ISR.
 
 use super::idempotent::{outcome, request};
 use super::options::RETRY_BACKOFF;
@@ -31,19 +34,22 @@ const REQUESTS_MAX: u64 = 100;
 
 const TRANSACT_EVERY: Duration = Duration::from_millis(500);
 
-/// The share of the rate that goes to each half of the topics of `pairs`.
+/// The share of the run's write rate that each of the two producers of the pair topics sends.
 const PAIR_WRITER_PERCENT: u64 = 10;
 
 /// The size of each record of a [`burst`].
 const BURST_RECORD_BYTES: usize = 25_000;
 
+/// What an application does.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Role {
+    /// Writes the first topic with `acks=1`.
     LeaderAcks,
     Idempotent,
     Transactional,
+    /// Reads as a member of the consumer group.
     Member,
-    /// Writes the partitions that have these acks.
+    /// Writes those partitions of the pair topics that are meant for this `acks` setting.
     PairWriter(Acks),
 }
 
@@ -72,7 +78,9 @@ impl Role {
             let role = role.to_owned();
             let retriable = error.is_retriable();
             let text = text.clone();
-            // Timeouts count as stalls, and without idempotence the application retries.
+            // This is true if the client library should have retried the error itself. It is false
+            // for timeouts, which count as stalls, and for producers without idempotence, whose
+            // application has to retry.
             let is_for_client = !matches!(self, Self::LeaderAcks | Self::PairWriter(_))
                 && matches!(error, Error::Refused { .. } | Error::Disconnected { .. });
             world.observe(&match retriable && is_for_client {
@@ -157,7 +165,8 @@ async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Err
     let cluster = connect(world).await?;
     let keys = world.keys();
     let (first, second) = keys.split_at(keys.len() / 2);
-    // Most records go with `acks=1`: only those in flight at a change of leader can be lost.
+    // Most records are sent with `acks=1`. Only those in flight at a change of leader can be lost,
+    // so a high rate is needed to expose a loss.
     let (writer, keys, percent) = match role {
         Role::Member => return groups::serve(world.clone(), cluster, stop).await,
         Role::Transactional => return transact(world, cluster, second, stop).await,
@@ -253,12 +262,13 @@ impl Writer {
             Err(error) => {
                 let text = role.record_error(world, &error);
                 world.recorder.record_entry(*process, Kind::Info, invoked, Some(text));
-                // These records may yet be stored, behind later ones.
+                // The writer continues as a new client in the history, because these records may
+                // yet be stored, after later ones.
                 *process = world.new_process();
                 sleep(RETRY_BACKOFF).await;
                 if let Self::NoRetry(sender) = self {
                     let (topic, _) = world.topic_partition(key);
-                    // If this fails, so does the next write.
+                    // An error is ignored, because the next write then fails and records it.
                     let _ = sender.cluster.refresh(Some(&[&topic])).await;
                 }
             }
@@ -362,7 +372,7 @@ async fn commit(
 ) -> Result<(), TransactionError> {
     producer.begin().await?;
     for (key, value) in records {
-        // The commit waits for the delivery.
+        // The delivery handle is dropped, because the commit waits for the delivery.
         drop(producer.send(record(world, *key, *value)).await?);
     }
     producer.commit().await
