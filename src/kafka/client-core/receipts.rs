@@ -1,5 +1,6 @@
-//! Purlin's sessionless share requests. A record's lock belongs to a receipt that the caller
-//! presents, and not to a session. No call retries.
+//! Purlin's share group requests without a share session, which serve HTTP workers. A record's lock
+//! belongs to a receipt: a token that the worker gets with the record, and presents to acknowledge
+//! it. A `Holder` is the random id of the delivery that has the lock. No call retries.
 
 use super::connection::Connection;
 use super::coordinator::Coordinator;
@@ -21,11 +22,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A placeholder session. A broker that ignores the receipt tag does not find it, and refuses.
+/// The member id and epoch of a share session that does not exist. A broker that does not support
+/// receipts looks for this session, and so refuses the request.
 const MEMBER: &str = "receipts";
 const SESSION_EPOCH: i32 = 1;
 
-/// One group's view of one incarnation of a topic.
+/// A share group and a topic that it consumes. The id tells a re-created topic from the old one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source {
     pub group: Arc<str>,
@@ -58,7 +60,8 @@ fn receipt_tag(content: Vec<u8>) -> TaggedFields {
 }
 
 impl Source {
-    /// Joins the group or stays in it, and adds the topic to the member's subscription.
+    /// Joins the group or stays in it, and adds the topic to the member's subscription. `joins`
+    /// makes the heartbeat a join, with member epoch 0.
     pub async fn heartbeat(
         &self,
         coordinator: &Coordinator,
@@ -80,7 +83,8 @@ impl Source {
         self.check(None, response.error_code, response.error_message.as_deref())
     }
 
-    /// Acquires records from a leader. Pass each row of the response to [`Self::check`].
+    /// Acquires records from a leader. Pass each partition's error code in the response to
+    /// [`Self::check`].
     pub async fn fetch(
         &self,
         leader: &Connection,

@@ -68,7 +68,8 @@ pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
     OffsetFetchRequest { groups, group_id, topics: None, ..Default::default() }
 }
 
-/// As [`offset_fetch`], with the details of each position.
+/// As [`offset_fetch`], and asks a Purlin coordinator to add a `Detail` to each offset, with the
+/// lag figures that offsets alone do not give.
 pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
     let mut request = offset_fetch(groups);
     for group in &mut request.groups {
@@ -77,7 +78,8 @@ pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
     request
 }
 
-/// A topic and partition, a group's committed offset there, and what its coordinator adds.
+/// A topic and partition, a group's committed offset there, and the lag figures that a Purlin
+/// coordinator adds.
 pub type CommittedPosition = (TopicPartition, Offset, Option<Detail>);
 
 /// Reads one group of the response to [`positions`]. Partitions without a commit are left out.
@@ -94,7 +96,7 @@ pub fn committed_positions(group: &OffsetFetchGroupResult) -> Vec<CommittedPosit
     committed
 }
 
-/// The `keys` of each resource, or all of them.
+/// Requests these config keys of each resource, or all its keys with `None`.
 pub fn describe_configs(
     resource_type: i8,
     names: &[&str],
@@ -148,7 +150,8 @@ pub(crate) fn api_versions() -> ApiVersionsRequest {
     }
 }
 
-/// One of Purlin's own commands that DescribeCluster carries.
+/// Builds a DescribeCluster request that carries one of Purlin's own commands, as JSON in the
+/// tagged field `tag`.
 pub fn command(tag: u32, command: &impl serde::Serialize) -> DescribeClusterRequest {
     let mut request = DescribeClusterRequest::default();
     request.unknown_tagged_fields.push(tag, json(command));

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 /// The last version that names topics, for brokers whose metadata has no topic ids.
 pub(crate) const VERSION_BY_NAME_MAX: i16 = 12;
 
-/// Who must have a record before it counts as acknowledged.
+/// Which replicas must have a record before it counts as acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Acks {
     /// Nobody: the record is forgotten once it is sent.
@@ -81,7 +81,8 @@ pub fn single_partition_request(
     request(Acks::All, timeout_ms, vec![topic(name, topic_id, [(partition, batches)])])
 }
 
-/// The highest version that can carry the request. Later ones need the id of every topic.
+/// The highest Produce version that can carry the request. Versions above `VERSION_BY_NAME_MAX`
+/// need the id of every topic.
 pub(crate) fn version_max(request: &ProduceRequest) -> i16 {
     let lacks_id = request.topic_data.iter().any(|topic| topic.topic_id.is_zero());
     if lacks_id { VERSION_BY_NAME_MAX } else { i16::MAX }

@@ -72,7 +72,7 @@ pub mod protocol {
     }
 }
 
-/// Working off a topic as a queue, in a share group (KIP-932).
+/// Consuming a topic as a queue, in a share group (KIP-932).
 pub mod share {
     pub use purlin_client_core::share::{
         AckKind, Acknowledgement, Commit, ShareConsumer, ShareOptions, ShareRecord,

@@ -1,5 +1,6 @@
-//! Decides who may create more stored state while memory is short. Only owners (users or addresses)
-//! that have created much of it lately are refused.
+//! Decides who may create more coordinator state (groups, members, offsets and transactional ids)
+//! while memory is short. Only owners (users or addresses) that have created much of it lately are
+//! refused.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitTopic;
@@ -18,7 +19,7 @@ const HALF_LIFE_MS: i64 = 24 * 3_600_000;
 /// The most owners that are tracked. A new owner evicts those with the smallest byte count.
 const OWNERS_MAX: usize = 1024;
 
-/// How long health names an owner after a refusal.
+/// How long after a refusal the health report still shows the owner as refused.
 const REFUSAL_SHOWN_MS: i64 = 60_000;
 
 /// What a request may add to its group.
@@ -45,7 +46,8 @@ pub enum Shortage {
     None,
     /// Owners that have exceeded `FREE_BYTES` may add no items.
     Short,
-    /// As `Short`, and those owners may not give separate metadata to offsets that share it.
+    /// As `Short`, and those owners may also be refused a commit that changes an existing offset's
+    /// metadata, if the offset shared that metadata with others and would need its own copy.
     Exhausted,
 }
 

@@ -1,5 +1,5 @@
-//! Logs and counts changes of groups. They are read off the stored records, so that the state
-//! machine stays pure.
+//! Logs and counts changes of groups. The changes are derived from the records that the group
+//! coordinator writes, so that its state machine does no logging itself.
 
 use super::group::record::share::ShareRecord;
 use super::group::record::streams::StreamsRecord;
@@ -13,7 +13,8 @@ const LOGGED_MEMBERS_MAX: usize = 10;
 /// Bytes of a group name or client id that a log line shows.
 const LOGGED_NAME_BYTES_MAX: usize = 256;
 
-/// Logs the group changes in the records of one step, and counts rebalances.
+/// Logs the group changes in the records that the coordinator's state machine wrote in one step,
+/// and counts rebalances.
 pub(super) fn report(records: &[EncodedRecord]) {
     let mut logged = 0;
     for EncodedRecord { key, value } in records.iter().filter(|record| !record.is_offset()) {
@@ -80,7 +81,8 @@ fn log(record: &Record) -> bool {
                 "group member left"
             );
         }
-        // A group that changes its protocol is removed under the old one.
+        // The line names the protocol, because a group that only switches protocols is also logged
+        // as removed under its old one.
         Record::ClassicGroup { group, value: None } => {
             purlin_base::info!(group = truncated(group), protocol = "classic", "group removed");
         }

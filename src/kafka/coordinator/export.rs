@@ -1,4 +1,6 @@
-//! Reads the positions of all groups of the cluster, for the catalog of tiered storage.
+//! Reads the positions of all groups of the cluster: the committed offsets of consumer groups, and
+//! the progress of share groups. Such an *export* goes into the catalog, which tiered storage keeps
+//! in the bucket. A shard is one partition of a coordinator's internal topic.
 //!
 //! It creates no topic and needs no login. A node or shard that does not respond costs one timeout.
 
@@ -105,7 +107,8 @@ impl Coordinators {
         all
     }
 
-    /// Reads the offsets, and only the names of share groups.
+    /// Reads the committed offsets in the shards that `node` leads. Share groups are only noted as
+    /// unread, for `export_shares` to read.
     async fn export_node(&self, node: NodeId, shards: &[PartitionIndex]) -> Export {
         let mut part = Export::default();
         part.unread_shards.extend(shards);
@@ -147,7 +150,7 @@ impl Coordinators {
         Ok(Some(pages))
     }
 
-    /// Reads groups of one state shard.
+    /// Reads the progress of share groups whose state is in the same shard.
     async fn export_shares(&self, groups: &[String]) -> Export {
         let mut part = Export::default();
         part.unread_share_groups.extend(groups.iter().cloned());
@@ -156,7 +159,8 @@ impl Coordinators {
             let started_at = Instant::now();
             let Ok(rows) = timeout(limit, self.shares.progress(group, true)).await else { break };
             let Ok(rows) = rows else { continue };
-            // A row without a lag may mean a wait for a partition's leader, which is not busy time.
+            // The time counts as busy only if every started partition has a lag. A missing lag may
+            // mean that the call waited for that partition's leader.
             if rows.iter().all(|(row, lag)| row.start.is_none() || lag.is_some()) {
                 part.busy += started_at.elapsed();
             }

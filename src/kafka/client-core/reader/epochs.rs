@@ -11,7 +11,8 @@ use purlin_base::protocol::messages::offset_for_leader_epoch::{
 use purlin_base::types::bounds::EPOCH_GAP;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
-/// Epochs that are further apart have a cut-over or a forced recovery between them.
+/// A leader epoch that rises by more than this was not raised by elections. Such a jump comes from
+/// a cut-over, which makes a mirror's topics writable, or from a forced recovery of the cluster.
 pub const EPOCH_JUMP: i32 = EPOCH_GAP / 2;
 
 /// Whether a cut-over or a forced recovery led from `old` to `new`. Both may replace records.
@@ -78,8 +79,8 @@ impl EpochEnd {
         self.offset().filter(|end| *end < position)
     }
 
-    /// Whether the log is known to have this very `epoch` up to `position`. This is stricter than
-    /// the absence of a truncation, because an unknown epoch proves nothing.
+    /// Whether the log is known to have exactly this `epoch` up to `position`. This is stricter
+    /// than the absence of a truncation, because an unknown epoch proves nothing.
     pub fn confirms(self, epoch: LeaderEpoch, position: Offset) -> bool {
         self.epoch == epoch && self.offset >= position
     }

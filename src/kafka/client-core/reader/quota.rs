@@ -55,11 +55,13 @@ impl Quota {
             Some(state) => Some(state.lock_owned().await),
             None => None,
         };
-        // Kafka never sends a response that alone exceeds the quota of its whole window.
+        // The fetch size is halved for each empty response in a row, because Kafka never sends a
+        // response that alone exceeds the quota of its whole window.
         let halvings = state.as_ref().map_or(0, |state| state.empty_responses.min(30));
         request.max_bytes = (request.max_bytes >> halvings).max(1);
         let (row, delay) = match send(cluster, node, &request, &what).await {
-            // The request may have timed out behind the first throttled one.
+            // The broker began to throttle while this request was in flight, so the request may
+            // have timed out on the muted connection. That counts as withheld, not as an error.
             Err(error)
                 if error.is_retriable() && state.is_none() && self.0.lock().contains_key(&node) =>
             {

@@ -40,7 +40,7 @@ impl TopicNaming {
     }
 }
 
-/// One partition of a [`fetch_request`].
+/// Builds the row, or entry, for one partition of a [`fetch_request`].
 pub fn fetch_row(index: i32, epoch: LeaderEpoch, from: Offset, bytes_max: usize) -> FetchPartition {
     FetchPartition {
         partition: PartitionIndex(index),
@@ -74,7 +74,8 @@ pub fn fetch_request<'a>(
     FetchRequest { max_wait_ms, min_bytes, max_bytes, topics, ..Default::default() }
 }
 
-/// As [`fetch_request`], for a mirror or a backup.
+/// As [`fetch_request`], for a mirror or a backup. Its tag makes Purlin also return the empty
+/// batches that hold the idempotency keys of HTTP producers.
 pub fn copier_fetch_request<'a>(
     rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
     max_wait_ms: i32,

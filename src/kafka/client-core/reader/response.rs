@@ -1,4 +1,5 @@
-//! Sends a Fetch request, matches the rows of its response to the request, and classifies each.
+//! Sends a Fetch request, matches the rows of its response to the request, and classifies each. A
+//! row is the response's entry for one partition.
 
 use super::request::{FETCH_BY_NAME, TopicNaming};
 use crate::Error;
@@ -41,7 +42,8 @@ impl Response {
         Self { message, naming }
     }
 
-    /// How the response identifies topics. A name may belong to a topic that was re-created.
+    /// How the response identifies topics. If it does so by name, the records may come from a topic
+    /// that was re-created under that name.
     pub fn naming(&self) -> TopicNaming {
         self.naming
     }

@@ -1,5 +1,7 @@
-//! One batch of redriven records. It has a producer epoch of its own, by which any run can find it
-//! or send it again without a duplicate.
+//! Writes one batch of a redrive, which sends a share group's dead letters (the records that it
+//! gave up on) back to their source partition, the target. Before writing, a run of the redrive
+//! stores an `Intent` that describes the batch. Each batch has its own producer epoch, by which a
+//! later run can find it, or send it again without a duplicate.
 
 use super::log::{Log, StoredRecord};
 use crate::admin::TopicPartition;
@@ -30,7 +32,8 @@ impl Refusal {
     }
 }
 
-/// Builds the intent to write these letters to `target`, at or after its current end.
+/// Builds the intent to write the dead letters at the offsets `letters` to `target`, at or after
+/// its current end.
 pub(super) async fn build_intent(
     cluster: &Arc<Cluster>,
     target: &TopicPartition,
@@ -84,7 +87,8 @@ pub(super) async fn write(
     // The records get a new timestamp, or retention might delete them at once.
     let now = SystemClock.now();
     for (record, _) in records {
-        // Older releases stored malformed delivery times, which the leader would now refuse.
+        // A malformed header for delayed delivery is dropped. Older releases stored such headers,
+        // but the leader now refuses them.
         let mut headers = record.headers.clone();
         headers.retain(|header| {
             header.key != DELIVER_AT || Due::of(header.value.as_deref()) != Due::Malformed
@@ -98,7 +102,8 @@ pub(super) async fn write(
             Err(error) => retry.after(error).await?,
             outcome => return outcome,
         }
-        // The next attempt reports a cluster that stays unreachable.
+        // A failed refresh is ignored, because the next attempt fails too if the cluster stays
+        // unreachable.
         let _ = cluster.refresh(Some(&[&intent.target.0])).await;
     }
 }

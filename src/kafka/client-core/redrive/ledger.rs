@@ -1,8 +1,10 @@
-//! Stores the progress of a group's redrives, so that a later run can continue.
+//! Stores the progress of redrives, so that a later run can continue. A redrive sends a share
+//! group's dead letters (the records that it gave up on) back to their source partitions.
 //!
-//! The dead letters that are done are kept as a share group's state, which does not expire. The
-//! *intent*, the batch that a run is about to write, is the metadata of a committed offset. The
-//! transaction that commits it fences earlier runs.
+//! A letter is *done* once it needs no redrive any more. The offsets of done letters are stored as
+//! a share group's state, which does not expire. The *intent*, the batch that a run is about to
+//! write, is the metadata of a committed offset. The transaction that commits it fences earlier
+//! runs.
 
 use super::RUNNING_PREFIX;
 use crate::admin::TopicPartition;
@@ -21,9 +23,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The producer epochs that batches get. Epoch 0 is left out because copies keep no trace of it.
-/// The last epochs are left for later runs to fence with, because the producer id changes after
-/// them.
+/// The producer epochs that batches get. Epoch 0 is left out because a copy of a batch whose
+/// producer id was stripped could not be recognised under that epoch. The last epochs are left for
+/// later runs to fence with, because the producer id changes after them.
 const BATCH_EPOCHS: RangeInclusive<i16> = 1..=32_000;
 
 /// The progress in one partition of the dead-letter topic.
@@ -74,6 +76,8 @@ impl Ledger {
         })
     }
 
+    /// Reads the committed offsets that carry the intents. With `is_stable`, it waits for those of
+    /// an open transaction.
     async fn committed(
         &self,
         is_stable: bool,
@@ -100,7 +104,8 @@ impl Ledger {
         {
             let entry = all.entry(partition).or_default();
             entry.intent = committed.metadata.as_deref().and_then(Intent::parse);
-            // Release 0.1.1 kept its position here.
+            // An offset without an intent was committed by release 0.1.1, for which it meant that
+            // all earlier letters are done.
             if entry.intent.is_none() {
                 entry.done.add(Offset::ZERO..committed.offset);
             }
@@ -175,8 +180,9 @@ impl Ledger {
             .await
     }
 
-    /// Saves the progress after a partition is finished. Kafka stores only a start offset, so there
-    /// it moves past the letters that were skipped.
+    /// Saves the progress after a partition is finished. Apache Kafka stores only a start offset
+    /// and no ranges, so on Kafka the start moves past the skipped letters, up to the last done
+    /// one.
     pub(super) async fn finish_partition(
         &self,
         partition: i32,

@@ -1,4 +1,5 @@
-//! Reads a group's dead letters (KIP-1191): the records of its dead-letter topic.
+//! Reads a group's dead letters (KIP-1191): the records of its dead-letter topic. A redrive sends
+//! them back to their source partitions, and an offset is *done* once it needs no redrive.
 
 use super::log::{Log, READ_THROUGH_MAX, StoredRecord};
 use crate::admin::TopicPartition;
@@ -61,6 +62,7 @@ impl Letter {
 /// Reads the letters of one partition that are not done.
 pub(super) struct Pending {
     consumer: Consumer,
+    /// The letters that were fetched and not yet returned.
     read: VecDeque<Letter>,
     /// The offsets that have not been returned or passed yet.
     offsets: Range<Offset>,
@@ -72,7 +74,8 @@ impl Pending {
         Ok(Self { consumer, read: VecDeque::new(), offsets: from..log.offsets().end })
     }
 
-    /// The next letter. The offsets that it passes become done.
+    /// Returns the next letter. The offsets skipped on the way, which hold no pending letter of
+    /// this group, are added to `done`.
     pub(super) async fn next(
         &mut self,
         group: &str,

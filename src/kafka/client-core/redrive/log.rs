@@ -1,4 +1,5 @@
-//! Reads parts of one partition.
+//! Reads a range or single offsets of one partition, for the redrive of a share group's dead
+//! letters.
 
 use crate::admin::TopicPartition;
 use crate::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
@@ -62,7 +63,8 @@ impl Log {
         Ok(consumer)
     }
 
-    /// Reads the records that the partition has at these offsets.
+    /// Reads the records that the partition has at these offsets. Records of transactions are left
+    /// out unless `with_transactions` is set.
     pub(super) async fn records(
         &self,
         mut wanted: BTreeSet<Offset>,

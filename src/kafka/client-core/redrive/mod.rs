@@ -1,8 +1,10 @@
-//! Sends a share group's dead letters back to their source partitions, each once.
+//! Redrives a share group's dead letters: sends the records that the group gave up on back to their
+//! source partitions, each once.
 //!
-//! For each batch, a run announces an intent, writes the batch, and saves its letters as done. The
-//! next run completes an open intent first. The records are in no transaction, because a
-//! `read_uncommitted` group would run those of an aborted one.
+//! For each batch, a run stores an *intent* that describes the batch, writes the batch, and saves
+//! its letters as *done*, so that no run sends them again. If a run is interrupted, the next one
+//! first completes its intent. The records are in no transaction, because a `read_uncommitted`
+//! group would also process those of an aborted transaction.
 
 mod batch;
 mod ledger;
@@ -52,7 +54,8 @@ pub struct Options {
     pub discards: bool,
     /// When to leave the rest to the next run.
     pub deadline: Option<Instant>,
-    /// The last run's [`Report::rest`], so that this one does not spend its time on the same skipped letters.
+    /// Where to start: the last run's [`Report::rest`], so that this one does not spend its time on
+    /// the same skipped letters.
     pub from: Option<Position>,
 }
 
@@ -67,7 +70,7 @@ enum SkipReason {
     Refused,
 }
 
-/// The dead letters of one source partition.
+/// The counts of one source partition's dead letters, by outcome.
 #[derive(Debug, Default, serde::Serialize)]
 pub struct Row {
     pub topic: String,
@@ -80,6 +83,7 @@ pub struct Row {
     pub uncommitted: usize,
     /// Letters whose key has since been deleted or overwritten in a compacted topic.
     pub superseded: usize,
+    /// Letters whose record the target refuses, as too large or invalid.
     pub refused: usize,
 }
 
@@ -90,7 +94,8 @@ pub struct Report {
     pub foreign: BTreeMap<String, usize>,
     /// Why the first refused record was refused.
     pub refusal: Option<Error>,
-    /// The first letter that was left at the deadline. It is never the run's first.
+    /// The first letter that was left unsent because the deadline passed. A run always handles at
+    /// least one letter before this one.
     pub rest: Option<Position>,
 }
 

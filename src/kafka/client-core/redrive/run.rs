@@ -1,4 +1,6 @@
-//! Performs one redrive, taking the partitions of the dead-letter topic one at a time.
+//! Performs one run of a redrive, which sends a share group's dead letters back to their source
+//! partitions (the targets), one dead-letter partition at a time. The `Ledger` stores which letters
+//! are *done* and need no redrive, and the *intent*, which describes the batch about to be written.
 
 use super::batch::{self, Refusal};
 use super::ledger::{Ledger, PartitionProgress};
@@ -19,7 +21,8 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The most dead letters in memory at once. Their offsets must fit into an offset's metadata.
+/// The most dead letters in memory at once. Their offsets must fit into an intent, which is stored
+/// as the metadata of a committed offset.
 const CHUNK_LETTERS_MAX: usize = 180;
 
 /// Bytes of a batch, unless one record is larger.
@@ -86,7 +89,8 @@ pub(super) async fn run(
         partition: 0,
         done,
     };
-    // Open intents come first, since a new batch's epoch makes the target forget earlier batches.
+    // The intents of an interrupted run are completed first. A new batch has a higher producer
+    // epoch, after which the target could no longer deduplicate the earlier batches.
     for (partition, log) in &logs {
         if let Some(PartitionProgress { done, intent: Some(intent) }) = entries.get_mut(partition)
             && let Some(attempt) = Attempt::resume(intent.clone(), done, state.ledger.producer())
@@ -109,7 +113,7 @@ pub(super) async fn run(
         }
         state.ledger.finish_partition(partition, take(&mut state.done)).await?;
     }
-    // If this fails, the intents expire later.
+    // A failure to clear the intents is ignored, because they expire with their committed offsets.
     state.ledger.close().await;
     Ok(state.report)
 }
@@ -134,7 +138,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whether the letters that begin with this one are left to the next run.
+    /// Whether the deadline has passed, so that this letter and those after it are left to the next
+    /// run. If so, it records in the report where that run should start.
     fn is_deferred(&mut self, letter: &Letter) -> bool {
         let position = (self.partition, letter.record.offset);
         let is_late = *self.first.get_or_insert(position) != position
@@ -145,7 +150,8 @@ impl Run<'_> {
         is_late
     }
 
-    /// Finds the last batch of an interrupted run, or sends it again: it may still be on its way.
+    /// Finds the last batch of an interrupted run, or sends it again under the same producer epoch,
+    /// because the original may still be on its way.
     async fn complete(&mut self, log: &Log, mut attempt: Attempt) -> Result<(), Stopped> {
         self.advance(&mut attempt, &[]).await?;
         if attempt.step() != Step::Validate {
@@ -233,7 +239,7 @@ impl Run<'_> {
         if topic.partition(*partition).is_some() {
             return Ok(Some(letter.source.clone()));
         }
-        // The topic was created again with fewer partitions.
+        // The topic was created again with fewer partitions, so the key chooses the partition.
         let by_key =
             Partitioner::Murmur2.by_key(letter.record.key.as_deref(), topic.partitions.len());
         Ok(Some((name.clone(), by_key.map_or(0, |partition| partition.0))))
@@ -259,7 +265,8 @@ impl Run<'_> {
                 }
                 continue;
             }
-            // The topic may only look foreign, because ACLs hide it from the group's offsets too.
+            // The group does not seem to consume this letter's topic. ACLs can hide a topic from
+            // the group's offsets, so a missing permission fails the run instead.
             if !self.report.foreign.contains_key(&letter.source.0)
                 && let Err(error) = self.dead_letters.cluster.require_topic(&letter.source.0).await
                 && error.code() == Some(ErrorCode::TopicAuthorizationFailed)
@@ -284,7 +291,8 @@ impl Run<'_> {
             .and_then(|value| value.parse().ok());
         for (letter, record) in letters.iter().zip(resolved) {
             match record {
-                // A refusal by the broker costs a transaction, and a dry run would not see it.
+                // An oversized record is refused here without being sent. Sending it would cost a
+                // transaction, and a dry run would not report it.
                 Ok(record) if limit.is_some_and(|limit| exceeds(&record, limit)) => {
                     let what = format!(
                         "offset {} of {}-{}",
@@ -346,6 +354,8 @@ impl Run<'_> {
         }
     }
 
+    /// Adds a letter's outcome to the report, and marks the letter as done if it was sent or is
+    /// discarded.
     fn count(&mut self, letter: &Letter, outcome: Result<(), SkipReason>) {
         let (topic, partition) = letter.source.clone();
         let row = self.report.rows.entry(letter.source.clone()).or_insert(Row {

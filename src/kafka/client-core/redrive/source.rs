@@ -1,4 +1,6 @@
-//! Finds the records that dead letters stand for, and whether their topic should have them again.
+//! Finds the original record for each of a share group's dead letters, and decides whether a
+//! redrive should send it back to its source partition. A letter has the record's position, and may
+//! have a copy of it.
 
 use super::SkipReason;
 use super::letters::Letter;
@@ -25,7 +27,8 @@ fn hash(key: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Whether a topic with these ancestors was restored from the letter's topic, with its offset.
+/// Whether a topic with these ancestors was restored from a backup of the letter's source topic
+/// that included the letter's source offset.
 fn inherits(ancestors: &[Ancestor], letter: &Letter) -> bool {
     let (_, partition) = letter.source;
     let has_offset = |ancestor: &&Ancestor| {
@@ -48,7 +51,8 @@ struct LatestByKey {
 /// The source topics, as one run sees them.
 pub(super) struct Sources {
     cluster: Arc<Cluster>,
-    /// Whether records that are not valid are sent too.
+    /// Whether to send records even if they are uncommitted, or superseded by a later record of
+    /// their key.
     forces: bool,
     latest: BTreeMap<TopicPartition, LatestByKey>,
 }
@@ -87,7 +91,8 @@ impl Sources {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
         let has_id =
             |letter: &Letter| letter.source_id.as_ref().is_none_or(|source_id| *source_id == id);
-        // An unreadable lineage fails the run, or intact records would be reported as missing.
+        // A letter with another topic id may still match a restored topic. If the topic's ancestors
+        // cannot be read, the run fails, or intact records would be reported as missing.
         let ancestors = if letters.iter().all(|letter| has_id(letter) || letter.has_copy()) {
             Vec::new()
         } else {
@@ -102,7 +107,8 @@ impl Sources {
         let log = Log::open(&self.cluster, target, Isolation::ReadCommitted).await?;
         let uncommitted_log = Log::open(&self.cluster, target, Isolation::ReadUncommitted).await?;
         let mut committed = log.records(wanted.clone(), true).await?;
-        // Another producer's open transaction hides the records after it.
+        // An open transaction hides all later records from a `read_committed` reader, so the
+        // non-transactional ones among them are read separately.
         committed.extend(
             uncommitted_log
                 .records(wanted.range(log.offsets().end..).copied().collect_tree(), false)
@@ -127,7 +133,8 @@ impl Sources {
                 Some(_) => Some(SkipReason::Uncommitted),
                 None if !letter.has_copy() => return Err(SkipReason::Missing),
                 None if letter.was_uncommitted => Some(SkipReason::Uncommitted),
-                // The record is gone, perhaps by compaction, and its key's tombstone may be too.
+                // The record is gone from the source. If compaction may have removed it, it counts
+                // as superseded, because the tombstone of its key may be gone too.
                 None => is_compacted
                     .unwrap_or(is_same_topic && log.offsets().contains(&offset))
                     .then_some(SkipReason::Superseded),
@@ -165,8 +172,8 @@ impl Sources {
         Ok(all.into_iter().map(|resolved| resolved.map(|(stored, _)| stored)).collect())
     }
 
-    /// Reads up to the end of the log, where undecided records count too. The result
-    /// has at least the wanted keys.
+    /// Finds the last record of each key from `from` to the end of the log, including records of
+    /// open transactions. The `wanted` key hashes are tracked even beyond `KEYS_MAX`.
     async fn read_keys(
         &mut self,
         target: &TopicPartition,

@@ -8,7 +8,8 @@ const PACKAGE: &str = "org.apache.kafka.common.security";
 
 type Lines = Vec<(&'static str, String)>;
 
-/// Renders a properties file: first `others`, and then the security settings.
+/// Renders a properties file: first `others`, the client's settings that are not about security,
+/// and then the security settings.
 pub(super) fn render(security: &Inner, others: &[(String, String)]) -> Result<String, String> {
     let mut lines = vec![("security.protocol", security.protocol.name().to_owned())];
     if security.tls.is_some() {
@@ -54,7 +55,8 @@ fn tls(security: &Inner, lines: &mut Lines) -> Result<(), String> {
                 "Java reads only PKCS #8 keys; convert {source} with `openssl pkcs8 -topk8 -nocrypt`"
             ));
         }
-        // Java has no setting for a key in a file of its own.
+        // The certificate and the key are written inline, because Java has no setting for a key in
+        // a file of its own.
         lines.push(("ssl.keystore.type", "PEM".to_owned()));
         lines.push(("ssl.keystore.certificate.chain", blocks(&chain, "CERTIFICATE")));
         lines.push(("ssl.keystore.key", key));

@@ -50,7 +50,8 @@ struct Inner {
     dialer: Option<Box<dyn Dialer>>,
 }
 
-/// Opens the connections of a client that runs within a node, and acts for one of its callers.
+/// Opens in-process connections, for a client that runs inside a Purlin node and sends requests on
+/// behalf of one of the node's own callers.
 pub trait Dialer: Send + Sync {
     fn dial<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, std::io::Result<Pipe>>;
 }
@@ -142,7 +143,8 @@ impl Inner {
         let protocol = match settings.get("security.protocol") {
             Some(name) => Protocol::from_name(name)
                 .ok_or_else(|| format!("security.protocol is {name:?}; {}", Protocol::EXPECTED))?,
-            // Other settings need a protocol, or the client would silently connect without them.
+            // Any other security setting without a protocol is an error, or the client would
+            // silently ignore it and connect in plaintext.
             None => match settings.iter().next() {
                 Some((key, _)) => {
                     return Err(format!(
@@ -176,6 +178,7 @@ fn pem(settings: &Settings, kind: &str) -> Result<Option<Pem>, String> {
     Ok(Some((bytes, path.to_owned())))
 }
 
+/// Whether the broker's certificate must match its host name.
 fn checks_name(settings: &Settings) -> Result<bool, String> {
     match settings.get("ssl.endpoint.identification.algorithm") {
         Some(name) if name.eq_ignore_ascii_case("none") => Ok(false),

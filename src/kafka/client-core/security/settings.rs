@@ -40,8 +40,9 @@ const ALIASES: [(&str, &str); 8] = [
     ("ssl.truststore.location", "ssl.ca.location"),
 ];
 
-/// Keys without effect. A store's format is recognised by its content, and an encrypted one is
-/// reported when it is read.
+/// Keys that are accepted and ignored. The type and password of a keystore or truststore are not
+/// needed: its format is recognised by its content, and an encrypted store is an error when it is
+/// read.
 const IGNORED: [&str; 10] = [
     "enable.sasl.oauthbearer.unsecure.jwt",
     "sasl.login.callback.handler.class",
@@ -66,6 +67,7 @@ pub(super) fn is_key(key: &str) -> bool {
 #[derive(Default)]
 pub(super) struct Settings {
     values: BTreeMap<&'static str, Secret>,
+    /// Whether values of the form `${env:NAME}` and `${file:PATH}` are replaced.
     expands: bool,
 }
 
@@ -111,7 +113,8 @@ impl Settings {
     }
 
     fn store(&mut self, key: &'static str, value: &str) {
-        // A file overrides earlier inline text, which would otherwise take precedence.
+        // Setting a `.location` key removes the matching `.pem` key, whose inline text would
+        // otherwise take precedence over the file.
         if let Some(stem) = key.strip_suffix(".location") {
             self.values.remove(format!("{stem}.pem").as_str());
         }

@@ -1,4 +1,5 @@
-//! Acknowledgements: those that wait to be sent, and the outcomes of those that were.
+//! A share consumer's acknowledgements: those that wait to be sent, and the outcomes of those that
+//! were sent. `ShareConsumer::commit` reports the outcomes to the application.
 
 use super::Partition;
 use crate::Error;
@@ -77,7 +78,7 @@ impl Commit {
     }
 }
 
-/// Consecutive offsets with one type. The first offset is its key.
+/// Consecutive offsets with one acknowledgement type. `Pending` stores it under its first offset.
 #[derive(Debug, Clone, Copy)]
 struct AckRange {
     last: i64,
@@ -97,13 +98,14 @@ impl Pending {
         self.0.entry(partition).or_default().insert(offset.0, range);
     }
 
-    /// Renews a record that the application has not seen.
+    /// Renews the lock of a record that was fetched but not yet handed to the application.
     pub(super) fn add_prefetched(&mut self, partition: Partition, offset: Offset) {
         let range = AckRange { last: offset.0, wire_type: AckKind::Renew.to_i8(), kind: None };
         self.0.entry(partition).or_default().entry(offset.0).or_insert(range);
     }
 
-    /// Acknowledges offsets without a record as a gap, or releases those that could not be read.
+    /// Acknowledges the inclusive range `span`. With `is_gap`, its offsets have no records.
+    /// Otherwise they could not be read, and are released.
     pub(super) fn add_missing(&mut self, partition: &Partition, span: (i64, i64), is_gap: bool) {
         let wire_type = if is_gap { GAP } else { AckKind::Release.to_i8() };
         let range = AckRange { last: span.1, wire_type, kind: None };
@@ -149,6 +151,7 @@ impl Pending {
 /// What the next commit reports.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
+    /// Each acknowledgement with its error, if it failed, oldest first.
     kept: VecDeque<(Acknowledgement, Option<Error>)>,
     omitted: u64,
     /// Whether a commit is waiting. No outcomes are dropped then, however many there are.

@@ -1,4 +1,5 @@
-//! Picks the acquired records out of the whole batches that a fetch returns.
+//! Picks the acquired records out of the whole batches that a ShareFetch returns. Acquired records
+//! are those that the broker has locked to this member.
 
 use super::acks::Pending;
 use super::{Lock, Partition, ShareRecord};
@@ -26,8 +27,8 @@ pub(super) struct Acquired {
 
 impl Acquired {
     /// Adds the records to `ready`. Offsets without one, such as markers and compacted records, are
-    /// acknowledged as gaps. Those from a corrupt batch on are released, because another delivery
-    /// may be intact.
+    /// acknowledged as gaps. If a batch is corrupt, the acquired offsets from that batch on are
+    /// released, because another delivery may be intact.
     pub(super) fn unpack(
         mut self,
         partition: &Partition,

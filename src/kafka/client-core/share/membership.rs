@@ -1,4 +1,5 @@
-//! Heartbeats to the group's coordinator, which responds with the partitions to fetch from.
+//! A share consumer's heartbeats to its group's coordinator, which responds with the partitions to
+//! fetch from.
 //!
 //! Partitions are shared, so nothing is revoked: an assignment applies as soon as it arrives.
 
@@ -20,7 +21,8 @@ use std::time::Duration;
 /// The timeout of a heartbeat, short enough to leave a hung coordinator before the session ends.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The first wait while a member has no partitions. A coordinator often has them a moment later.
+/// The first wait between heartbeats while the member has no partitions. It is short, because the
+/// coordinator often assigns them a moment after the join.
 const UNASSIGNED_MS: u64 = 50;
 
 const EPOCH_JOIN: i32 = 0;
@@ -106,7 +108,8 @@ struct Heartbeats {
     topics: Vec<Str>,
     timeout: Duration,
     epoch: i32,
-    /// False after a lost response. Naming the topics then makes the coordinator repeat the assignment.
+    /// Whether the last heartbeat succeeded. If not, the next one lists the subscribed topics,
+    /// which makes the coordinator send the assignment again.
     is_in_sync: bool,
     interval: Duration,
 }
@@ -119,7 +122,8 @@ impl Heartbeats {
                 let is_assigned = !self.shared.status().assignment.is_empty();
                 let short_wait = unassigned_backoff.step().min(self.interval);
                 tokio::time::sleep(if is_assigned { self.interval } else { short_wait }).await;
-                // Heartbeats go on after a refusal, which can end, as when an ACL is added.
+                // Heartbeats continue after a refusal, because its cause may go away, as when an
+                // ACL is added.
                 let error = self.heartbeat().await.err();
                 self.shared.status().error = error;
             }

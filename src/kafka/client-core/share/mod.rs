@@ -54,7 +54,8 @@ pub struct ShareOptions {
     /// The most records of one poll, and of one fetch from each broker. Their locks run from the
     /// fetch, so slow jobs need a small number.
     pub records_max: usize,
-    /// Lets brokers round `records_max` up to the end of a batch, which saves sending a batch twice.
+    /// Lets brokers round `records_max` up to the end of a batch, so that they need not send the
+    /// same batch again for its remaining records.
     pub whole_batches: bool,
     /// Bytes of one fetch.
     pub fetch_bytes_max: usize,
@@ -287,7 +288,8 @@ impl ShareConsumer {
         self.renews_ready = true;
     }
 
-    /// A later acknowledgement of a record replaces one that is still pending.
+    /// Queues an acknowledgement, replacing any that is still pending for the record. It fails at
+    /// once if the session that acquired the record has ended.
     fn acknowledge(&mut self, record: &ShareRecord, kind: AckKind) {
         let session = self.sessions.get_mut(&record.lock.node);
         match session.filter(|session| session.id == record.lock.session) {
@@ -321,7 +323,8 @@ impl ShareConsumer {
     pub async fn close(mut self) -> Commit {
         let commit = self.commit().await;
         let limit = Duration::from_millis(limits::CLIENT_LEAVE_MS_MAX);
-        // If these fail, the connections' end releases the records, and the session timeout removes the member.
+        // Failures of these two steps are ignored. The brokers release the records when the
+        // connections close, and the session timeout removes the member.
         let _ = tokio::time::timeout(limit, self.close_sessions()).await;
         let _ = tokio::time::timeout(limit, self.membership.leave()).await;
         commit
@@ -426,7 +429,7 @@ impl ShareConsumer {
         let cluster = self.requester.cluster.clone();
         let topics = self.options.topics.clone();
         let refresh = async move {
-            // Bounds the rate while a partition has no leader.
+            // The wait limits the rate of refreshes while a partition has no leader.
             cluster.backoff().wait().await;
             cluster.refresh(Some(&topics.iter().map(String::as_str).collect::<Vec<_>>())).await
         };

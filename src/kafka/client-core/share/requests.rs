@@ -1,4 +1,5 @@
-//! ShareFetch and ShareAcknowledge on the wire, behind one request and one response.
+//! Sends a share consumer's ShareFetch and ShareAcknowledge requests. One `Request` type and one
+//! `Response` type stand for both.
 
 use super::acquired::{Acquired, Span};
 use super::{Partition, ShareOptions};
@@ -33,6 +34,7 @@ pub(super) struct Requester {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FetchLimits {
     records: i32,
+    /// Whether the broker must keep to `records`, instead of rounding up to the end of a batch.
     is_exact: bool,
     bytes: i32,
     wait_ms: i32,
@@ -63,9 +65,12 @@ pub(super) struct Request {
     pub(super) connection: Option<Connection>,
     pub(super) epoch: i32,
     pub(super) purpose: Purpose,
-    /// Partitions that join the session or have acknowledgements: first offset, last offset, type.
+    /// The partitions that join the session or have acknowledgements. Each acknowledgement is a
+    /// first offset, a last offset and a type.
     pub(super) listed_partitions: BTreeMap<Partition, Vec<(i64, i64, i8)>>,
+    /// The partitions to remove from the share session.
     pub(super) forgotten: Vec<Partition>,
+    /// Whether any of the acknowledgements renews a lock.
     pub(super) renews: bool,
 }
 
@@ -122,7 +127,7 @@ impl Request {
         self.partitions().map(|partition| (partition.id(), partition)).collect_tree()
     }
 
-    /// The named partitions by topic, each as `entry` makes it.
+    /// Groups `listed_partitions` by topic. `entry` builds the wire form of each partition.
     fn topics<T>(
         &self,
         entry: impl Fn(PartitionIndex, Vec<AcknowledgementBatch>) -> T,

@@ -23,6 +23,7 @@ pub(super) struct Session {
     epoch: i32,
     /// The partitions in the session, from which the broker fetches.
     partitions: BTreeSet<Partition>,
+    /// The acknowledgements that wait for the next request.
     pub(super) pending: Pending,
     in_flight: Option<InFlightRequest>,
     /// No fetch starts before this.
@@ -107,6 +108,8 @@ impl Session {
         Request { node, connection, epoch, purpose, listed_partitions, forgotten, renews }
     }
 
+    /// Records that the request in flight got its response, and returns that request. No fetch
+    /// starts before `not_before`.
     pub(super) fn finish(
         &mut self,
         connection: Connection,
@@ -126,7 +129,8 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // The connection is closed explicitly, or a request in flight would keep it and its locks.
+        // The connection is closed explicitly, or a request in flight would keep it open, and the
+        // broker would keep the session's record locks.
         if let Some(connection) = &self.connection {
             connection.give_up("the share session has ended");
         }

@@ -1,5 +1,6 @@
-//! The requests and responses of a shard. Each request concerns one group: the broker splits
-//! requests that name several, and merges the responses.
+//! The requests and responses of a shard, which coordinates the groups of one partition of
+//! `__consumer_offsets`. Each request concerns one group: the broker splits requests that name
+//! several, and merges the responses.
 
 use crate::machine::Ticket;
 use purlin_base::protocol::messages::consumer_group_describe::DescribedConsumerGroup;

@@ -12,7 +12,8 @@ pub struct GroupConfig {
     /// `group.max.session.timeout.ms`: longest session of a classic member.
     pub session_timeout_ms_max: i32,
     /// `group.initial.rebalance.delay.ms`: how long an empty classic group waits for more members.
-    /// Negative if it was not set, and the cluster decides.
+    /// A negative value stands for a default that depends on the cluster's size; see
+    /// `initial_delay_ms`.
     pub initial_rebalance_delay_ms: i32,
     /// `group.max.size`: members of a classic group.
     pub size_max: usize,

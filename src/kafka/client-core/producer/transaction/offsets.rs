@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupOffsets {
     pub(super) group: String,
-    /// Committed with each offset.
+    /// The metadata string that is committed with each offset.
     pub(crate) metadata: String,
     /// Member id and epoch.
     pub(crate) member: Option<(String, i32)>,

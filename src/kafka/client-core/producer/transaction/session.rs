@@ -1,4 +1,5 @@
-//! The requests of a transactional producer to its coordinators.
+//! The requests of a transactional producer to its coordinators. Protocol versions 1 and 2 are
+//! those of Kafka's transaction protocol (KIP-890).
 
 use super::{GroupOffsets, TransactionOptions, TransactionVersion};
 use crate::coordinator::Coordinator;
@@ -30,10 +31,11 @@ const ID_BYTES_MAX: usize = i16::MAX as usize;
 /// Partitions by topic.
 pub(in crate::producer) type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
 
-/// The sender's view of the open transaction.
+/// What the task that sends the producer's batches knows of the open transaction.
 #[derive(Debug, Default)]
 pub(in crate::producer) struct Transaction {
-    /// Partitions that the coordinator knows of. Version 1 writes to no others.
+    /// The partitions that were added to the transaction at the coordinator. Under protocol version
+    /// 1, the producer writes only to these.
     pub(in crate::producer) registered: Partitions,
     /// The first failure. No batch is sent after it.
     pub(in crate::producer) failure: Option<Error>,
@@ -47,7 +49,8 @@ pub(in crate::producer) struct Session {
     /// The coordinator of the group whose offsets were sent last.
     group: Mutex<Option<Arc<Coordinator>>>,
     timeout_ms: i32,
-    /// Whether a request of this epoch may still arrive, or a sequence number was skipped.
+    /// Whether the next transaction needs a new producer epoch, because a request of this epoch may
+    /// still reach a broker, or a failed batch left a gap in the sequence numbers.
     is_new_epoch_required: AtomicBool,
 }
 
@@ -104,7 +107,7 @@ impl Session {
         self.version == TransactionVersion::V1 && self.is_new_epoch_required.load(Ordering::Relaxed)
     }
 
-    /// A failure that the client itself causes.
+    /// Builds the error for a transaction that the client itself fails, as by aborting it.
     pub(super) fn error(&self, why: &str) -> Error {
         Error::refused(self.coordinator.subject(), ErrorCode::TransactionAbortable, Some(why))
     }
@@ -287,7 +290,9 @@ impl Session {
     }
 }
 
-/// Requires a new epoch when a request is retried, fails or is cancelled: a copy may arrive later.
+/// When dropped with a session in it, makes the next transaction use a new epoch. A request that
+/// was retried, failed or was cancelled may still reach the broker, and must not affect that
+/// transaction.
 struct EpochGuard<'a>(Option<&'a Session>);
 
 impl Drop for EpochGuard<'_> {
@@ -302,7 +307,7 @@ impl Drop for EpochGuard<'_> {
 fn most_severe(codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
     let rank = |code: &ErrorCode| match code {
         ErrorCode::None => 0,
-        // It only points at the error of another partition.
+        // This code ranks low, because it only says that another partition had an error.
         ErrorCode::OperationNotAttempted => 1,
         code if code.is_retriable() => 2,
         _ => 3,

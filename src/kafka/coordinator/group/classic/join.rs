@@ -1,4 +1,6 @@
-//! JoinGroup: admits a member, gives it an id, and decides whether the group must rebalance.
+//! JoinGroup: admits a member, gives it an id, and decides whether the group must rebalance. A
+//! handler that returns `None` has left the request waiting, and the response is sent later through
+//! the request's `Ticket`.
 
 use super::member::{Member, protocols, requested_bytes};
 use super::state::RejoinedStaticMember;
@@ -15,8 +17,8 @@ use crate::machine::Ticket;
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 
-/// After storing the ids of returning static members, a group pauses one millisecond for this many
-/// of its bytes before it stores more, because each record holds the whole group.
+/// Limits how often a group is stored for rejoining static members, because each record holds the
+/// whole group. The pause between two such writes is the members' size divided by this rate.
 const STATIC_REJOIN_BYTES_PER_MS: usize = 16 * 1024;
 /// How long a new member's JoinGroup may wait, in milliseconds. The client has no id for heartbeats
 /// yet, so only this limit detects that it is gone. A live client retries.
@@ -216,9 +218,11 @@ impl ClassicGroups<'_> {
         let knows_generation = match group.state {
             State::Empty => return Some(join_error_response(id, ErrorCode::UnknownMemberId)),
             State::PreparingRebalance => false,
-            // The member may have missed the response to its first JoinGroup.
+            // An unchanged member gets the current generation again, because it may have missed the
+            // response to its first JoinGroup.
             State::CompletingRebalance => is_unchanged,
-            // The leader joins again when it wants to assign anew, as for a new topic.
+            // A join by the leader always starts a rebalance, because the leader rejoins when it
+            // wants to assign anew, as for a new topic.
             State::Stable => is_unchanged && !group.is_leader(id),
         };
         if knows_generation {
@@ -293,7 +297,8 @@ impl ClassicGroups<'_> {
                     self.store_rejoined_static_members(step, name);
                 }
             }
-            // In `CompletingRebalance`, the leader may know the member by its old id.
+            // A stable group rebalances because its protocol changes. In `CompletingRebalance`, the
+            // leader may be assigning to the member's old id.
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(step, name),
             State::Empty | State::PreparingRebalance => self.maybe_complete_join(step, name),
         }

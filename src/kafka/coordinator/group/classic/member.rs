@@ -32,10 +32,11 @@ pub(in crate::group) struct Member {
     pub(in crate::group) protocols: Vec<ClassicProtocol>,
     /// The assignment from the group's leader.
     pub(in crate::group) assignment: Bytes,
-    /// The ticket of its JoinGroup, while that waits for the new generation. Change it only through
-    /// the group, which counts the waiting members.
+    /// The handle for responding to its JoinGroup, while that request waits for the new generation.
+    /// Change it only through the group, which counts the waiting members.
     pub(in crate::group) join: Option<Ticket>,
-    /// Its SyncGroup, while that waits for the leader's assignment.
+    /// The handle for responding to its SyncGroup, while that request waits for the leader's
+    /// assignment.
     pub(in crate::group) sync: Option<Ticket>,
     /// Whether it has not been in any generation yet.
     pub(in crate::group) is_new: bool,
@@ -73,7 +74,8 @@ impl Member {
         self.join = Some(ticket);
     }
 
-    /// Builds a member from its record. What is not stored is kept from `old`.
+    /// Builds a member from its record. Fields that the record lacks, such as waiting requests, are
+    /// taken from `old`. `name` is the group's chosen protocol.
     pub(super) fn restore(
         value: ClassicMemberValue,
         old: Option<Self>,
@@ -129,7 +131,8 @@ impl Member {
         id.len() + names + MEMBER_BYTES + protocols.sum::<usize>()
     }
 
-    /// Estimates the memory of a pending member id.
+    /// Estimates the memory of a member id that was handed out, and that its client has not joined
+    /// with yet (KIP-394).
     pub(super) fn id_bytes(id: &Str) -> usize {
         id.len() + MEMBER_BYTES / 2
     }

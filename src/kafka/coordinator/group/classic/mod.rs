@@ -63,7 +63,8 @@ fn classic_group<'a>(
     }
 }
 
-/// Handles the requests of classic groups. It borrows a shard's state for one step.
+/// Handles the requests of classic groups. It borrows the state of a shard (the groups of one
+/// `__consumer_offsets` partition) while one request or timer is handled.
 pub(super) struct ClassicGroups<'a> {
     config: &'a GroupConfig,
     table: &'a mut GroupTable,
@@ -94,6 +95,7 @@ impl<'a> ClassicGroups<'a> {
 }
 
 impl GroupTable {
+    /// Whether the name belongs to a share or streams group, which classic members cannot join.
     pub(super) fn refuses_classic_members(&self, name: &str) -> bool {
         matches!(self.groups.get(name), Some(Group::Share(_) | Group::Streams(_)))
     }
@@ -102,7 +104,8 @@ impl GroupTable {
     pub(super) fn describe_group(&self, caller: &Caller, name: &Str) -> Response {
         let described = match self.groups.get(name) {
             Some(Group::Classic(group)) => group.describe(name),
-            // Consumer groups have a description of their own.
+            // Any other group is reported as dead, because other types have their own describe
+            // requests.
             _ => {
                 let is_error = caller.version >= NOT_FOUND_FROM;
                 let is_known = self.groups.contains_key(name);
@@ -120,7 +123,8 @@ impl GroupTable {
         Response::DescribeGroup(described)
     }
 
-    /// Applies a record of a classic group. Its members keep what is not stored.
+    /// Applies a record of a classic group. Existing members keep the state that the record lacks,
+    /// such as their waiting requests.
     pub(super) fn replay_classic_group(&mut self, name: Str, value: Option<ClassicGroupValue>) {
         let Some(value) = value else {
             if let Some(group) = classic_group(&mut self.groups, &name) {
@@ -187,8 +191,9 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// The time since which unsubscribed topics are unread, from which their offsets expire.
-    /// `TimestampMs::NONE` means that the commit time counts, and `None` that no offset may expire.
+    /// The time from which retention is counted for the offsets of topics that no member subscribes
+    /// to. `TimestampMs::NONE` means that the commit time counts, and `None` that no offset may
+    /// expire.
     pub(super) fn offset_expiry_start(&self) -> Option<TimestampMs> {
         match (&self.protocol_type, self.state) {
             (None, _) => Some(TimestampMs::NONE),

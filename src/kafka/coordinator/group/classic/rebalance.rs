@@ -1,4 +1,5 @@
-//! Rebalances of a classic group, and the timers that bound their join and sync phases.
+//! Rebalances of a classic group, and the timers that bound their join and sync phases. A *pending
+//! id* is a member id that was handed out, and that its client has not joined with yet (KIP-394).
 
 use super::join::join_error_response;
 use super::member::Member;
@@ -40,7 +41,8 @@ impl ClassicGroups<'_> {
         let timeout_ms = group.rebalance_timeout_ms();
         let mut wait_ms = if group.have_all_joined() { 0 } else { timeout_ms };
         if was_empty {
-            // More members may be on their way.
+            // The first rebalance of an empty group is delayed, because more members may be about
+            // to join.
             wait_ms =
                 self.config.initial_delay_ms(step.topics, group.has_missing_topic(step.topics));
             let remaining_ms = (timeout_ms - wait_ms).max(0);
@@ -78,8 +80,8 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// Handles the join timer: stores returned static members, extends the initial delay, or
-    /// completes the join phase.
+    /// Handles the join timer: stores the new ids of static members that rejoined a stable group,
+    /// extends the initial delay, or completes the join phase.
     pub(in crate::group) fn classic_join_due(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if group.state == State::Stable {
@@ -198,7 +200,7 @@ impl ClassicGroups<'_> {
     ) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if let Some(ticket) = group.take_join(id) {
-            // Without an id the client begins anew.
+            // A removed member gets an empty id in the response, so that it joins as a new member.
             let is_unknown = error_code == ErrorCode::UnknownMemberId;
             let id = if is_unknown { Str::EMPTY } else { id.clone() };
             step.respond(ticket, join_error_response(&id, error_code));

@@ -1,4 +1,6 @@
-//! The state of one classic group, and the rules that need neither timers nor the shard.
+//! The state of one classic group, and the rules that need neither timers nor other groups. A
+//! `Ticket` is the handle for responding to a request that waits. The shard is the set of groups in
+//! one partition of `__consumer_offsets`.
 
 use super::member::Member;
 use crate::group::Topics;
@@ -81,7 +83,7 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) is_stored: bool,
     /// The members by their ids.
     members: BTreeMap<Str, Member>,
-    /// The ids of static members by their names.
+    /// The member ids of static members, by `group.instance.id`.
     instances: BTreeMap<Str, Str>,
     /// Ids that were given out, and whose members have yet to join with them (KIP-394).
     pending: BTreeSet<Str>,
@@ -121,6 +123,7 @@ impl ClassicGroup {
         self.members.get_mut(id)
     }
 
+    /// The member id of the static member with this `group.instance.id`.
     pub(super) fn instance(&self, name: &str) -> Option<&Str> {
         self.instances.get(name)
     }
@@ -205,7 +208,7 @@ impl ClassicGroup {
     pub(super) fn remove_pending(&mut self, id: &str) -> bool {
         let removed = self.pending.take(id);
         if self.pending.is_empty() {
-            // An emptied tree keeps a node, which `clear` frees.
+            // An emptied `BTreeSet` keeps one allocation, which `clear` frees.
             self.pending.clear();
         }
         self.members_bytes -= removed.as_ref().map_or(0, Member::id_bytes);
@@ -246,7 +249,8 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Changes a member.
+    /// Applies `change` to a member, and keeps the group's counts of protocols, bytes and waiting
+    /// joins correct.
     pub(super) fn update(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         let Some((id, mut member)) = self.members.remove_entry(id) else { return };
         self.count_protocols(&member, -1);
@@ -313,7 +317,8 @@ impl ClassicGroup {
             self.assignments_bytes = 0;
         }
         self.pending_sync.clear();
-        // The JoinGroup requests of these members now wait for the new generation.
+        // Static members that waited for their new ids to be stored now wait for the new generation
+        // instead.
         self.rejoined_static_members.clear();
         self.state = State::PreparingRebalance;
         self.state_time = time;
@@ -488,7 +493,8 @@ impl ClassicGroup {
         self.assignments_bytes = value.members.iter().map(|member| member.assignment.len()).sum();
         let protocol_type = value.protocol_type;
         for stored in value.members {
-            // No coordinator writes a duplicate member, but one must not panic the shard.
+            // A duplicate member is skipped. No coordinator writes one, but `add` would panic on
+            // it.
             let is_named = |name: &Str| self.instances.contains_key(name);
             if self.members.contains_key(&stored.member) || stored.instance.iter().any(is_named) {
                 continue;

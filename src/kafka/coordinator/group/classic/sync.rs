@@ -115,7 +115,7 @@ impl ClassicGroups<'_> {
         for (id, ticket) in &waiting {
             step.respond(*ticket, group.sync_response(id));
         }
-        // The members could not send heartbeats while they waited.
+        // The sessions restart, because the members could not send heartbeats while they waited.
         for (id, _) in &waiting {
             self.refresh_classic_session(step, name, id);
         }

@@ -34,6 +34,7 @@ struct ValidatedJoin {
     id: Str,
     identity: MemberIdentity,
     metadata: MemberValue,
+    /// The partitions that the member reports as its own.
     owned: Partitions,
 }
 
@@ -181,15 +182,16 @@ impl ConsumerGroups<'_> {
             return Err(ErrorCode::IllegalGeneration);
         }
         let classic = member.metadata.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
-        // The member may have joined while the group was classic and used a protocol other than its
-        // first.
+        // All of the member's protocols are searched, because it may have joined while the group
+        // was classic and used a protocol other than its first.
         let is_requested = |candidate: &&ClassicProtocol| {
             request.protocol_name.as_ref().is_none_or(|name| *name == candidate.name)
         };
         let is_other_type =
             request.protocol_type.as_ref().is_some_and(|protocol_type| *protocol_type != CONSUMER);
         let protocol = classic.protocols.iter().find(is_requested).filter(|_| !is_other_type);
-        // Only one protocol may be known of a migrated member, so one that is behind must rejoin.
+        // For a member that came from a classic group, only one of its protocols may be stored. So
+        // if its epoch is behind the group's, a mismatch tells it to rejoin instead of failing it.
         let is_behind = group_epoch > member.epoch();
         let mismatch_error = match is_behind {
             true => ErrorCode::RebalanceInProgress,
@@ -341,6 +343,8 @@ impl ConsumerGroup {
             })
     }
 
+    /// Decides whether a joining member is known, new, or replaces a static member. `is_new` says
+    /// that its request had no member id.
     fn admit_classic(
         &self,
         id: &Str,

@@ -46,7 +46,8 @@ impl ConsumerGroups<'_> {
 }
 
 fn describe(id: &Str, member: &Member, topics: &dyn Topics) -> DescribedConsumerGroupMember {
-    // A member owns what it must revoke until it confirms.
+    // The assignment includes partitions that are being revoked, because the member owns them until
+    // it reports that it has given them up.
     let assigned = member.current.as_ref().map(|current| current.held().copied().collect_tree());
     let metadata = &member.metadata;
     DescribedConsumerGroupMember {

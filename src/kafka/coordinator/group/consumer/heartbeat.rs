@@ -137,7 +137,9 @@ impl ConsumerGroups<'_> {
                 _ if sends_assignment => AssignmentReport::Sent,
                 _ => AssignmentReport::None,
             };
-            // Half of the interval, because the next heartbeat may come a little early.
+            // An assignment that the member has not reported as owned is sent again after a pause.
+            // The pause is half of the interval, because the next heartbeat may come a little
+            // early.
             let pause_ms = i64::from(heartbeat_interval_ms) / 2;
             group.resends.is_due(&id, report, step.now.monotonic_ms, pause_ms)
         });

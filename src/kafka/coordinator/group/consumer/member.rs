@@ -76,7 +76,7 @@ impl CurrentAssignment {
     /// Reads an assignment from its stored form.
     pub(super) fn from_record(value: &CurrentMemberValue) -> Self {
         let held_since = value.assigned.iter().chain(&value.pending_revocation).flat_map(|row| {
-            // Older releases store no epochs.
+            // Older releases stored no epoch for each partition, so the member epoch stands in.
             let stored = row.assignment_epochs.iter().flatten().copied();
             let epochs = stored.chain(std::iter::repeat(value.epoch));
             row.partitions
@@ -105,7 +105,8 @@ impl CurrentAssignment {
     }
 }
 
-/// One member. Each part is a record of its own, and they may come in any order.
+/// One member. Its metadata, target and current assignment are stored as separate records, which
+/// may be replayed in any order.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Member {
     /// The member's identity and subscription.
@@ -114,7 +115,7 @@ pub(super) struct Member {
     pub(super) target: Option<Partitions>,
     /// The current assignment, or `None` before the member's first response.
     pub(super) current: Option<CurrentAssignment>,
-    /// Whether a record of [`Self::metadata`] is there.
+    /// Whether the record with [`Self::metadata`] exists. If not, that field holds defaults.
     pub(super) is_known: bool,
 }
 

@@ -58,8 +58,9 @@ impl ConsumerGroups<'_> {
         is_reassigned || has_revoked
     }
 
-    /// A member that is giving up partitions gets no new assignment until it is done, but loses the
-    /// topics that it no longer subscribes to at once. `None` if that changes nothing.
+    /// For a member that is already revoking partitions, also revokes those of topics that it no
+    /// longer subscribes to. It would otherwise keep them until that revocation ends. Returns
+    /// `None` if nothing changes.
     fn revoke_unsubscribed(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) -> Option<()> {
         let Some(Group::Consumer(group)) = self.table.groups.get(name) else { return None };
         let member = group.members.get(id).filter(|member| member.is_revoking())?;
@@ -89,6 +90,8 @@ impl ConsumerGroups<'_> {
         Some(group.assignor(self.config).to_owned())
     }
 
+    /// Moves the member's current assignment towards its target. Returns whether its assigned
+    /// partitions changed, or `None` if nothing was written.
     fn reconcile_member(
         &mut self,
         step: &mut Step<'_>,
@@ -111,7 +114,8 @@ impl ConsumerGroups<'_> {
         let timeout_ms = i64::from(member.metadata.rebalance_timeout_ms);
         let is_revoking = next.state == State::Revoking;
         self.write_current(step, name, id, &next);
-        // Members of the classic protocol are timed by their joins and syncs.
+        // The rebalance timer runs while the member revokes. For a classic member, the JoinGroup,
+        // SyncGroup and Heartbeat handlers set that timer instead.
         if !is_classic {
             let timer = Timer::Rebalance { group: name.clone(), member: id.clone() };
             if is_revoking {
@@ -136,7 +140,8 @@ impl ConsumerGroups<'_> {
         self.table.write(step, &Record::CurrentMember { group, member, value });
     }
 
-    /// Keeps commits of older epochs from undoing the rewinds of this one.
+    /// For each partition whose offset this commit moves backwards, refuses commits from the
+    /// member's earlier epochs from now on. A delayed one could otherwise undo the rewind.
     pub(in crate::group) fn record_consumer_rewinds(
         &mut self,
         step: &mut Step<'_>,
@@ -207,10 +212,12 @@ impl ConsumerGroups<'_> {
     fn after_members_left(&mut self, step: &mut Step<'_>, name: &Str) {
         self.drop_unused_patterns(step, name);
         let Some(group) = self.table.consumer_group_mut(name) else { return };
-        // The next heartbeat checks the topics, once for all members that leave until then.
+        // The subscribed topics are not recomputed here. The next heartbeat does that once, for all
+        // members that have left by then.
         group.is_stale = true;
         let emptied = group.is_empty();
-        // An empty group reads no topics, so a late heartbeat finds no change to count.
+        // An empty group stores the topic hash 0, which stands for no topics, so that a later check
+        // finds no change and does not raise the epoch again.
         let hash = if emptied { 0 } else { group.metadata_hash };
         let epoch = group.epoch.saturating_add(1);
         self.write_epoch(step, name, epoch, hash);

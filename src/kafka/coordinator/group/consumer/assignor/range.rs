@@ -1,7 +1,7 @@
 //! The `range` assignor: each topic is split into as many ranges as it has subscribers, in the
 //! order of the members. Topics with the same subscribers and as many partitions are split alike,
-//! so that a member gets the same partition numbers of each. Static members come first, by their
-//! names: one that restarts gets what it had.
+//! so that a member gets the same partition numbers of each. Static members come first, sorted by
+//! instance id, so that a restarted static member gets the same partitions again.
 
 use super::AssignmentInput;
 use crate::group::consumer::partitions::Partitions;
@@ -15,7 +15,8 @@ pub(in crate::group::consumer) fn range(input: &AssignmentInput<'_>) -> Vec<Part
         (candidate.instance.is_none(), candidate.instance, candidate.id)
     });
 
-    // Topics with the same classes have the same subscribers, so they share one list.
+    // A class is a set of members with the same subscription. Topics are sorted by the classes that
+    // subscribe to them, so that consecutive topics can reuse the list of subscribers.
     let classes = input.classes_by_topic();
     let mut order: Vec<usize> = (0..input.topics.len()).collect();
     order.sort_by(|a, b| classes[*a].cmp(&classes[*b]));

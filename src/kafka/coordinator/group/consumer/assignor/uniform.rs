@@ -1,5 +1,6 @@
 //! The `uniform` assignor: members with the same subscription get equally many partitions, give or
-//! take one, and keep their partitions as far as that allows.
+//! take one, and keep their partitions as far as that allows. Members with the same subscription
+//! form a *class*, and a member's *load* is its number of partitions.
 
 use super::AssignmentInput;
 use crate::group::consumer::partitions::Partitions;
@@ -170,7 +171,8 @@ impl AssignmentBuilder {
         owned.sort_unstable();
         let mut most_loaded: BTreeSet<(usize, usize, usize)> = BTreeSet::new();
         for (index, (member, _)) in owned.iter().enumerate() {
-            // The set holds only each member's last partition. A move inserts the one before it.
+            // Each member has one entry in the set, for its last partition in `owned`. When that
+            // partition moves away, the member's previous partition takes its place.
             if owned.get(index + 1).is_none_or(|(next, _)| next != member) {
                 most_loaded.insert((self.loads[*member], *member, index));
             }
@@ -178,7 +180,7 @@ impl AssignmentBuilder {
         let mut has_moved = false;
         while let Some((load, member, index)) = most_loaded.pop_last() {
             if load != self.loads[member] {
-                // The member's load has changed since this entry was inserted.
+                // The entry is inserted again with the member's current load, which has changed.
                 most_loaded.insert((self.loads[member], member, index));
                 continue;
             }
