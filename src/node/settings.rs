@@ -1,4 +1,5 @@
-//! The settings of a node process: loading them, saving them, and reloading them on SIGHUP.
+//! The settings of a node process: loading them, saving them, and reloading them on SIGHUP. "The
+//! image" is Purlin's container image, whose command has defaults of its own.
 
 mod exposure;
 mod ineffective;
@@ -31,9 +32,10 @@ pub fn is_reloadable(key: &str) -> bool {
 
 /// The broker configs that a node's settings may name.
 ///
-/// Only `purlin dev` restricts the group protocols. Other nodes ignore that line of a `server.properties`, as
-/// every release has, because applying it would stop running groups. The controller sees a cordon only in the
-/// metadata, so that line is ignored too.
+/// Only `purlin dev` restricts the group protocols. Other nodes ignore
+/// `group.coordinator.rebalance.protocols` in a `server.properties`, because applying it would stop
+/// running groups. `cordoned.log.dirs` is ignored too, because the controller reads it only from
+/// the metadata.
 pub fn definitions() -> impl Iterator<Item = &'static Setting> {
     let is_given = |setting: &&Setting| {
         setting.owner != Owner::Derived
@@ -87,14 +89,15 @@ pub fn inspect(flags: &NodeFlags, is_secure: bool) -> ResolvedSettings {
     inspect_in(flags, is_secure, false)
 }
 
-/// As [`inspect`], and with `is_image` for the image's own command.
+/// As [`inspect`], but applies the container image's defaults if `is_image` is set.
 pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> ResolvedSettings {
     let sources = with_image_defaults(read(flags), is_image);
     let merged = with_known_keys(|known| sources.merge(StartMode::Start, known));
     let mut resolved = with_cross_checks(merged, is_secure);
     let unusable = remote::unusable(&resolved);
-    // This is an error only in a pod, where the chart's check has the nodes' own variables.
-    // Elsewhere the service may have variables that this process lacks.
+    // An unusable tiered storage URL is an error only in a pod, where the Helm chart runs this
+    // check with the nodes' own environment variables. Elsewhere the service may have variables
+    // that this process lacks.
     match std::env::var_os(config::POD_VARIABLE) {
         Some(_) => {
             resolved.problems.errors.extend(unusable.or_else(|| shared_port(&resolved.config)))
@@ -126,7 +129,7 @@ fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
     })
 }
 
-/// Adds the problems that no single definition shows.
+/// Adds the errors and warnings that checking each setting on its own does not find.
 fn with_cross_checks(mut resolved: ResolvedSettings, is_secure: bool) -> ResolvedSettings {
     let dir = &resolved.config.data_dir;
     let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
@@ -153,8 +156,9 @@ fn with_cross_checks(mut resolved: ResolvedSettings, is_secure: bool) -> Resolve
 /// How a command wants its node to start.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Launch {
-    /// Whether a directory that holds a node is started whatever the mode says, unless it was to
-    /// join and has created a cluster of its own.
+    /// Whether a node that already exists in the data directory is started, even if the mode is to
+    /// create or join a cluster. A node that was told to join, but has created a cluster of its
+    /// own, is the exception.
     pub or_start: bool,
     /// The image's defaults apply.
     pub is_image: bool,
@@ -196,7 +200,7 @@ pub fn serve(
         if is_join && mode == StartMode::Start {
             parts.broker.seeds.expect_to_join(seeds);
         }
-        // A new node has just saved all its settings.
+        // Only a restarted node saves its settings here, because a new node has just saved them.
         save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
         let reconciler = Arc::clone(&parts.reconciler);
         let metadata = parts.metadata.clone();
@@ -258,7 +262,8 @@ impl Reloader {
     }
 
     fn reload(&mut self) -> Result<(), String> {
-        // A pipe is empty the second time, which would reset every setting to its default.
+        // Only a regular file is reloaded. A pipe is empty when it is read again, which would reset
+        // every setting to its default.
         let path = self.file.clone().unwrap_or_else(|| self.data_dir.join(SAVED_SETTINGS_FILE));
         if !path.is_file() {
             return Err(format!("{} is missing, or is not a regular file", path.display()));

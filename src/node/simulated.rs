@@ -47,14 +47,15 @@ pub enum FetchOrder {
     Flushed(TopicId, PartitionIndex, FlushReport),
 }
 
-/// The partitions of one registered process.
+/// The partition replicas of one simulated node process that has registered with the controller.
 #[derive(Debug)]
 pub struct Host {
     reconciler: Arc<Reconciler<Outbox>>,
     image: Arc<Image>,
     clock: Arc<CheckedClock>,
     broker_epoch: BrokerEpoch,
-    /// The current batch. Its first request is the one in flight.
+    /// The requests for the controller that are being proposed, one at a time. The first is in
+    /// flight.
     requests: VecDeque<Request>,
 }
 
@@ -106,12 +107,12 @@ impl Host {
         Self { reconciler, image, clock: checked, broker_epoch, requests: VecDeque::new() }
     }
 
-    /// This process's part in tiering. The caller runs it.
+    /// Creates this process's tiered storage service, which the caller has to run.
     pub fn tiering(&self, metadata: Arc<dyn purlin_tiering::Quorum>) -> Arc<Tiering> {
         Tiering::new(Arc::clone(&self.reconciler.core), metadata)
     }
 
-    /// Follows another registration of the same process.
+    /// Adopts the broker epoch that this process got by registering again.
     pub fn set_broker_epoch(&mut self, epoch: BrokerEpoch) {
         self.broker_epoch = epoch;
     }
@@ -129,7 +130,8 @@ impl Host {
         std::mem::take(&mut self.reconciler.fetchers.orders())
     }
 
-    /// The command to propose. It stays the same until [`Self::proposed`].
+    /// The next metadata command to propose to the controller. It stays the same until
+    /// [`Self::proposed`].
     pub fn proposal(&mut self) -> Option<Command> {
         if self.requests.is_empty() {
             self.requests = self.reconciler.controller_requests.requests().into();
@@ -161,7 +163,8 @@ impl Host {
         self.reconciler.failed_count()
     }
 
-    /// The reports for recovery elections.
+    /// The reports on this node's logs, by which the controller elects a leader in a recovery
+    /// election.
     #[must_use]
     pub fn log_reports(&self) -> Vec<LogReports> {
         let controller_requests = &self.reconciler.controller_requests;
@@ -233,7 +236,8 @@ impl Outbox {
     }
 }
 
-/// A simulated process has one registration, and its network has no addresses or bandwidth.
+/// The setters do nothing, because simulated fetchers need no broker epoch, address or throttle
+/// from the reconciler.
 impl Fetchers for Outbox {
     const THREADED: bool = false;
 

@@ -8,12 +8,13 @@ use tokio::task::JoinHandle;
 /// A background task; `None` as its result means that it panicked.
 pub(super) type Task = JoinHandle<Option<()>>;
 
-/// Sleeps; false when the shutdown came first.
+/// Sleeps for `span`. Returns false if the shutdown began first.
 pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
     completes(tokio::time::sleep(span), shutdown).await
 }
 
-/// As [`sleep`], for a loop that may wake a little early to share the wake-up.
+/// As [`sleep`], but may end a little early, so that several periodic loops share one timer
+/// wake-up.
 pub(super) async fn next_round(period: Duration, shutdown: &mut Shutdown) -> bool {
     completes(coalesced_timer::sleep(period), shutdown).await
 }

@@ -16,7 +16,8 @@ pub(super) enum Phase {
     Stopping = 2,
 }
 
-/// What probes look at, besides the services' own findings.
+/// The node-wide state that health probes read, in addition to the problems that each service
+/// reports.
 #[derive(Debug)]
 pub(super) struct Vitals {
     phase: AtomicU8,
@@ -54,7 +55,8 @@ pub(super) enum DiskFault {
 #[derive(Debug, Default)]
 pub(super) struct Conditions {
     results: Mutex<CheckResults>,
-    /// Held during a partition scan, so that a hung disk blocks one thread at most.
+    /// The lock that a health check holds while it scans the partitions, so that a hung disk blocks
+    /// one thread at most.
     pub(super) scan: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -63,8 +65,10 @@ pub(super) struct CheckResults {
     pub(super) disk: Option<DiskFault>,
     pub(super) slow_sync_ms: Option<u64>,
     pub(super) usable_bytes: u64,
-    /// The applied count at which metadata stalled.
+    /// How many metadata entries the node had applied when it stopped applying committed ones, or
+    /// `None` if it is not stalled.
     pub(super) stalled_at: Option<u64>,
+    /// Whether this node's metadata differs from the controller's.
     pub(super) diverged: bool,
 }
 
@@ -78,7 +82,7 @@ impl Conditions {
         self.lock().slow_sync_ms
     }
 
-    /// The free space beyond the reserve, at the last probe.
+    /// The disk's free space at the last check, less the reserve that the node keeps free.
     pub(super) fn usable_bytes(&self) -> u64 {
         self.lock().usable_bytes
     }

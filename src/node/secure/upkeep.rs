@@ -1,5 +1,8 @@
 //! A secure node's background work: renews its certificate, disconnects removed nodes, and rotates
 //! the CA. Also responds to `node token` and `node ca`.
+//!
+//! The keyring holds the cluster's built-in CAs, and each stage of a rotation gives it a new
+//! revision. A member is a node of the cluster that has not been removed.
 
 use crate::limits::trust::{CA_WARNING_S, TOKEN_LIFETIME_S_MAX};
 use futures::future::{BoxFuture, join_all};
@@ -20,15 +23,16 @@ use tokio::time::{Instant, sleep};
 
 /// Milliseconds between two checks of certificates, removed nodes and CA updates.
 const UPKEEP_MS: u64 = 1_000;
-/// How long a rotation keeps the old CA after the switch, while listeners reload their files.
+/// How long a rotation keeps the old CA after the new one has begun to sign, so that listeners have
+/// time to reload their files.
 const RETIRE_DELAY_MS: u64 = 3_000;
 /// Milliseconds between two repetitions of a warning about certificates.
 const WARNING_INTERVAL_MS: u64 = 600_000;
 
 const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
 
-/// The keyring revision that a member has confirmed. It holds for one registration, because a
-/// restart may be from an older disk.
+/// A member's broker epoch, and the keyring revision that it has reported having. The report counts
+/// only for that epoch, because the member may restart from an older disk.
 type Confirmation = (Option<BrokerEpoch>, Revision);
 
 #[derive(Debug)]
@@ -73,6 +77,7 @@ impl Upkeep {
         }
     }
 
+    /// Refreshes this node's certificate in a loop, and warns of problems with it.
     async fn renew(&self) {
         let mut warned: Option<(Instant, String)> = None;
         loop {
@@ -98,7 +103,8 @@ impl Upkeep {
             let image = self.metadata.image();
             let voters = self.metadata.status().voters;
             for node in self.pool.connected() {
-                // A removed voter is still needed for the change of voters that follows at once.
+                // A removed node stays connected while it is a voter, because the change of voters
+                // that follows its removal needs it.
                 let is_removed = image.state().node(node).is_some_and(|node| node.removed);
                 if before != trusted || (is_removed && !voters.contains(&node)) {
                     self.pool.forget(node);
@@ -114,7 +120,8 @@ impl Upkeep {
         if revision.is_first() {
             return Vec::new();
         }
-        // Stale metadata could name a removed node.
+        // Nothing is sent while the metadata may be stale, because a removed node could get the
+        // keys.
         if !self.metadata.has_caught_up() || self.metadata.is_isolated() {
             return vec!["this node has no controller".to_owned()];
         }
@@ -148,6 +155,7 @@ impl Upkeep {
         })
     }
 
+    /// Moves the CA rotation to its next stage on this node, or begins a rotation.
     async fn advance(&self, keyring: Arc<Keyring>) -> Result<(), String> {
         let trust = Arc::clone(&self.trust);
         let adopting =

@@ -8,6 +8,7 @@ use purlin_settings::broker::names;
 use purlin_settings::config::{ListenerConfig, NodeConfig, ResolvedSettings, split_listener_key};
 use purlin_settings::{BROKER, TOPIC, listed};
 
+/// Whether `key` is a setting that is accepted only for the sake of Kafka's tools and templates.
 fn is_unused(key: &str) -> bool {
     purlin_settings::broker(key).is_some_and(|setting| setting.is_unused)
 }
@@ -19,8 +20,8 @@ const DEPENDENT_SETTINGS: [(&str, &str, &str); 3] = [
     (names::AUDIT_BYTES_PER_SECOND, "0", names::AUDIT_INTERVAL_MS),
 ];
 
-/// Returns one warning for each ineffective setting. A secure node has an authoriser and SASL_SSL
-/// by default.
+/// Returns one warning for each ineffective setting. `is_secure` says that the node runs as with
+/// `--secure`, so that it has an authoriser and SASL_SSL by default.
 pub(super) fn warnings(resolved: &ResolvedSettings, is_secure: bool) -> Vec<String> {
     let mut check = Check { resolved, warnings: Vec::new() };
     let mut config = resolved.config.clone();
@@ -49,6 +50,7 @@ struct Check<'a> {
 }
 
 impl<'a> Check<'a> {
+    /// The value that the node's settings give `key`, unless it is empty.
     fn given(&self, key: &str) -> Option<&'a str> {
         self.resolved.config.broker.get(key).filter(|value| !value.is_empty())
     }
@@ -64,7 +66,7 @@ impl<'a> Check<'a> {
         items.any(|item| item.trim().eq_ignore_ascii_case(value))
     }
 
-    /// Warns if `key` is given.
+    /// Adds a warning that `key` has `problem`, but only if the node's settings give that key.
     fn warn(&mut self, key: &str, problem: &str) {
         if let Some(setting) = self.given(key).and(self.resolved.settings.get(key)) {
             self.warnings.push(format!("{key} in {} {problem}", setting.source_name));
@@ -95,7 +97,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Defaults of topic configs that another default overrules.
+    /// Warns of broker-wide defaults of topic configs that another such default makes ineffective.
     fn topic_defaults(&mut self) {
         const POLICY: &str = names::LOG_CLEANUP_POLICY;
         if self.has(POLICY, "compact") && self.has(names::LOG_CLEANER_ENABLE, "false") {
@@ -125,8 +127,8 @@ impl<'a> Check<'a> {
                 }
                 _ => continue,
             };
-            // The value -1 (no limit, or the codec's own level) is what the other topics get
-            // anyway.
+            // The value -1 (no limit, or the codec's own level) gets no warning, because topics
+            // that the setting does not apply to behave that way too.
             if self.given(key) != Some("-1") {
                 let problem = format!("applies only to topics that set {needed}; see {default}");
                 self.warn(key, &problem);
@@ -161,6 +163,8 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Warns of numeric settings that are outside their effective range, or that conflict with
+    /// another setting.
     fn numbers(&mut self, config: &NodeConfig) {
         let given = |key| config.broker.get(key)?.parse::<i64>().ok();
         let default =
@@ -171,7 +175,8 @@ impl<'a> Check<'a> {
             let small = row.name();
             let large = ceiling.name();
             let effect = row.ceilings.1;
-            // A default that exceeds the other setting is only a limit that is never reached.
+            // `small` should not exceed `large`. The settings below are compared only if they are
+            // given, because a default above `large` is only a limit that is never reached.
             let is_limit = [
                 names::MAX_CONNECTIONS_PER_IP,
                 names::MESSAGE_MAX_BYTES,
@@ -229,7 +234,7 @@ impl<'a> Check<'a> {
             (names::GROUP_CONSUMER_MAX_SIZE, purlin_coordinator::limits::GROUP_MEMBERS_MAX as u64),
             (names::METADATA_HEARTBEAT_INTERVAL_MS, config.broker.metadata_heartbeat_ms()),
         ] {
-            // Kafka writes "no limit" as the largest integer.
+            // `i32::MAX` gets no warning, because it is how Kafka writes "no limit".
             if given(key)
                 .is_some_and(|value| value > used.cast_signed() && value != i64::from(i32::MAX))
             {
@@ -319,6 +324,7 @@ fn requests_certificates(listener: &ListenerConfig) -> bool {
     listener.security.tls.as_ref().is_some_and(|tls| tls.files.client_auth != ClientAuth::None)
 }
 
+/// Words that complete "no listener …" in a warning, and the test of whether a listener does that.
 type ListenerRequirement = (&'static str, fn(&ListenerConfig) -> bool);
 
 /// What a listener must do for this setting to apply.

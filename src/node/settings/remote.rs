@@ -23,7 +23,8 @@ fn bad_value(resolved: &ResolvedSettings, key: &str, value: &str, reason: String
     Error::BadValue { key, value, source_name: source_name.unwrap_or_default(), reason }
 }
 
-/// What is wrong with the settings themselves.
+/// Returns an error if the tiered storage URL is malformed, or if
+/// `remote.log.storage.system.enable=false` contradicts it.
 pub(super) fn invalid(resolved: &ResolvedSettings) -> Option<Error> {
     let url = url(resolved)?;
     let is_valid = url_scheme(url).is_some()
@@ -48,8 +49,8 @@ pub(super) fn invalid(resolved: &ResolvedSettings) -> Option<Error> {
     })
 }
 
-/// Refuses a URL as the data directory: `s3://bucket` would become the directory `s3:/bucket`. One
-/// that an earlier release has created still opens.
+/// Refuses a URL as the data directory: `s3://bucket` would become the directory `s3:/bucket`. If
+/// such a directory exists already, because an earlier release created it, it is accepted.
 pub(super) fn url_as_data_dir(resolved: &ResolvedSettings) -> Option<Error> {
     let dir = &resolved.config.data_dir;
     let scheme = url_scheme(dir.to_str()?).filter(|_| !dir.exists())?;
@@ -57,7 +58,8 @@ pub(super) fn url_as_data_dir(resolved: &ResolvedSettings) -> Option<Error> {
     Some(bad_value(resolved, "data-dir", &format!("{scheme}://…"), reason))
 }
 
-/// Why this process cannot use a valid URL with the variables that it has.
+/// Returns an error if the URL is valid, but this process cannot set up a client for the bucket
+/// from its environment variables.
 pub(super) fn unusable(resolved: &ResolvedSettings) -> Option<Error> {
     let url = url(resolved).filter(|_| invalid(resolved).is_none())?;
     let instance_credentials = REMOTE_INSTANCE_CREDENTIALS.get(&resolved.config.broker);

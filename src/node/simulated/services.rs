@@ -30,7 +30,8 @@ pub struct TransactionalProducer {
     pub epoch: ProducerEpoch,
     /// Whether it speaks transaction version 2.
     pub is_version_2: bool,
-    /// The connection that its request is sent on. Without one, no request counts as late.
+    /// The connection that its request is sent on. It is used to detect a late request, which is
+    /// one delayed from an earlier transaction. Without a connection, no request counts as late.
     pub connection: Option<Arc<Connection>>,
 }
 
@@ -64,7 +65,8 @@ impl TransactionalProducer {
 /// Why a transactional batch was not appended.
 #[derive(Debug)]
 pub enum Refusal {
-    /// The transaction coordinator did not confirm the partition.
+    /// The transaction coordinator did not verify that the batch belongs to an open transaction
+    /// that includes the partition.
     Coordinator(ErrorCode),
     /// The partition rejected the batch.
     Partition(Error),
@@ -91,7 +93,8 @@ impl Services {
         Self { coordinators, environment }
     }
 
-    /// Adopts the host's metadata, and starts and ends shards as its leaderships require.
+    /// Adopts the host's metadata, and starts or ends a coordinator shard for each partition of the
+    /// internal topics that this node begins or ceases to lead.
     pub fn follow(&self, host: &Host) {
         let before = self.environment.image();
         let delta = match Arc::ptr_eq(&before, &host.image) {
@@ -102,7 +105,8 @@ impl Services {
         self.coordinators.follow(&host.image, &delta);
     }
 
-    /// Sets whether the node's session is certain to be valid.
+    /// Sets whether the node has a lease, which means that its broker session with the controller
+    /// is certain to be valid.
     pub fn set_lease(&self, has_lease: bool) {
         self.environment.set_lease(has_lease);
     }
@@ -213,8 +217,8 @@ impl Services {
         written.map(|written| written.appended).map_err(Refusal::Partition)
     }
 
-    /// The steps of DeleteRecords up to its decision. Returns the new log start, and what to
-    /// propose for it.
+    /// Checks a DeleteRecords request, and deletes nothing yet. Returns the new log start, and the
+    /// metadata commands that the caller must propose to record it.
     ///
     /// # Errors
     /// Why nothing is deleted.

@@ -28,7 +28,8 @@ pub struct HealthFinding {
     pub message: String,
 }
 
-/// What a background task uses of a host. The host may apply newer metadata meanwhile.
+/// What a background task uses of a `Host`, which is a simulated node process. It keeps the
+/// metadata from when it was created, while the host may apply newer metadata.
 #[derive(Debug)]
 pub struct Upkeep {
     reconciler: Arc<Reconciler<Outbox>>,
@@ -47,13 +48,15 @@ impl Host {
 }
 
 impl Upkeep {
-    /// The command that publishes this node's defaults, unless the metadata has them.
+    /// The command that records this node's default settings in the metadata, or `None` if the
+    /// metadata has them already.
     #[must_use]
     pub fn publication(&self) -> Option<Command> {
         defaults::publication(&self.reconciler, &self.image)
     }
 
-    /// Compares this node's clock with those that are due, and that `read` reaches.
+    /// Compares this node's clock with the clock of each node that is due for a comparison. `read`
+    /// returns a node's time, or `None` if the node is unreachable.
     pub fn compare_clocks(&self, read: &dyn Fn(NodeId) -> Option<TimestampMs>) {
         for node in self.clock.due(&self.image, self.reconciler.node) {
             if let Some(time) = read(node) {
@@ -62,24 +65,27 @@ impl Upkeep {
         }
     }
 
-    /// The time that this node would stamp; `None` until it has read another clock.
+    /// This node's wall-clock time, or `None` until it has compared its clock with another node's.
     pub fn time(&self) -> Option<TimestampMs> {
         let now = self.clock.now();
         self.clock.expiry_time(now).map(|_| now)
     }
 
-    /// One retention pass. Returns the log starts to propose.
+    /// One retention pass. Returns the new log start offsets to propose to the controller.
+    /// `has_lease` says that the node's broker session is certain to be valid.
     #[must_use]
     pub fn retain(&self, has_lease: bool) -> Vec<AdvanceBounds> {
         history::retain(&self.reconciler, &self.image, has_lease, None)
     }
 
-    /// The commits of older epochs to propose.
+    /// The high watermarks to propose to the controller. A leader that has committed records of
+    /// older epochs waits for the metadata to record that, before it shows the high watermark.
     pub fn commits(&self) -> Vec<AdvanceBounds> {
         commits::withheld(self.reconciler.table.active(), &self.image)
     }
 
-    /// The compaction horizons to propose before a turn of the cleaner.
+    /// The compaction horizons to propose to the controller before the log cleaner runs. A horizon
+    /// is the offset below which tombstones and transaction markers may be dropped.
     #[must_use]
     pub fn horizons(&self) -> Vec<AdvanceBounds> {
         history::horizons(&self.reconciler.table, &self.image)
@@ -106,7 +112,8 @@ impl Upkeep {
         )
     }
 
-    /// Lists the quarantine, and syncs `durable-offsets`.
+    /// Recounts the damaged data in the quarantine directory, and syncs the file `durable-offsets`,
+    /// without the entries of partitions that this node no longer has.
     ///
     /// # Errors
     /// Those of the disk.
@@ -123,7 +130,7 @@ impl Upkeep {
         })
     }
 
-    /// The counters of the scrub and of repairs.
+    /// The counters of the scrub, which is the background check of stored data, and of repairs.
     #[must_use]
     pub fn integrity(&self) -> IntegrityStats {
         self.reconciler.shared.integrity()

@@ -10,7 +10,7 @@
 //! | `outcome` | the results |
 //!
 //! Invariants:
-//! - Times begin when a record was due, not when there was time to send it: a broker's stall counts
+//! - A latency begins when the record was due to be sent, not when it was: a broker's stall counts
 //! in the latency of every record that it delays.
 //! - A run that says more about the client or the machine than about the brokers says so.
 //!
@@ -117,7 +117,8 @@ pub async fn run(
     result
 }
 
-/// Everything that is counted, at one moment.
+/// The record counters, and the CPU and memory use of this client, the machine and the watched
+/// broker processes, at one moment.
 #[derive(Debug, Clone)]
 struct Snapshot {
     at: Instant,
@@ -183,7 +184,8 @@ async fn measure(
             write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
         // These calls may block, because no client is running now.
         if !options.watched.is_empty() {
-            // Brokers on this machine that do not sync would be read while their backlog is still being written.
+            // The page cache is flushed first. Otherwise brokers on this machine that do not sync
+            // would still be writing the backlog to disk while it is read.
             page_cache::write_back();
         }
         for folder in &options.cold {
@@ -202,7 +204,8 @@ async fn measure(
     // The warm-up begins when all clients are connected.
     let begun = Instant::now();
     let mut is_counting = has_backlog;
-    // Its first second begins then too, because a short one would prolong the warm-up.
+    // The first one-second interval of the warm-up begins at `begun` too, because a shorter
+    // interval would prolong the warm-up.
     let mut last = Snapshot { at: if has_backlog { first.at } else { begun }, ..first.clone() };
     let mut resident = vec![0; options.watched.len()];
     let mut seconds = 0;
@@ -278,7 +281,8 @@ fn per_second(records: u64, within: Duration) -> u64 {
     (records as f64 / within.max(POLL_INTERVAL).as_secs_f64()).round() as u64
 }
 
-/// Writes the backlog, and returns its number of records. The time that this takes is not measured.
+/// Writes the backlog, which is the data that exists before the readers start, and returns its
+/// number of records. The time that this takes is not measured.
 async fn write_backlog(
     cluster: &Target,
     options: &Options,
@@ -337,11 +341,14 @@ fn progress_line(begun: Instant, second: &SecondStats, step: &str) -> String {
 struct FinalMeasurements {
     first: Snapshot,
     last: Snapshot,
+    /// The peak resident memory of each watched broker process, in bytes.
     resident: Vec<u64>,
+    /// The number of consumers in all groups together.
     members: usize,
     read_result: ReadResult,
     totals: Totals,
     interrupted: bool,
+    /// Whether every group read the whole backlog, or `None` if the run had no backlog.
     caught_up: Option<bool>,
 }
 

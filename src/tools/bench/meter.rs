@@ -1,4 +1,7 @@
-//! Counts and times what clients do, second by second.
+//! Counts and times what the clients of `purlin bench` do, second by second.
+//!
+//! A record's latency begins when it was due, which is when its writer was scheduled to send it.
+//! The backlog is the records that are written before the readers start.
 
 use super::outcome::Latency;
 use hdrhistogram::Histogram;
@@ -10,7 +13,7 @@ use std::time::Instant;
 /// The longest time that is told apart from longer ones, in µs: an hour.
 const TIME_US_MAX: u64 = 3_600_000_000;
 
-/// Significant digits of a time.
+/// The significant digits that the latency histograms keep.
 const DIGITS: u8 = 3;
 
 /// About how many records are timed per second. Timing more would slow the client.
@@ -38,7 +41,8 @@ impl Histograms {
         Self { now: empty(), all: empty() }
     }
 
-    /// Ends the second and returns its latency, which joins the total if `counts` is set.
+    /// Ends the second and returns its latency, which is also added to `all` if `counts` is set, as
+    /// it is after the warm-up.
     fn end_second(&mut self, counts: bool) -> Option<Latency> {
         let latency = Latency::of(&self.now);
         if counts {
@@ -85,8 +89,10 @@ pub(super) struct Meter {
     every: u64,
     records_read: AtomicU64,
     bytes_read: AtomicU64,
-    /// The total time for which the writers have waited, and below, the readers.
+    /// The total time for which the writers have waited for a record to be due, or for capacity to
+    /// send it.
     send_wait_ns: AtomicU64,
+    /// The total time for which the readers have waited for records.
     read_wait_ns: AtomicU64,
     state: Mutex<State>,
 }
@@ -148,7 +154,8 @@ impl Meter {
         gap.last_ns = now_ns;
     }
 
-    /// A record that was due at `due_ns` is given up now: it has waited at least so long.
+    /// Notes that a record that was due at `due_ns` has timed out. Its wait so far counts as its
+    /// acknowledgement latency.
     pub(super) fn gave_up(&self, due_ns: u64) {
         let took_us = self.now_ns().saturating_sub(due_ns) / 1000;
         self.state.lock().acks.now.saturating_record(took_us);
@@ -208,7 +215,7 @@ impl Meter {
     }
 
     /// Adds the latencies of the records that were in flight when the last second ended, at
-    /// `end_ns`. It also extends each partition's open gap to that time.
+    /// `end_ns`. It also extends each partition's time since its last acknowledgement to `end_ns`.
     pub(super) fn record_remaining(&self, end_ns: u64) {
         let mut state = self.state.lock();
         let counts = state.warm_up.is_some();

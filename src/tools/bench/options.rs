@@ -1,4 +1,4 @@
-//! What a run measures, and on which cluster.
+//! What a run of `purlin bench` measures, and on which cluster.
 
 use super::payload;
 use purlin_client_core::{
@@ -39,7 +39,7 @@ pub struct Options {
     pub cold: Vec<PathBuf>,
     /// How records are sent.
     pub producer: ProducerOptions,
-    /// How they are read.
+    /// How records are read.
     pub consumer: ConsumerOptions,
     /// Processes of brokers on this machine whose CPU time and memory are measured.
     pub watched: Vec<u32>,
@@ -48,7 +48,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// The size of a value as it is sent, which is at least the size of its header.
+    /// The size of a value as it is sent, which is at least the size of the header by which the
+    /// benchmark identifies and times the record.
     pub(crate) fn record_bytes(&self) -> u64 {
         self.value_bytes.max(payload::HEADER_BYTES) as u64
     }

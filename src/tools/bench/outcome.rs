@@ -1,4 +1,7 @@
-//! The results of a run, as JSON and as a text summary.
+//! The results of a run of `purlin bench`, as JSON and as a text summary.
+//!
+//! A record's due time is when its writer was scheduled to send it. The backlog is the records that
+//! were written before the readers started.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -85,7 +88,8 @@ pub struct Outcome {
     pub seconds: f64,
     /// Whether the user ended the measurement early.
     pub interrupted: bool,
-    /// Whether every group read the backlog within that time; nothing without a backlog.
+    /// Whether every group read the backlog during the measurement, or `None` if the run had no
+    /// backlog.
     pub caught_up: Option<bool>,
     /// The records that were acknowledged during the measurement.
     pub written: Flow,
@@ -96,8 +100,8 @@ pub struct Outcome {
     pub acknowledged: Option<Latency>,
     /// The latency from a record's due time until it was read.
     pub arrived: Option<Latency>,
-    /// The longest time without an acknowledgement from a partition. At a fixed rate only: else there may
-    /// have been nothing to acknowledge.
+    /// The longest time without an acknowledgement from a partition. It is `None` unless the run
+    /// has a fixed rate, because otherwise there may have been nothing to acknowledge.
     pub silence_ms_max: Option<f64>,
     /// Records that were given up, in the whole run.
     pub failed: u64,
@@ -106,18 +110,18 @@ pub struct Outcome {
     /// Records that were acknowledged and that a group did not read, in the whole run. It may be
     /// too low if some writes failed, because those may have been stored and read.
     pub missing: u64,
-    /// Records that a group read again at another offset, in the whole run. Only a writer that waits for every
-    /// in-sync replica is idempotent, and must have none.
+    /// Records that a group read again at another offset, in the whole run. This must be 0 with
+    /// `acks=-1`. With other `acks` the writers are not idempotent, so repeats are allowed.
     pub repeated: u64,
     /// Why a reader gave up, if one did.
     pub reading_error: Option<String>,
     /// CPU time of this process.
     pub client_cpu_seconds: f64,
-    /// The brokers that were watched.
+    /// The local broker processes whose CPU time and memory were measured.
     pub brokers: Vec<Broker>,
-    /// CPU time of all of those for each billion bytes that were written.
+    /// The CPU time of all `brokers` together for each billion bytes that were written.
     pub broker_cpu_seconds_per_gb_written: Option<f64>,
-    /// The CPU time of the watched brokers for each billion bytes that were read.
+    /// The CPU time of all `brokers` together for each billion bytes that were read.
     pub broker_cpu_seconds_per_gb_read: Option<f64>,
     /// Why the numbers may say more about the client or the machine than about the brokers.
     pub doubts: Vec<String>,

@@ -1,4 +1,5 @@
-//! What the records of a run carry: a header with the time at which each was due, and filler bytes.
+//! What the record values of a `purlin bench` run carry: a header with the time at which the record
+//! was due to be sent, and filler bytes (the "filling").
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use purlin_base::env::rng::Seeded;
@@ -30,7 +31,8 @@ pub(super) struct ValueGenerator {
 
 /// The filling repeats after this many bytes, which is more than a batch holds.
 const PERIOD_BYTES: usize = 4 * 1024 * 1024;
-/// The distance between two writers' starts in the filling. It is odd, so that they differ.
+/// The distance between two writers' starts in the filling. It is odd, so that no two writers start
+/// at the same position modulo `PERIOD_BYTES`.
 const WRITER_STEP_BYTES: u64 = 1_000_003;
 /// The filling consists of pieces of this size, each half random and half constant.
 const PIECE_BYTES: usize = 16;

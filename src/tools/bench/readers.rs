@@ -1,4 +1,6 @@
-//! Clients that read: groups that each read everything, and share it among their members.
+//! The consumers of `purlin bench`. Each group reads the whole topic, and divides its partitions
+//! among its members by manual assignment. The backlog is the records that are written before the
+//! readers start.
 
 use super::error::Error;
 use super::meter::Meter;
@@ -13,7 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// How long groups may stand still at the end before the rest counts as missing.
+/// How long the groups may read nothing at the end of a run, before the unread records count as
+/// missing.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// How often the groups' progress is checked.
@@ -61,7 +64,8 @@ impl Readers {
                 let step = usize::try_from(options.consumers).unwrap_or(usize::MAX);
                 let share: Vec<i32> = all.skip(member as usize).step_by(step).collect();
                 if share.is_empty() {
-                    // Assigning an empty list would assign every partition.
+                    // A member without partitions is not started, because assigning an empty list
+                    // would assign every partition.
                     continue;
                 }
                 let mut consumer = Consumer::new(cluster, options.consumer.clone());

@@ -1,5 +1,5 @@
-//! Tracks which records were read, by their numbers. With a count alone, a duplicate would hide a
-//! lost record.
+//! Tracks which records of a `purlin bench` run were read. Each writer numbers its records
+//! consecutively. With a count alone, a duplicate would hide a lost record.
 //!
 //! Invariant: records before the first gap cost no memory, and later ones a bit each.
 
@@ -20,7 +20,8 @@ struct Block {
 /// The record numbers of one writer that were read.
 #[derive(Debug, Default)]
 struct SeenNumbers {
-    /// Blocks before this one are full, and not kept.
+    /// The index of the first block that is not full. Earlier blocks have been dropped from
+    /// `blocks`.
     full_until: u64,
     blocks: BTreeMap<u64, Box<Block>>,
 }
@@ -59,6 +60,7 @@ impl SeenNumbers {
 /// The records that one group has read.
 #[derive(Debug, Default)]
 pub(super) struct SeenRecords {
+    /// The numbers that were read, by run id and writer index.
     writers: BTreeMap<(u32, u32), SeenNumbers>,
     /// The number of distinct records.
     pub(super) records: u64,

@@ -1,7 +1,8 @@
-//! Clients that write: as fast as they may, or each record when it is due.
+//! The producers of `purlin bench`. They write as fast as the brokers allow, or at a fixed rate,
+//! which gives each record a time at which it is due.
 //!
-//! Each has a thread of its own. The timers of an async runtime are a millisecond late, which is more than
-//! a good broker takes.
+//! Each writer has a thread of its own, because the timers of an async runtime fire a millisecond
+//! late, which is more than a good broker takes to respond.
 
 use super::error::Error;
 use super::meter::Meter;
@@ -116,7 +117,7 @@ impl Writers {
         sum(&self.producers)
     }
 
-    /// As [`Self::finish`], but they write no more once `stop` begins.
+    /// As [`Self::finish`], but the writers send no more records once `stop` begins.
     pub(super) async fn finish_unless(self, stop: &mut Shutdown) -> Totals {
         let trigger = self.trigger.clone();
         let mut finishing = pin!(self.finish());
@@ -137,7 +138,8 @@ impl Writers {
             producer.flush().await;
         }
         for timer in self.timers {
-            // A task that failed has only timed fewer records.
+            // A timing task's failure is ignored, because it only means that fewer records were
+            // timed.
             let _ = timer.await;
         }
         let mut totals = sum(&self.producers);
@@ -176,6 +178,7 @@ struct Writer {
     generator: Arc<ValueGenerator>,
     schedule: Option<Schedule>,
     records_max: u64,
+    /// Passes the due time and the delivery of each sampled record to the task that times it.
     timed: mpsc::Sender<(u64, Delivery)>,
     shutdown: Shutdown,
     refusal: Arc<OnceLock<ClientError>>,
@@ -205,8 +208,8 @@ impl Writer {
             let head = ValueHeader { run: self.meter.run, writer: self.index, due_ns, number };
             let record = ProducerRecord::new(self.topic.clone(), self.generator.value(head));
             let mut sending = pin!(self.producer.send(record));
-            // The send is polled once first: it seldom waits, and `block_on` costs more than it
-            // does.
+            // The send is polled once before `block_on` is used, because it seldom has to wait, and
+            // `block_on` costs more than the send itself.
             let sent = sending.as_mut().now_or_never().unwrap_or_else(|| {
                 let since_ns = self.meter.now_ns();
                 let sent = self.runtime.block_on(sending);
@@ -246,7 +249,8 @@ async fn time_deliveries(mut deliveries: mpsc::Receiver<(u64, Delivery)>, meter:
                 match result {
                     Ok(stored) => meter.acknowledged(stored.partition, due_ns),
                     Err(ClientError::DeliveryTimeout { .. }) => meter.gave_up(due_ns),
-                    // A quick error must not count as a low latency. It is counted as failed.
+                    // Other errors are not timed, because a quick failure must not count as a low
+                    // latency. The producer counts the record as failed.
                     Err(_) => {}
                 }
             }

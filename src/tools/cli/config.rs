@@ -161,12 +161,15 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     args.inputs.output.rows(&["key", "value", "source", "reloadable"], &rows)
 }
 
+/// Whether the default of this broker setting depends on the number of nodes.
 fn follows_cluster_size(name: &str) -> bool {
     broker(name).is_some_and(|definition| {
         !matches!(definition.unset, UnsetValue::Default | UnsetValue::Lower(_))
     })
 }
 
+/// Describes where a setting's value comes from. For a value that an earlier start saved, it adds
+/// where that start got it.
 fn source(setting: &Setting) -> String {
     let origin = match setting.origin {
         _ if !setting.saved => return setting.source_name.clone(),

@@ -23,15 +23,15 @@ pub(super) fn is_run_interactively() -> bool {
     getppid().is_none_or(|parent| getpgid(Some(parent)) != Ok(getpgrp()))
 }
 
-/// Shows a risk on a terminal.
+/// Prints the fixed warning text of a risky change, if stderr is a terminal.
 pub(super) fn show_risk(risk: Risk) {
     if is_stderr_terminal() {
         note(risk.text);
     }
 }
 
-/// Fails if the cluster will refuse any of the changes. Otherwise shows on a terminal what they
-/// destroy, and how to undo that.
+/// Fails if the cluster will refuse any of the changes. Otherwise shows on a terminal what the
+/// changes destroy, and how to undo that.
 pub(super) fn show_assessments(assessments: &[Assessment]) -> Result<(), Failure> {
     if let Some(refusal) = assessments.iter().find_map(|assessment| assessment.refusal.as_ref()) {
         return Err(Failure::plain(refusal));
@@ -92,8 +92,8 @@ impl Confirm {
     }
 
     /// Prompts the user, and fails unless the answer is yes. It succeeds without a prompt with
-    /// `--yes` or without a terminal. On a terminal it prompts even in a script, as existing
-    /// scripts expect.
+    /// `--yes` or without a terminal. Unlike `confirm_risk` and `review`, it prompts on a terminal
+    /// even if a script runs the command, as existing scripts expect.
     pub(super) fn prompt(&self, question: &str) -> Result<(), Failure> {
         if !self.can_prompt() {
             return Ok(());

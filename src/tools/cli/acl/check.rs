@@ -1,4 +1,5 @@
-//! `purlin acl check`: runs the nodes' decision code on the cluster's ACLs and settings.
+//! `purlin acl check`: says whether a request would be allowed, by running the nodes' authorization
+//! code locally on the cluster's ACLs and settings.
 
 use super::Row;
 use super::flags::{OperationFlags, ResourceFlags, principal};
@@ -112,7 +113,8 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     }
 }
 
-/// The controller's ACLs and memberships, and whether it applies groups.
+/// Reads the ACLs, and which users belong to which user groups. The flag says whether the cluster
+/// enforces ACLs for user groups, and is false if there are none.
 async fn rules(admin: &Admin) -> Result<(Rules, bool), Failure> {
     let mut rules = Rules::default();
     for acl in admin.acls().list(&AclFilter::default()).await? {

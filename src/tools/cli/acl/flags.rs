@@ -81,7 +81,8 @@ fn topic(text: &str) -> Result<String, String> {
     if text != WILDCARD && text.contains(WILDCARD) {
         return Err("* stands alone, for all topics; for a prefix, use --prefix".to_owned());
     }
-    // Dots alone are a valid prefix.
+    // `.` and `..` skip the check, because they are valid prefixes although they are not valid
+    // topic names.
     if text != WILDCARD && !matches!(text, "." | "..") {
         TopicName::new(text).map_err(|error| error.to_string())?;
     }
@@ -112,7 +113,8 @@ impl OperationFlags {
         self.operation.is_empty() && !self.producer && !self.consumer
     }
 
-    /// The operations for one type of resource. A producer needs Create only for new topics.
+    /// The operations for one type of resource. With `includes_create`, `--producer` also stands
+    /// for Create on topics, which a producer needs only for new topics.
     pub(super) fn for_resource(
         &self,
         kind: ResourceType,
@@ -157,7 +159,7 @@ impl AclFlags {
         if self.deny { Permission::Deny } else { Permission::Allow }
     }
 
-    /// Every combination of the flags.
+    /// Builds the ACLs for `acl add`, one for each combination of the flags' values.
     pub(super) fn to_add(&self) -> Result<Vec<Acl>, String> {
         if self.principals().is_empty()
             || self.resources.all().is_empty()
@@ -205,7 +207,8 @@ impl AclFlags {
         Ok(filters)
     }
 
-    /// Every combination of the flags, where an absent one matches anything.
+    /// Builds the filters for `acl list`, one for each combination of the flags' values. An absent
+    /// flag matches anything.
     pub(super) fn to_list(&self) -> Result<Vec<AclFilter>, String> {
         let mut filters = Vec::new();
         for resource in or_any(&self.resources.all()) {

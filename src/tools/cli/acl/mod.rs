@@ -114,6 +114,7 @@ async fn matching_acls(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>,
     Ok(acls)
 }
 
+/// Shows the warning `risk` on a terminal if any of `acls` has this `permission`.
 fn show_risk_if_any(acls: &[Acl], permission: Permission, risk: Risk) {
     if acls.iter().any(|acl| acl.permission == permission) {
         confirm::show_risk(risk);
@@ -127,8 +128,8 @@ fn warn_of_groups_as_users(users: &[Principal]) {
     }
 }
 
-/// Warns if there are ACLs for groups that the cluster does not enforce. A failed request is
-/// ignored, since only the warning depends on it.
+/// Warns if there are ACLs for user groups (`Group:NAME`), but the cluster does not enforce such
+/// ACLs. A failed request is ignored, since only the warning depends on it.
 async fn warn_of_unenforced_acls(admin: &Admin, acls: &[Acl]) {
     if acls.iter().any(|acl| acl.group().is_some())
         && let Ok(stored) = admin.users().memberships().await

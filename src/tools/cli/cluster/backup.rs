@@ -1,4 +1,5 @@
-//! `purlin cluster backup`, and what it shares with `restore`.
+//! `purlin cluster backup`, and what it shares with `restore`. Each run adds a snapshot of the
+//! cluster's topics, records and group offsets to a directory or bucket.
 
 use super::ClusterArgs;
 use clap::builder::{PathBufValueParser, TypedValueParser};

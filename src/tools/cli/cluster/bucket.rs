@@ -1,5 +1,6 @@
 //! `purlin cluster bucket adopt|leave`: resolves a tiered storage bucket that is ahead of the
-//! cluster.
+//! cluster, as after the nodes' disks were restored from a snapshot. `adopt` continues the bucket's
+//! history. `leave` keeps the cluster's history, and writes under a new prefix.
 
 use super::ClusterArgs;
 use purlin_base::types::Offset;
@@ -69,6 +70,7 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
         .one(&json!({ "choice": choice, "applied": yes, "effects": effects }), |_| Ok(text))
 }
 
+/// Asks the cluster to apply `choice`, or with `is_dry_run` only to report its effects.
 async fn resolve(admin: &Admin, choice: Resolution, is_dry_run: bool) -> Result<Effects, Failure> {
     let effects = admin.operations().resolve_bucket(choice, is_dry_run).await;
     let effects = effects.map_err(|error| Failure::of_change(error, "purlin cluster health"))?;
@@ -78,7 +80,8 @@ async fn resolve(admin: &Admin, choice: Resolution, is_dry_run: bool) -> Result<
 }
 
 /// Returns a sentence for each partition that would lose records. A partition whose end is unknown,
-/// as without a leader, is assumed to lose some. Fails if such a partition's topic is protected.
+/// as without a leader, is assumed to lose some. Fails if a partition that would lose records
+/// belongs to a topic that is protected against deletion.
 async fn replaced_ranges(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failure> {
     let mut sentences = Vec::new();
     for (topic, partitions) in &effects.replaced {

@@ -176,6 +176,7 @@ struct ChangeRow<'a> {
     value: Option<&'a str>,
     /// The node whose setting changed, or `None` for the whole cluster.
     node: Option<i32>,
+    /// Whether the change was made, which is false for a dry run.
     changed: bool,
 }
 
@@ -185,7 +186,8 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
     let known = || purlin_settings::listed(purlin_settings::BROKER);
     let definition = |key: &str| known().find(|row| row.name() == key);
     let resource = Resource::Broker(args.node.map(NodeId));
-    // Brokers accept the removal of any key, so a misspelled one would seem to succeed.
+    // The removal of an unknown key is refused here. Brokers accept the removal of any key, so a
+    // misspelled one would seem to succeed.
     if let Some(ConfigChange::Delete(key)) =
         changes.iter().find(|change| definition(change.name()).is_none())
         && admin.describe_configs(&resource, false).await?.iter().all(|entry| entry.name != *key)

@@ -79,7 +79,8 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), F
 /// Lists the remedies for the reasons of ill health, one per line and without duplicates.
 fn next_steps(health: &Health) -> String {
     let mut steps = Vec::new();
-    // A recovery throttle is only a warning, but it explains why replicas are out of sync.
+    // The advice on throttled replica recovery comes first. The throttle is only a warning, but it
+    // explains why replicas are out of sync.
     let throttle =
         health.findings.iter().find(|reported| reported.finding.code == RECOVERY_THROTTLED.name);
     let throttle =

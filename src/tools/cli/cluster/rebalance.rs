@@ -1,5 +1,5 @@
-//! `purlin cluster rebalance`: previews, starts, follows or cancels a rebalance, which the cluster
-//! runs by itself.
+//! `purlin cluster rebalance`: previews, starts, follows or cancels a rebalance, which evens out
+//! replicas, bytes and leaders over the nodes. The cluster runs it, so it outlives the command.
 
 use super::ClusterArgs;
 use crate::moves::{CopyProgress, POLL_INTERVAL, ProgressReporter, progress_text, rate};
@@ -114,6 +114,7 @@ async fn wait(admin: &Admin, mut status: Status) -> Result<Status, Failure> {
     Ok(status)
 }
 
+/// Prints the result of a rebalance that has ended, and fails if it was cancelled.
 async fn finish(admin: &Admin, output: &Output, status: Status) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Outcome {
@@ -193,8 +194,10 @@ fn duration_text(ms: u64) -> String {
     }
 }
 
-/// Describes automatic healing: the node timeout, and a line for each node that is down or in
-/// maintenance, for each full disk, and for replicas that share a rack.
+/// Describes automatic healing, in which the cluster moves replicas away from dead nodes, full
+/// disks and shared racks. The text says how long a node may be down before it is replaced, and has
+/// a line for each node that is down or in maintenance, for each full disk, and for replicas that
+/// share a rack.
 fn healing_text(healing: &HealingStatus) -> String {
     let is_paused = healing.down.iter().any(|down_node| down_node.state == DownState::Paused);
     let mut lines = vec![match healing.node_timeout_ms {
@@ -295,6 +298,8 @@ fn move_table(moves: &[MoveRow]) -> Result<String, Failure> {
     table(&["topic", "partition", "from", "to", "copy"], &rows.collect::<Vec<_>>())
 }
 
+/// Formats each node's load. With `with_changes`, a figure that the plan would change is shown as
+/// `before -> after`.
 fn node_table(nodes: &[NodeRow], with_changes: bool) -> Result<String, Failure> {
     #[derive(Serialize)]
     struct Row<'a> {

@@ -1,4 +1,6 @@
-//! `purlin cluster restore`: loads topics from a backup, or from a cluster's tiered storage bucket.
+//! `purlin cluster restore`: loads topics from a backup, or from a cluster's tiered storage bucket
+//! (a "tier"). A restore point is a moment for which the tier has recorded the topics and their
+//! offsets.
 
 use super::backup::{TransferArgs, contents, contents_with, location, with_progress};
 use purlin_backup::tier::{self, Listing, Tier};

@@ -1,4 +1,5 @@
-//! `purlin cluster upgrade status|finalize`.
+//! `purlin cluster upgrade status|finalize`: shows the cluster's metadata version, or raises
+//! ("finalises") it after a rolling upgrade.
 
 use super::ClusterArgs;
 use crate::node::join_first_names;
@@ -45,7 +46,8 @@ struct Status {
     /// The newest version that this tool or any node supports.
     latest: MetadataVersion,
     nodes: Vec<NodeRow>,
-    /// The settings that finalising stores, each with its reason.
+    /// The settings that finalising stores in the cluster's metadata, each as a text with its
+    /// reason.
     kept: Vec<String>,
 }
 
@@ -76,7 +78,8 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
         return Err(Failure::new("no node reports its metadata version", "purlin cluster health"));
     };
     let versions = report.versions.clone();
-    // A node of the previous release reports no such settings, so take them from one that does.
+    // A node of the previous release does not report the settings that finalising stores, so they
+    // are taken from a node that does.
     let current = reports.values().flatten().filter(|other| other.finalized == report.finalized);
     let settings_to_store = current.map(|other| &other.kept).find(|settings| !settings.is_empty());
     let latest = versions.iter().filter_map(|v| v.max).fold(MetadataVersion::LATEST, Ord::max);

@@ -64,12 +64,13 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
     columns.extend(rows.iter().any(|row| row.outcome.tier.is_some()).then_some("tier"));
     columns.push("detail");
     let text = || Ok(format!("{}\n{}\n", table(&columns, &rows)?, summary(&rows)));
-    // A closed pipe must not hide a difference from a script.
+    // A failed verification takes precedence over an error in printing, so that a closed pipe does
+    // not hide differing replicas from a script.
     let printed = args.cluster.output.list(&rows, text);
     failure(&rows).or_else(|| tier_failure(&rows)).map_or(printed, Err)
 }
 
-/// Verifies all targets. Leaders work in parallel, each on one partition at a time.
+/// Verifies the partitions in `targets`. Leaders work in parallel, each on one partition at a time.
 async fn verify_all(
     admin: &Admin,
     targets: &[Target],
@@ -156,6 +157,7 @@ fn failure(rows: &[Row]) -> Option<Failure> {
     Some(Failure::new(format!("the replicas of {partitions} {cause}"), next))
 }
 
+/// The failure for the most serious result of checking the objects in tiered storage, if any.
 fn tier_failure(rows: &[Row]) -> Option<Failure> {
     let count = |status| rows.iter().filter(|row| row.outcome.tier == Some(status)).count();
     let by_severity = [

@@ -1,4 +1,5 @@
-//! Finds out whether an unfinished command line ends in the name of a topic or a group.
+//! For shell completion, finds out whether an unfinished command line ends in the name of a topic
+//! or a group.
 
 use clap::{Arg, Command};
 
@@ -92,7 +93,7 @@ pub(super) struct PartialName {
     pub(super) flag: String,
     /// The part of the name that has been typed.
     pub(super) start: String,
-    /// The words that choose the cluster.
+    /// The flags and values on the line that say which cluster to connect to.
     pub(super) connection: Vec<String>,
     word: Word,
 }
@@ -166,8 +167,8 @@ impl PartialName {
         })
     }
 
-    /// What bash has to insert for a name, which it does not quote itself. `None` if the open quote
-    /// cannot hold the name.
+    /// The text that bash has to insert to complete `name`. It is escaped here, because bash does
+    /// not quote completions. `None` if the open quote cannot hold the name.
     pub(super) fn for_bash(&self, name: &str) -> Option<String> {
         let whole = format!("{}{name}", self.flag);
         let rest = whole.get(self.word.prefix_len..)?;

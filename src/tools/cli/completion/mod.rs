@@ -1,5 +1,5 @@
-//! `purlin completion`. A script completes commands and flags itself, and calls back for the names
-//! of topics and groups.
+//! `purlin completion`. It prints a shell script that completes commands and flags itself, and that
+//! runs `purlin completion --line` for the names of topics and groups.
 
 mod line;
 
@@ -13,14 +13,14 @@ use purlin_terminal::failure::Failure;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// The shell is blocked for this long if the cluster does not respond.
+/// The timeout for listing names from the cluster, during which the user's shell is blocked.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
 /// The exit code that tells the script to fall back to clap's generated completion.
 const NOT_A_NAME: u8 = 1;
 
 /// The addition to the bash script. Names go into `COMPREPLY` as they are, because `compgen` would
-/// expand shell syntax in a name that a client chose.
+/// expand shell syntax in a topic or group name, which any Kafka client may have chosen.
 const BASH: &str = r#"
 _purlin_with_names() {
     local names name
@@ -48,6 +48,7 @@ const ZSH: &str = r#"_purlin() {
     fi
 "#;
 
+/// The addition to the fish script.
 const FISH: &str = r#"
 function __fish_purlin_names
     set -l line (commandline --current-process --cut-at-cursor | string collect)

@@ -1,4 +1,5 @@
-//! The user's command: its environment, its signals and its exit code.
+//! Runs the user's command of `purlin dev -- COMMAND`, and handles its environment, its signals and
+//! its exit code.
 
 use super::Summary;
 use purlin_base::env::process::{ignores_hangup, is_in_foreground, is_typed, watchdog};
@@ -25,7 +26,8 @@ const REMOVED_VARIABLES: [&str; 6] = [
     "SCHEMA_REGISTRY_URL",
 ];
 
-/// Marks the command's descendants, which may leave its process group, as `timeout` does.
+/// The environment variable by which the watchdog, a shell that cleans up after `dev`, finds the
+/// command's descendants. They may leave its process group, as `timeout` does.
 const RUN_VARIABLE: &str = "PURLIN_DEV_RUN";
 
 const WATCHDOG_WAIT: Duration = Duration::from_secs(5);
@@ -61,6 +63,7 @@ pub(super) fn signal_exit_code(signal: i32) -> u8 {
     128 | signal as u8
 }
 
+/// Waits until one of `children` exits, and returns its index and status.
 pub(super) async fn first_exit(children: &mut [Child]) -> io::Result<(usize, ExitStatus)> {
     let mut exits = unix::signal(SignalKind::child())?;
     loop {
@@ -90,7 +93,8 @@ impl Command {
         for name in REMOVED_VARIABLES {
             command.env_remove(name);
         }
-        // The empty name turns the user's current context off, so nothing warns that the variables override it.
+        // An empty `PURLIN_CONTEXT` turns off the user's current context (a saved cluster
+        // connection), so that `purlin` does not warn that the variables override it.
         command.args(arguments).env("PURLIN_CONTEXT", "").envs(&cluster.environment);
         let run = format!("{}-{:08x}", std::process::id(), rng::positive_i32());
         // The watchdog waits for the end of its stdin, which also comes if this process is killed.

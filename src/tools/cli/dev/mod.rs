@@ -236,6 +236,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     })
 }
 
+/// Starts the nodes, then applies the cluster-wide settings and creates the topics of `--topic`.
 async fn start(args: &DevArgs, settings: &Settings, nodes: &mut Nodes) -> Result<(), Failure> {
     for _ in 0..args.nodes {
         nodes.add().await?;

@@ -1,4 +1,8 @@
-//! The processes and the directory of a throw-away cluster. Dropping `Nodes` removes both.
+//! The processes and the directory of the throw-away cluster of `purlin dev`. Dropping `Nodes`
+//! removes both.
+//!
+//! Each node prints reports on its stdout, as lines of JSON: first the result of its start, and
+//! then, with `--chaos`, what happens to the connections of the application under test.
 
 use super::DevArgs;
 use super::chaos::{CLIENT_ID, Event, FaultTracker};
@@ -38,6 +42,7 @@ pub(super) struct Nodes {
     name: String,
     directory: PathBuf,
     settings: Vec<String>,
+    /// The value of `group.coordinator.rebalance.protocols`, if it was given.
     protocols: Option<String>,
     password: Option<String>,
     /// The seed of `--chaos`. If there is one, the nodes log only if `PURLIN_LOG` is set.
@@ -51,6 +56,7 @@ pub(super) struct Nodes {
     /// For each node's index, the task that reads its reports and returns how many connections it
     /// left open.
     readers: BTreeMap<usize, JoinHandle<Option<usize>>>,
+    /// Sockets that keep the nodes' ports bound while `--chaos` has a node down.
     reservations: Vec<TcpSocket>,
 }
 
@@ -196,7 +202,8 @@ impl Nodes {
             .unwrap_or_else(|| Err(node_failure(index, "did not start")))
     }
 
-    /// Stops a node, and starts it on the same ports after `downtime`.
+    /// Stops a node, and starts it on the same ports after `downtime`. With `is_clean` the node is
+    /// asked to shut down, and otherwise it is killed.
     pub(super) async fn restart(
         &mut self,
         index: usize,

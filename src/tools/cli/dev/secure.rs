@@ -1,4 +1,5 @@
-//! `--secure`: the administrator's login, in the forms that clients take.
+//! `purlin dev --secure`: the administrator's login, as settings files and environment variables
+//! for clients.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -46,8 +47,8 @@ impl Login {
         Ok(Security::from_literals(self.0.iter().map(|(key, value)| (key, value)))?)
     }
 
-    /// Writes a settings file for librdkafka and one for Java. Returns variables that name them, and one
-    /// variable for each setting.
+    /// Writes a settings file for librdkafka and one for Java. Returns environment variables that
+    /// name these files, and one variable for each setting.
     pub(super) fn publish(
         &self,
         directory: &Path,

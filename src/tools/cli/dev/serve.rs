@@ -1,7 +1,8 @@
 //! One node of `purlin dev`, in a process of its own so that it can be killed.
 //!
 //! It reads a [`NodeSpec`] from stdin, and prints [`Report`]s. A second line on stdin stops it
-//! cleanly. The end of stdin means that its parent was killed.
+//! cleanly. The end of stdin means that its parent was killed, so the node removes the cluster's
+//! directory and exits.
 
 use super::chaos::{Event, NodeTap};
 use super::{DevArgs, secure};
@@ -101,6 +102,7 @@ pub(super) type StartResult = Result<StartedNode, Failure>;
 #[derive(Serialize, Deserialize)]
 pub(super) enum Report {
     Ready(StartResult),
+    /// Something that `--chaos` observed on a connection of the application under test.
     Seen(Event),
 }
 
@@ -171,7 +173,8 @@ fn remove(directory: &Path) {
 }
 
 fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
-    // A published port does not lead to a container's loopback address.
+    // In the container image, the node listens on all addresses unless `dev` runs a command,
+    // because a published port does not lead to a container's loopback address.
     let is_published = purlin_node::image::is_inside() && args.command.is_empty();
     let ip =
         args.listen.unwrap_or(if is_published { Ipv4Addr::UNSPECIFIED.into() } else { LOOPBACK });
@@ -182,8 +185,9 @@ fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
         }),
         None => ip.is_unspecified().then(|| HostPort { host: LOOPBACK.to_string(), port: 0 }),
     };
-    // A `--chaos` fixture avoids the usual ports. If they are not reserved, the next fixture would
-    // take them while a node is down.
+    // A `--chaos` cluster that a test runner starts as a fixture (with JSON output) avoids the
+    // usual ports. Where ports cannot be reserved, the next fixture would take them while a node is
+    // down.
     let is_chaos_fixture = args.chaos && args.output.format != Format::Table;
     let default_address = |port| {
         SocketAddr::new(ip, if args.command.is_empty() && !is_chaos_fixture { port } else { 0 })
@@ -218,8 +222,8 @@ fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
         } else {
             config.advertise.or(advertise.clone())
         };
-        // Showing records remotely exposes nothing new: whoever reaches the console reaches the
-        // Kafka port too.
+        // Letting the web console show records to remote browsers exposes nothing new: whoever
+        // reaches the console reaches the Kafka port too.
         if !ip.is_loopback() && CONSOLE_REMOTE_RECORDS_ENABLE.given(&config.broker).is_none() {
             config.broker.set(CONSOLE_REMOTE_RECORDS_ENABLE.name, "true");
         }

@@ -1,5 +1,5 @@
-//! `--set`: sorts broker settings into those of nodes, those of the cluster and those without
-//! effect, so that a Kafka test container's settings can be copied as they are.
+//! `purlin dev --set`: sorts broker settings into those of nodes, those of the cluster and those
+//! without effect, so that a Kafka test container's settings can be copied as they are.
 
 use purlin_client_core::admin::ConfigChange;
 use purlin_metadata::state::configs::belongs_to_cluster;
@@ -10,7 +10,8 @@ use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::units::config_value;
 
 /// Prefixes of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Login
-/// and certificate settings are not listed, because a security test must not pass without them.
+/// and certificate settings are not listed, because a security test must not pass with them
+/// ignored.
 #[rustfmt::skip]
 const IGNORED_PREFIXES: &[&str] = &[
     "add.partitions.to.txn.", "background.threads", "broker.id", "cluster.id", "confluent.",
@@ -65,8 +66,9 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Shortens the heartbeat interval of KIP-848 groups, unless the user has tuned them. A member
-    /// learns of a rebalance from a heartbeat, and could otherwise miss a brief one.
+    /// Shortens the heartbeat interval of KIP-848 groups, unless the user has given a
+    /// `group.consumer.` setting. A member learns of a rebalance from a heartbeat, and could
+    /// otherwise miss a brief rebalance that `--chaos` causes.
     pub(super) fn shorten_heartbeat_interval(&mut self) {
         if !self
             .node_settings

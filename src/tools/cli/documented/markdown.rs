@@ -1,4 +1,5 @@
-//! Finds the shell text in Markdown.
+//! Finds the shell text in the manual's Markdown, so that a test can check the `purlin` commands in
+//! it against the argument parser.
 
 /// A line's number, from 1, and its text.
 type Line<'a> = (usize, &'a str);
@@ -6,7 +7,7 @@ type Line<'a> = (usize, &'a str);
 pub(super) struct Snippet {
     pub(super) line: usize,
     pub(super) text: String,
-    /// Inline code, which may leave out required arguments.
+    /// Whether the text is inline code (a "mention"), which may leave out required arguments.
     pub(super) is_mention: bool,
 }
 
@@ -42,6 +43,7 @@ fn joined(lines: &[Line<'_>]) -> String {
     lines.iter().map(|(_, text)| *text).collect::<Vec<_>>().join("\n")
 }
 
+/// The inline code spans of a paragraph.
 fn mentions(paragraph: &[Line<'_>]) -> Vec<Snippet> {
     let Some(&(first, _)) = paragraph.first() else { return Vec::new() };
     let whole = joined(paragraph);
@@ -62,7 +64,8 @@ fn mentions(paragraph: &[Line<'_>]) -> Vec<Snippet> {
     snippets
 }
 
-/// Here-documents are read apart from their script, because their quotes need not be balanced.
+/// Splits a shell code block into snippets. Here-documents are read apart from their script,
+/// because their quotes need not be balanced.
 fn script(lines: &[Line<'_>]) -> Vec<Snippet> {
     let Some(&(line, _)) = lines.first() else { return Vec::new() };
     let opening = (1..).zip(lines).find_map(|(count, (_, text))| Some((count, end_marker(text)?)));
@@ -75,6 +78,7 @@ fn script(lines: &[Line<'_>]) -> Vec<Snippet> {
     snippets
 }
 
+/// The word that ends the here-document that this line opens, if it opens one.
 fn end_marker(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("<<")?;
     let marker = rest.split_whitespace().next()?.trim_matches(['-', '\'', '"']);

@@ -1,5 +1,6 @@
-//! Counts the faults that the application has experienced, from the responses and connections that
-//! the nodes report.
+//! Counts the faults that the application under test has experienced in `purlin dev --chaos`, from
+//! the responses and connections that the nodes report. A node fault is a kill, a stop or a move of
+//! all leaders.
 
 use super::{report, report_client_fault};
 use purlin_terminal::failure::warn;
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
-/// The most members that are tracked. A member that has left stays until its group is found empty.
+/// The most group members that are tracked. A member that has left stays until its group is found
+/// empty.
 const MEMBERS_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -23,14 +25,17 @@ pub(in crate::dev) struct Member {
 pub(in crate::dev) enum Event {
     Connected,
     Disconnected {
+        /// Whether the node was shutting down when the connection closed.
         by_stop: bool,
     },
+    /// The node dropped its response to a request of `api`, from the client with the id `client`.
     Lost {
         api: String,
         client: String,
     },
     /// A response said that a leader or coordinator has moved.
     Redirected,
+    /// A group member received an assignment, in which it owns the partitions or tasks `owned`.
     Assigned {
         member: Member,
         owned: BTreeSet<String>,
@@ -41,10 +46,11 @@ pub(in crate::dev) enum Event {
 
 #[derive(Default)]
 struct FaultCounts {
-    /// Whether the first node fault has been announced.
+    /// Whether the first node fault has been announced on stderr.
     has_first_fault: bool,
-    /// Lines that are printed only after that announcement, so that the output of a seed always
-    /// begins the same way. The first lost response also makes that fault happen sooner.
+    /// Reports of lost responses that are held back until the first node fault is announced, so
+    /// that runs with the same `--seed` begin with the same output. The wait is short, because the
+    /// first lost response makes that fault happen sooner.
     deferred_lines: Vec<String>,
     has_connected: bool,
     has_had_members: bool,
@@ -71,7 +77,8 @@ impl FaultCounts {
                 }
                 *self.lost_responses.entry(api).or_default() += 1;
             }
-            // A redirection before any fault only concerns a topic that is being created.
+            // A redirection before the first fault is not counted, because it only concerns a topic
+            // that is being created.
             Event::Redirected => self.redirections += usize::from(self.has_first_fault),
             Event::Assigned { member, owned } => {
                 let has_lost_partitions =

@@ -1,4 +1,5 @@
-//! Rebalances the application's groups, with the requests of an ordinary member.
+//! For `purlin dev --chaos`, rebalances the groups of the application under test, with the requests
+//! of an ordinary member.
 //!
 //! Two kinds of rebalance alternate. In one, an extra member (the "visitor") joins and leaves, as
 //! in a deploy, so partitions are revoked. In the other, one of the application's members is
@@ -35,8 +36,8 @@ const VISITOR_HEARTBEAT: Duration = Duration::from_millis(200);
 const VISITOR_SESSION_MS: i32 = 6_000;
 const EPOCH_LEAVE: i32 = -1;
 
-/// Assignors of classic groups that need no more than a member's topics. Others, such as those of Streams and
-/// Connect, would fail on a visitor.
+/// Assignors of classic groups that need no more than a member's topics. Others, such as those of
+/// Streams and Connect, would fail on a visitor's subscription, which has no user data.
 const SUPPORTED_ASSIGNORS: [&str; 5] =
     ["range", "roundrobin", "sticky", "cooperative-sticky", "RoundRobinAssigner"];
 
@@ -92,6 +93,8 @@ async fn rebalance_repeatedly(
     }
 }
 
+/// Triggers one rebalance. With `is_deploy`, a visitor joins and leaves if the group allows that.
+/// Otherwise the member at `member_index`, modulo the group's size, is removed.
 async fn rebalance(
     cluster: &Arc<Cluster>,
     tracker: &FaultTracker,
@@ -99,12 +102,14 @@ async fn rebalance(
     is_deploy: bool,
     member_index: usize,
 ) -> Result<RebalanceOutcome, Error> {
-    // Read first, so that a member which joins meanwhile is not forgotten.
+    // The tracked members are read before the group is described. If it is empty, only these are
+    // forgotten, and not a member that joins meanwhile.
     let known = tracker.members_of(name);
     let described = Admin::new(Arc::clone(cluster)).describe_group(name).await;
     let mut info = requests::none_if(ErrorCode::GroupIdNotFound, described)?;
     if let Some(info) = &mut info {
-        // A new coordinator may not have heard that a visitor left.
+        // Earlier visitors are ignored, because a new coordinator may not have heard that they
+        // left.
         info.members.retain(|member| member.client_id != CLIENT_ID);
     }
     let Some(info) = info.filter(|group| !group.members.is_empty()) else {

@@ -1,5 +1,6 @@
-//! `--chaos`: one fault of a node at a time, in an order that a seed decides. Meanwhile the nodes lose responses
-//! ([`tap`]) and groups are rebalanced ([`groups`]).
+//! `purlin dev --chaos`: injects faults while the user's application runs. It kills a node, stops a
+//! node or moves all leaders, one fault at a time, in an order that a random seed decides.
+//! Meanwhile the nodes lose responses ([`tap`]) and groups are rebalanced ([`groups`]).
 
 mod fault_tracker;
 mod groups;
@@ -83,7 +84,8 @@ async fn fail_nodes(
             [1_000, 500].map(|min_ms| Duration::from_millis(min_ms + random.below(2_000)));
         tokio::select! {
             () = sleep(pause) => {}
-            // A short command would be over before the pause is.
+            // The application's first use of the cluster ends the pause early, because a short
+            // command would otherwise finish before any fault.
             () = tracker.wait_for_first_use(), if !is_in_use => is_in_use = true,
             failed = nodes.watch() => return failed,
         }

@@ -1,5 +1,7 @@
-//! The part of `--chaos` that runs inside a node. It drops some responses, and reports the
-//! redirections and assignments that the application receives.
+//! The part of `purlin dev --chaos` that runs inside a node. It drops some responses, and reports
+//! the redirections and assignments that the application under test receives. A redirection is an
+//! error that says that a leader or coordinator has moved. A `slot` is an API's index in
+//! `DROPPABLE_APIS`.
 
 use super::CLIENT_ID;
 use super::fault_tracker::{Event, Member};
@@ -46,6 +48,7 @@ const DROPPABLE_APIS: [ApiKey; 7] = [
 /// The shortest time between two lost responses of one API on one node. Clients back off from a
 /// node that drops them more often.
 const PAUSE_MS_MIN: u64 = 5_000;
+/// The upper bound of the random time that is added to `PAUSE_MS_MIN`.
 const PAUSE_MS_SPREAD: u64 = 10_000;
 
 const INTERNAL_CLIENT_IDS: [&str; 2] = [CLIENT_ID, "purlin-console"];
@@ -112,6 +115,7 @@ impl Tap for NodeTap {
 struct ClientConnection {
     tap: Arc<NodeTap>,
     shutdown: Shutdown,
+    /// Whether this connection has been reported as one of the application's.
     is_counted: AtomicBool,
 }
 
