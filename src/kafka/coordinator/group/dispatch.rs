@@ -1,4 +1,5 @@
-//! Requests that go to whichever protocol a group has.
+//! Routes JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DeleteGroups to the handler for the
+//! group's type.
 //!
 //! A member of the classic protocol may be in a classic group or in a consumer group, and a group
 //! of any kind can be deleted.
@@ -149,7 +150,9 @@ impl Groups {
 
     fn try_delete(&mut self, step: &mut Step<'_>, name: &Str) -> Result<(), ErrorCode> {
         let is_empty = match self.table.groups.get(name) {
-            // It has become a share group since the caller checked. A retry deletes its state too.
+            // The group has become a share group since the caller checked its type. The client is
+            // made to retry, because the deletion of a share group must also delete its share
+            // state.
             Some(Group::Share(_)) => return Err(ErrorCode::CoordinatorLoadInProgress),
             Some(group) => group.is_empty_and_convertible(),
             None => return Err(ErrorCode::GroupIdNotFound),
@@ -157,7 +160,8 @@ impl Groups {
         if !is_empty {
             return Err(ErrorCode::NonEmptyGroup);
         }
-        // If the offsets do not fit one step, the client retries, which deletes the rest.
+        // One request writes a bounded number of tombstones. If offsets remain, the client gets a
+        // retriable error, and its retry deletes more of them.
         if !self.table.delete_group_offsets(step, name) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }

@@ -1,9 +1,11 @@
-//! Hands a group over from a mirror's source cluster, where its members joined.
+//! Hands a group over to this cluster when its clients are switched here from the cluster that this
+//! one mirrors (the source), where they joined the group.
 //!
 //! Those members fetch here before they learn that they are unknown. If they were fenced, their
 //! last commit would fail, and records would be handled twice. So they are asked to revoke their
-//! partitions, and nobody joins until they have. A member that has yet to revoke, and the owner of
-//! a partition that nobody has named, are awaited for a session timeout, like any silent member.
+//! partitions, and nobody joins until they have. The handover waits for up to a session timeout
+//! while a known member has yet to revoke, or while a partition has an unknown owner because no
+//! member has reported it as its own.
 
 use super::api::{Request, Response};
 use super::offsets::Offsets;
@@ -29,10 +31,12 @@ const IDLE_TIMEOUT_MS: i64 = 5_000;
 const PROLONGED_MS_MAX: i64 = 30_000;
 /// A new coordinator resumes a handover whose last commit is younger than this.
 pub(super) const RECENT_MS: i64 = 60_000;
-/// An ended handover is remembered, so that a stuck member cannot keep the others out.
+/// How long after its start a handover is remembered. The group gets no second handover in that
+/// time, so that a stuck member of the source cannot keep new members from joining.
 const RETENTION_MS: i64 = 300_000;
 /// The most members that a handover tracks. Others are awaited only while they send requests.
 const MEMBERS_MAX: usize = 1_000;
+/// The heartbeat interval that members of the source are given during a handover.
 const HEARTBEAT_MS: i32 = 500;
 const COOPERATIVE: &str = "cooperative-sticky";
 
@@ -41,7 +45,8 @@ const COOPERATIVE: &str = "cooperative-sticky";
 pub(super) enum Origin {
     /// Committed in this cluster, or copied for a topic that is still mirrored.
     Local,
-    /// Copied or handed over for a topic that was promoted or failed over.
+    /// Copied from the source or committed in a handover, for a topic that is no longer mirrored
+    /// because it was promoted or failed over.
     CutOver,
     /// Committed recently in a handover, which a change of coordinator may have interrupted.
     Handover,
@@ -51,7 +56,10 @@ pub(super) enum Origin {
 #[derive(Debug)]
 struct Handover {
     started_ms: i64,
+    /// The handover stays open at least until this time, which the source's members push back with
+    /// their requests.
     idle_at_ms: i64,
+    /// When the handover stops waiting for silent members and unclaimed partitions.
     expires_at_ms: i64,
     /// The partitions that no member from the source has reported as its own yet.
     unclaimed: BTreeSet<PartitionId>,
@@ -76,6 +84,8 @@ impl Handover {
         }
     }
 
+    /// Prolongs the handover for a request from a member of the source, and removes the partitions
+    /// that the request names from `unclaimed`.
     fn record_source_request(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
         let latest_ms =
             (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + IDLE_TIMEOUT_MS);
@@ -127,7 +137,8 @@ fn owns_nothing(request: &ConsumerGroupHeartbeatRequest) -> bool {
 }
 
 impl Groups {
-    /// Whether the members of a mirror's source may commit.
+    /// Whether the group has an open handover and no members of its own, so that members of the
+    /// source may commit.
     pub(super) fn is_handed_over(&self, step: &Step<'_>, group: &Str) -> bool {
         self.handovers.0.get(group).is_some_and(|handover| handover.is_open(step.now.monotonic_ms))
             && self.table.groups.get(group).is_some_and(Group::is_empty_and_convertible)
@@ -141,7 +152,8 @@ impl Handovers {
         }
     }
 
-    /// Responds for a group without members during its handover. `None` lets the request through.
+    /// Starts or continues the handover of a group that has no members here, and answers the
+    /// request in the group's place. Returns `None` if the request is to be handled as usual.
     pub(super) fn intercept(
         &mut self,
         step: &Step<'_>,
@@ -262,8 +274,9 @@ impl Handovers {
             }
             Request::SyncGroup(_) | Request::OffsetCommit(_) => return None,
             Request::JoinGroup(join) => {
-                // After COORDINATOR_LOAD_IN_PROGRESS, kafkajs would stop joining, and go on reading
-                // its old partitions. Its first commit after the handover would then be refused.
+                // A new member must wait, and gets NOT_COORDINATOR so that it retries. After
+                // COORDINATOR_LOAD_IN_PROGRESS, kafkajs would stop joining, and go on reading its
+                // old partitions. Its first commit after the handover would then be refused.
                 super::classic::join_error_response(&join.member_id, ErrorCode::NotCoordinator)
             }
             _ => refuse(ErrorCode::CoordinatorLoadInProgress),

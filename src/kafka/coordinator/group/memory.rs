@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Frees the node that an emptied map keeps, which would be most of an empty group's memory.
+/// Frees an empty map's allocation. A `BTreeMap` keeps its root node after its last entry is
+/// removed, and such nodes would be most of an empty group's memory.
 pub(super) fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
     if map.is_empty() {
         map.clear();

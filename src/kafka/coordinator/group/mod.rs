@@ -9,8 +9,10 @@
 //! failover.
 //!
 //! Invariants:
-//! - A record is replayed from the bytes that are written, never from what they were made of.
-//! - Every step is bounded, in records, in bytes and in work ([`crate::limits`]).
+//! - A new record is applied by decoding the bytes that are written, never from the value that was
+//!   encoded.
+//! - Every step (one call of those three functions) is bounded, in records, in bytes and in work
+//!   ([`crate::limits`]).
 //! - A response is sent only after the records that it depends on are committed. The runtime holds
 //!   it back until then.
 //!
@@ -86,6 +88,7 @@ pub struct Groups {
     config: Arc<GroupConfig>,
     table: GroupTable,
     timers: Timers,
+    /// The groups whose members are moving here from a cluster that this one mirrors.
     handovers: handover::Handovers,
 }
 
@@ -118,6 +121,7 @@ impl Groups {
         })
     }
 
+    /// The number of groups and the bytes of their names, which estimate the size of a listing.
     pub(super) fn names_size(&self) -> Size {
         self.table
             .groups
@@ -126,7 +130,9 @@ impl Groups {
             .sum()
     }
 
-    /// Estimates the bytes that a request adds. Returns `None` if they are too few to count.
+    /// Estimates the memory that a request would add to the shard, for the decision whether to
+    /// admit the request. Returns `None` if the group exists and the addition is too small to
+    /// count.
     pub(super) fn growth(
         &self,
         group: &str,
@@ -136,6 +142,7 @@ impl Groups {
     ) -> Option<usize> {
         /// Members are transient, so new ones count only once the shard's members exceed this.
         const UNCOUNTED_MEMBERS_BYTES: usize = 256 * 1024;
+        /// An update of a classic group counts only beyond twice the group's size plus this much.
         const UNCOUNTED_UPDATE_BYTES: usize = 16 * 1024;
         let has_members =
             self.table.groups.get(group).is_some_and(|group| !group.is_empty_and_convertible());
@@ -171,7 +178,7 @@ impl Groups {
         (bytes > 0 || !self.table.groups.contains_key(group)).then_some(bytes + group.len())
     }
 
-    /// Whether the shard is nearly full.
+    /// Whether the shard's groups, members or offsets exceed three quarters of their limit.
     pub(super) fn is_nearly_full(&self) -> bool {
         use crate::limits::{
             GROUP_OFFSETS_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,

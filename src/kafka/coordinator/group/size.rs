@@ -1,4 +1,5 @@
-//! The size of a description, which is known before the description is built.
+//! Estimates of how large a response that describes or lists groups or offsets will be, made before
+//! the response is built.
 
 /// The estimated size of a response that describes or lists something.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

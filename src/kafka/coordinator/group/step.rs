@@ -1,4 +1,5 @@
-//! One step of a shard's state machine: its inputs, and the records and responses that it produces.
+//! One step of the group coordinator's state machine, such as handling a request or the due timers:
+//! its inputs, and the records and responses that it produces.
 
 use super::api::Response;
 use super::record::EncodedRecord;
@@ -9,7 +10,8 @@ use crate::machine::{Now, Ticket, Topics};
 #[derive(Debug, Default)]
 #[must_use]
 pub struct Effects {
-    /// The records, which must be written atomically, as one batch. They are replayed already.
+    /// The records, which must be written atomically, as one batch. They have already been applied
+    /// to the state in memory.
     pub records: Vec<EncodedRecord>,
     /// The responses, which are sent once the records, and all before them, are committed.
     pub responses: Vec<(Ticket, Response)>,
@@ -39,12 +41,13 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Responds to a call: this one, or one that has waited.
+    /// Queues the response to the request that `ticket` identifies: the current request, or an
+    /// earlier one that has been waiting.
     pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
         self.effects.responses.push((ticket, response));
     }
 
-    /// Adds a record, after it was replayed.
+    /// Queues a record for writing. The caller applies it to the state in memory.
     pub(super) fn record(&mut self, record: EncodedRecord) {
         self.bytes += record.key.len() + record.value.as_ref().map_or(0, bytes::Bytes::len);
         self.effects.records.push(record);

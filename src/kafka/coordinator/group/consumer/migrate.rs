@@ -4,8 +4,8 @@
 //! Invariants:
 //! - A member keeps every partition that it may own: its last assignment, and those that it
 //!   reported when it last joined.
-//! - Epochs continue from generations and the reverse, even in an empty group, so that a late
-//!   commit of a removed member cannot pass for one of its successor.
+//! - The group epoch continues from the classic generation, and the reverse, even in an empty
+//!   group. Otherwise a late commit of a removed member could pass for a current member's commit.
 
 use super::ConsumerGroups;
 use super::classic::{to_assignment, to_partitions};
@@ -125,7 +125,8 @@ impl ConsumerGroups<'_> {
         }
         let value = Some(TargetValue { epoch: generation, ..Default::default() });
         self.table.write(step, &Record::Target { group: name.clone(), value });
-        // The joining member that caused the conversion raises the epoch, which reassigns all.
+        // The epoch is not raised here. The member whose join caused the conversion raises it,
+        // which leads to a new target assignment for all members.
         self.write_epoch(step, name, generation, 0);
     }
 
@@ -182,7 +183,8 @@ impl ConsumerGroups<'_> {
     }
 }
 
-/// Only a custom assignor, such as that of Kafka Streams, puts data into an assignment.
+/// Whether the member's assignment carries user data, which a consumer group cannot store. Only a
+/// custom assignor, such as that of Kafka Streams, adds such data.
 fn has_user_data(member: &ClassicMember) -> bool {
     let assignment = Assignment::parse(&member.assignment);
     assignment
@@ -247,7 +249,8 @@ fn to_metadata(member: &ClassicMember, subscription: Subscription) -> MemberValu
     }
 }
 
-/// The group as a classic one, less any leaving member. `None` if the members share no protocol.
+/// Builds the record of the group as a classic group, leaving out the member `without`. Returns
+/// `None` if the remaining members share no protocol.
 fn to_classic(
     group: &ConsumerGroup,
     without: Option<&Str>,

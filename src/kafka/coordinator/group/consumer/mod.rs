@@ -51,7 +51,8 @@ use super::classic::ClassicGroups;
 use super::table::GroupTable;
 use super::timers::Timers;
 
-/// Handles the requests of consumer groups. It borrows a shard's state for one step.
+/// Handles the requests of consumer groups. It borrows the state of a shard (one partition of
+/// `__consumer_offsets`) for one step, such as the handling of one request.
 pub(super) struct ConsumerGroups<'a> {
     config: &'a GroupConfig,
     table: &'a mut GroupTable,
@@ -67,7 +68,8 @@ impl<'a> ConsumerGroups<'a> {
         Self { config, table, timers }
     }
 
-    /// A group may turn classic within a step, and then follows the classic rules.
+    /// Lends the same state to the handler of classic groups, for a group that has just been
+    /// converted to the classic protocol.
     fn classic(&mut self) -> ClassicGroups<'_> {
         ClassicGroups::new(self.config, self.table, self.timers)
     }

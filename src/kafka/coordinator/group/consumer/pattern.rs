@@ -1,4 +1,5 @@
-//! One pattern of topics: RE2's syntax, matched against the whole name.
+//! The regular expression with which a consumer subscribes to topics (KIP-848). It has RE2's
+//! syntax, and must match the whole topic name.
 //!
 //! Invariant: matching takes time in proportion to the name and the compiled pattern, both bounded.
 //!
@@ -10,13 +11,13 @@ use regex_automata::nfa::thompson::{Config as NfaConfig, NFA, WhichCaptures};
 use regex_automata::util::syntax::Config as SyntaxConfig;
 use regex_automata::{Anchored, Input, MatchKind};
 
-/// Bytes of the text of a pattern.
+/// The longest text of a pattern, in bytes.
 const GROUP_PATTERN_BYTES_MAX: usize = 8 * 1024;
 /// Bytes that a pattern may take once it is compiled; bounds the work for one letter of a name.
 /// A class with RE2's largest count, such as `[a-zA-Z0-9._-]{1,1000}`, takes about 140 KiB.
 const GROUP_PATTERN_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
-/// Bytes of transitions that are kept while a pattern is matched.
+/// The size of the cache in which the lazy DFA stores the transitions that it has computed.
 const CACHE_BYTES: usize = 64 * 1024;
 
 /// A compiled pattern.
@@ -56,7 +57,7 @@ impl Pattern {
         longest_match.is_ok_and(|end| end.is_some_and(|end| end.offset() == name.len()))
     }
 
-    /// The most work that one byte of a name can cost, in states.
+    /// The most work that matching one byte of a name can cost, as the number of NFA states.
     pub fn work_per_byte(&self) -> usize {
         self.dfa.get_nfa().states().len()
     }

@@ -1,4 +1,5 @@
-//! Resolves a group's subscription patterns to topic names, in steps of bounded work.
+//! Resolves the regular expressions (patterns) that a consumer group's members subscribe with to
+//! topic names. A scan matches the patterns against all topic names, in steps of bounded work.
 
 use super::ConsumerGroups;
 use super::scan::{Scan, Search};
@@ -18,7 +19,7 @@ const GROUP_PATTERN_PAUSE_MS: i64 = 10;
 const GROUP_PATTERN_DELAY_MS: i64 = 500;
 
 impl ConsumerGroup {
-    /// The patterns that members have.
+    /// The distinct patterns that the members subscribe with.
     pub(super) fn subscribed_patterns(&self) -> BTreeSet<Str> {
         self.members.values().filter_map(|member| member.metadata.pattern.clone()).collect_tree()
     }
@@ -133,8 +134,9 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Applies the caller's ACLs to its pattern, unless another member's apply already. If the ACLs
-    /// in force change, the pattern is matched again.
+    /// Limits the pattern of member `id` to the topics that the sender of the current request may
+    /// describe (`step.viewer`). Does nothing if the ACLs of another member with the same pattern
+    /// limit it already. If the limit changes, the pattern is matched again.
     pub(super) fn update_viewer(&mut self, step: &Step<'_>, name: &Str, id: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         let members = &group.members;

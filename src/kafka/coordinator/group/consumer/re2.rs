@@ -1,4 +1,5 @@
-//! Translates RE2's syntax, as Kafka's RE2/J reads it, into that of our engine.
+//! Translates RE2's syntax, as Kafka's RE2/J reads it, into that of the `regex-automata` crate
+//! ("the engine"), which matches subscription patterns against topic names.
 //!
 //! Groups and operators are alike in both, and are left for the engine to check. Escapes, classes
 //! and braces differ, so they are parsed here. A class keeps only its ASCII members.
@@ -6,7 +7,8 @@
 /// A class without members.
 const EMPTY_CLASS: &str = r"[^\x00-\xFF]";
 
-/// `None` if an escape or a class is not valid.
+/// Translates an RE2 pattern into the engine's syntax. Returns `None` if an escape or a character
+/// class is not valid.
 pub(super) fn to_rust(pattern: &str) -> Option<String> {
     let mut translator = Translator { rest: pattern, rust: String::with_capacity(pattern.len()) };
     while !translator.rest.is_empty() {
@@ -16,11 +18,14 @@ pub(super) fn to_rust(pattern: &str) -> Option<String> {
 }
 
 struct Translator<'a> {
+    /// The part of the RE2 pattern that has yet to be read.
     rest: &'a str,
+    /// The translation so far.
     rust: String,
 }
 
 impl<'a> Translator<'a> {
+    /// Consumes `prefix` if the input starts with it, and returns whether it did.
     fn skip(&mut self, prefix: &str) -> bool {
         let rest = self.rest.strip_prefix(prefix);
         self.rest = rest.unwrap_or(self.rest);
@@ -46,6 +51,7 @@ impl<'a> Translator<'a> {
         Some(ch)
     }
 
+    /// Moves the next `bytes` bytes of the input to the translation unchanged.
     fn copy(&mut self, bytes: usize) -> Option<()> {
         let text = self.take(bytes)?;
         self.rust.push_str(text);
@@ -60,6 +66,7 @@ impl<'a> Translator<'a> {
         }
     }
 
+    /// Translates the next character, escape or character class.
     fn token(&mut self) -> Option<()> {
         match self.rest.as_bytes() {
             [b'\\', b'p' | b'P', ..] => self.unicode_class()?,
@@ -102,7 +109,8 @@ impl<'a> Translator<'a> {
         }
         let octal_digits =
             self.rest.bytes().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
-        // Any other single digit would be a back reference.
+        // An octal escape starts with 0 or has several digits. A single digit other than 0 would be
+        // a back reference, which is rejected below.
         if octal_digits > 1 || self.rest.starts_with('0') {
             return character(self.take(octal_digits)?, 8);
         }
@@ -120,9 +128,10 @@ impl<'a> Translator<'a> {
 
     fn class(&mut self) -> Option<()> {
         self.copy(if self.rest.starts_with("[^") { 2 } else { 1 })?;
-        // The engine needs a member, also if all of RE2's are left out.
+        // Non-ASCII members are dropped, and the engine rejects `[]`, so every class starts with a
+        // nested class that matches nothing.
         self.rust.push_str(EMPTY_CLASS);
-        // A bracket right at the beginning is a member.
+        // The first member is read before looking for the end, because a `]` there is a literal.
         self.member()?;
         while !self.rest.starts_with(']') {
             self.member()?;
@@ -130,6 +139,7 @@ impl<'a> Translator<'a> {
         self.copy(1)
     }
 
+    /// Translates one item of a character class: a named class, a range or a character.
     fn member(&mut self) -> Option<()> {
         match self.rest.as_bytes() {
             [b'[', b':', ..] if self.rest.contains(":]") => self.copy(self.rest.find(":]")? + 2),
@@ -180,8 +190,8 @@ fn is_repetition_count(text: &str) -> bool {
     rest.starts_with('}') && is_number(least) && (most.is_empty() || is_number(most))
 }
 
-/// The text after `(?P<name>` or `(?<name>`. The engine would refuse a name that begins with a
-/// digit.
+/// If `text` starts with `(?P<name>` or `(?<name>`, returns what follows. Group names are dropped,
+/// because the engine would refuse a name that begins with a digit.
 fn after_group_name(text: &str) -> Option<&str> {
     let named = text.strip_prefix("(?P<").or_else(|| text.strip_prefix("(?<"))?;
     let rest = named.trim_start_matches(|ch: char| ch.is_ascii_alphanumeric() || ch == '_');

@@ -1,4 +1,4 @@
-//! Brings one member towards its target, step by step (KIP-848).
+//! Moves one member of a consumer group towards its target assignment, step by step (KIP-848).
 //!
 //! Invariant: a partition is given to a member only when no other member may still have it.
 
@@ -12,7 +12,8 @@ use purlin_base::types::mutant::Mutant;
 ///
 /// `owned` is what the member reports to own. `None` means unchanged, so it has revoked nothing.
 /// `is_held` says whether another member may own a partition. Returns `None` if a newer release
-/// left the member in an unknown state, until it reports that it owns nothing.
+/// stored a member state that this release does not know, unless the member reports that it owns
+/// nothing.
 pub(super) fn reconcile(
     current: &CurrentAssignment,
     target_epoch: i32,

@@ -1,4 +1,5 @@
-//! Finds consumer groups in the table, and applies their records to it.
+//! Applies the records of consumer groups (KIP-848) in `__consumer_offsets` to the in-memory table
+//! of groups, and looks such groups up in it.
 
 use super::member::{CurrentAssignment, Member};
 use super::partitions::from_record;
@@ -20,7 +21,7 @@ impl GroupTable {
         }
     }
 
-    /// A member of a group in which the broker assigns.
+    /// Looks up a member, if its group is a consumer group.
     pub(super) fn consumer_member(&self, group: &str, member: &str) -> Option<&Member> {
         match self.groups.get(group) {
             Some(Group::Consumer(group)) => group.members.get(member),
@@ -29,7 +30,8 @@ impl GroupTable {
     }
 
     /// Finds the consumer group of a record. A record with a value creates the group, and a
-    /// tombstone does not. A group of another kind was removed earlier, or held only offsets.
+    /// tombstone does not. The new group replaces any group of another kind with that name, which
+    /// can only be one that was removed earlier or that held nothing but offsets.
     fn replayed_group(&mut self, group: &Str, has_value: bool) -> Option<&mut ConsumerGroup> {
         if has_value && !matches!(self.groups.get(group), Some(Group::Consumer(_))) {
             self.replay_classic_group(group.clone(), None);
@@ -75,7 +77,7 @@ impl GroupTable {
         }
     }
 
-    /// Applies a record of a target's epoch.
+    /// Applies the record that says for which group epoch the target assignment was computed.
     pub(in crate::group) fn replay_target(&mut self, group: Str, value: Option<TargetValue>) {
         if let Some(group) = self.replayed_group(&group, value.is_some()) {
             let value = value.unwrap_or_default();
@@ -108,7 +110,7 @@ impl GroupTable {
         }
     }
 
-    /// Applies a record of a pattern.
+    /// Applies the record that lists the topics which a subscribed regular expression matches.
     pub(in crate::group) fn replay_pattern(
         &mut self,
         group: Str,

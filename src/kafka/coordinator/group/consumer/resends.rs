@@ -1,4 +1,5 @@
-//! Repeats a member's assignment until the member reports that it has it.
+//! Repeats a member's assignment in ConsumerGroupHeartbeat responses until the member confirms it,
+//! by listing exactly those partitions in a heartbeat.
 //!
 //! The protocol expects a full heartbeat after a lost response. But librdkafka sends a heartbeat
 //! that timed out again as it was, also to a new coordinator, and would then never learn of the
@@ -13,14 +14,17 @@ use std::collections::BTreeMap;
 pub(super) enum AssignmentReport {
     /// The member reports exactly its current assignment.
     Confirmed,
-    /// The response has the assignment anyway, and the member has yet to report it.
+    /// The response to this heartbeat already carries the assignment, which the member has yet to
+    /// confirm.
     Sent,
+    /// The heartbeat does not confirm the assignment, and its response does not carry it so far.
     None,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum AssignmentStatus {
     Confirmed,
+    /// The member's confirmation has been awaited since this time, in milliseconds.
     AwaitedSince(i64),
 }
 

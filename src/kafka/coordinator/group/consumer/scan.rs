@@ -1,4 +1,5 @@
-//! Matches patterns against the names of all topics, with bounded work in each step.
+//! Matches the regular expressions (patterns) that a consumer group subscribes with against the
+//! names of all topics. The work is split into bounded steps, so that other requests can run.
 
 use super::Viewer;
 use super::pattern::Pattern;
@@ -32,6 +33,7 @@ pub(super) struct Scan {
 #[derive(Debug)]
 pub(super) struct Search {
     pub(super) text: Str,
+    /// Limits the matches to the topics that a subscribing member's ACLs let it describe.
     viewer: Option<Viewer>,
     pub(super) topics: Vec<Str>,
 }
@@ -56,7 +58,8 @@ impl Scan {
             let (pattern, after) = self.interrupted.take().unzip();
             let Some(mut pattern) = pattern.or_else(|| Pattern::new(&search.text).map(Box::new))
             else {
-                // A newer release may have accepted a pattern that this one cannot compile.
+                // A pattern that does not compile matches no topics. A newer release may have
+                // accepted and stored a pattern that this release cannot compile.
                 self.completed += 1;
                 continue;
             };

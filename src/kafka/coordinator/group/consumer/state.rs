@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - Only replayed records change what is stored.
-//! - Records of one group may come in any order that compaction leaves: each is kept for itself,
-//!   and what follows from several is counted anew with each.
+//! - Records of one group may come in any order that compaction leaves: each record is stored
+//!   independently of the others, and updates the derived indexes as it is applied.
 
 use super::member::{CurrentAssignment, Member, State, metadata_bytes};
 use super::partitions::Partitions;
@@ -31,7 +31,7 @@ pub(in crate::group) struct ConsumerGroup {
     pub(super) target_time: TimestampMs,
     /// The members, by id.
     pub(super) members: BTreeMap<Str, Member>,
-    /// The topics that each pattern matches.
+    /// The topics that each subscribed regular expression (pattern) matches.
     pub(super) patterns: BTreeMap<Str, record::PatternValue>,
 
     // The following fields are derived from those above.
@@ -48,10 +48,11 @@ pub(in crate::group) struct ConsumerGroup {
     // The following fields are not stored.
     /// Whether topics may have changed since the hash was made.
     pub(super) is_stale: bool,
-    /// The scan for the group's patterns that is in progress.
+    /// The unfinished matching of the group's patterns against all topic names, if any.
     pub(super) scan: Option<Scan>,
     /// For each pattern that ACLs limit: the member whose rights apply, and those rights.
     pub(super) viewers: BTreeMap<Str, (Str, super::Viewer)>,
+    /// Tracks which members have yet to report their assignments, so that those are sent again.
     pub(super) resends: AssignmentResends,
 }
 
@@ -95,7 +96,8 @@ impl ConsumerGroup {
         Size { rows: self.members.len() + 2 * self.holders.len(), bytes: self.bytes }
     }
 
-    /// Members of the new protocol need version 9 of OffsetCommit, which knows their errors.
+    /// Refuses an OffsetCommit below version 9 from a member of the KIP-848 protocol, because older
+    /// versions lack that protocol's error codes.
     pub(in crate::group) fn check_commit_version(
         &self,
         version: i16,
@@ -170,7 +172,7 @@ impl ConsumerGroup {
         self.holders.contains_key(partition)
     }
 
-    /// Whether a member other than this one may have the partition.
+    /// Whether a member other than the one with `assignment` may own the partition.
     pub(super) fn is_held_by_other(
         &self,
         partition: &PartitionId,
@@ -181,7 +183,7 @@ impl ConsumerGroup {
         self.holders.get(partition).is_some_and(|holders| *holders > u32::from(is_held_by_member))
     }
 
-    /// Names of the topics that members name, without those of patterns.
+    /// The topics that members subscribe to by name, rather than by pattern.
     pub(super) fn named_topics(&self) -> impl Iterator<Item = &Str> {
         self.topics.keys()
     }
@@ -228,6 +230,7 @@ impl ConsumerGroup {
         self.drop_if_gone(id);
     }
 
+    /// Removes a member once its metadata, target and current assignment have all been deleted.
     fn drop_if_gone(&mut self, id: &Str) {
         if self.members.get(id).is_some_and(Member::is_gone) {
             self.members.remove(id);

@@ -1,4 +1,5 @@
-//! The target assignment: made anew whenever the group epoch is ahead of it.
+//! Computes a consumer group's target assignment (KIP-848): the partitions that each member should
+//! end up with. It is computed again whenever the group epoch is ahead of the target's epoch.
 
 use super::ConsumerGroups;
 use super::assignor::{AssignmentInput, AssignorMember, range, uniform};
@@ -47,8 +48,8 @@ impl ConsumerGroup {
             let assignors = self.members.values().map(|member| member.metadata.assignor.as_deref());
             assignors.filter(|assignor| *assignor == Some(name)).count()
         };
-        // The order is reversed because `max_by_key` takes the last of a tie, and the first is the
-        // default.
+        // A tie goes to the assignor that is configured first. The list is reversed because
+        // `max_by_key` returns the last of equal elements.
         let names = config.consumer_assignors.iter().rev();
         names.max_by_key(|name| votes(name)).map_or("uniform", String::as_str)
     }
@@ -69,7 +70,8 @@ impl ConsumerGroup {
                 metadata.topics.iter().chain(of_pattern).filter_map(topic_index).collect_tree();
             wanted.into_iter().collect::<Vec<_>>()
         };
-        // Most members have identical subscriptions, so each distinct one is resolved once.
+        // Most members have identical subscriptions, so each distinct one is resolved once, to a
+        // class: a numbered set of topics that all members with those topics share.
         let mut class_by_subscription: BTreeMap<(&[Str], Option<&Str>), usize> = BTreeMap::new();
         let mut classes: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         let no_partitions = Partitions::new();

@@ -1,4 +1,5 @@
-//! Limits a pattern to the topics that one of its members may describe, as Kafka does.
+//! Limits a consumer group's subscription by regular expression to the topics that one of the
+//! subscribing members may describe, as Kafka does. A `Viewer` holds that member's rights.
 //!
 //! Viewers are not stored. After a failover, the next heartbeats supply them again.
 

@@ -1,8 +1,8 @@
 //! Which commits a member of a consumer group or a streams group may make (KIP-1251).
 //!
-//! A heartbeat raises the member's epoch while its commits are in flight, so an older epoch is
-//! valid for partitions that the member has held since. The epoch cannot tell such a commit from
-//! one that the network has delayed, so two more rules protect the offsets:
+//! A heartbeat raises the member's epoch while its commits are in flight, so a commit with an older
+//! epoch is valid for partitions that the member has owned ever since that epoch. The epoch cannot
+//! tell such a commit from one that the network has delayed, so two more rules protect the offsets:
 //!
 //! - Only the current epoch moves an offset back.
 //! - After such a rewind, the partition counts as held since that epoch, which refuses older
@@ -16,7 +16,8 @@ use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
 use purlin_base::types::PartitionIndex;
 use std::cmp::Ordering;
 
-/// A commit's epoch, and those of its partitions that exist.
+/// What an offset commit is checked by: the member epoch that it carries, and the partitions that
+/// it names, except for those that do not exist.
 #[derive(Debug)]
 pub(in crate::group) struct CommitClaim<'a> {
     epoch: i32,
@@ -24,6 +25,7 @@ pub(in crate::group) struct CommitClaim<'a> {
     rows: Vec<Row<'a>>,
 }
 
+/// One partition of the commit.
 #[derive(Debug)]
 struct Row<'a> {
     topic: &'a Topic,
@@ -78,12 +80,13 @@ impl<'a> CommitClaim<'a> {
         let mut rows = self.rows.iter();
         match self.epoch.cmp(&member_epoch) {
             Ordering::Greater => false,
-            // A member keeps its epoch through a series of revocations, so the partitions that it
-            // gave up first can have a new owner already.
+            // A revoking member may rewind only partitions that it still holds. It keeps its epoch
+            // through a series of revocations, so those that it gave up first can have a new owner.
             Ordering::Equal => {
                 !is_revoking || rows.all(|row| !row.is_rewind || since(row).is_some())
             }
-            // The transaction fences its own late requests, and its producer may keep an old epoch.
+            // With an older epoch, only a transactional commit may rewind. A transaction fences its
+            // own late requests, and its producer may still use an old member epoch.
             Ordering::Less => rows.all(|row| {
                 (self.is_transactional || !row.is_rewind)
                     && since(row).is_some_and(|since| since <= self.epoch)

@@ -1,4 +1,5 @@
-//! OffsetCommit and TxnOffsetCommit.
+//! Handles OffsetCommit and TxnOffsetCommit: checks the sender against its group, and writes a
+//! record for each partition's offset.
 
 use super::mirrored::capped_source_offset;
 use super::recreated::Committer;
@@ -110,7 +111,8 @@ impl Groups {
     }
 
     /// Checks that the caller may commit to this group. If so, it refreshes a classic member's
-    /// session, or records another member's rewinds.
+    /// session, or, in a consumer or streams group, records which offsets the commit moves back, so
+    /// that delayed commits of older epochs cannot undo that.
     fn check_commit(
         &mut self,
         step: &mut Step<'_>,
@@ -182,7 +184,8 @@ impl Groups {
             None => Err(ErrorCode::GroupIdNotFound),
         };
         match checked {
-            // The member and its generation are valid, and a producer cannot rejoin.
+            // The commit is accepted during a rebalance, because the member and its generation are
+            // valid, and a producer could not react to the error by rejoining.
             Err(ErrorCode::RebalanceInProgress) => Ok(()),
             Err(ErrorCode::StaleMemberEpoch | ErrorCode::GroupIdNotFound)
                 if version < TXN_BY_ID_FROM =>
@@ -241,7 +244,8 @@ impl Groups {
                 }
                 return commit.committer.refusal();
             }
-            // A consumer that fetched this epoch would conclude that the whole log was truncated.
+            // The leader epoch is dropped, because it predates the topic's first epoch. A consumer
+            // that fetched it with the offset would conclude that the whole log was truncated.
             value.leader_epoch = LeaderEpoch::NONE;
         }
         if let Some(old) = self.table.offsets.store.get(&key.group, &key.topic, partition)
@@ -253,8 +257,9 @@ impl Groups {
                 &mut value,
             );
         }
-        // The group resumes where the mirror's copy ended, and a member that has read beyond that
-        // must rejoin.
+        // The offset was lowered above if the member had read further in the source cluster than
+        // the mirror had copied (the fork). The lower offset is stored, and the member gets
+        // UNKNOWN_MEMBER_ID, so that it rejoins and resumes from there.
         let is_beyond_fork = value.offset != row.committed_offset;
         let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
         match commit.transaction {
@@ -274,7 +279,8 @@ struct Commit {
     committer: Committer,
     expire_time: TimestampMs,
     transaction: Option<ProducerId>,
-    /// Whether the commit comes from a member that arrives from a mirror's source.
+    /// Whether the sender is unknown here because it joined the group in the cluster that this one
+    /// mirrored (the source), and has since been switched to this cluster.
     is_from_source_member: bool,
 }
 

@@ -72,7 +72,8 @@ impl GroupTable {
         self.groups.get(group).is_some_and(|group| group.is_subscribed(topic))
     }
 
-    /// Writes tombstones for a deleted group's offsets. Returns false if some need another step.
+    /// Writes tombstones for a deleted group's offsets. Returns false if offsets remain, because
+    /// the step has reached its limit on the bytes that it may write.
     pub(in crate::group) fn delete_group_offsets(
         &mut self,
         step: &mut Step<'_>,
@@ -85,7 +86,7 @@ impl GroupTable {
         self.offsets.first_offset(group).is_none()
     }
 
-    /// Writes a tombstone for one offset, if it is committed or pending.
+    /// Writes a tombstone for one offset, if it is committed, or pending in an open transaction.
     pub(super) fn delete_offset(
         &mut self,
         step: &mut Step<'_>,

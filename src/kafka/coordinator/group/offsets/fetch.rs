@@ -1,4 +1,5 @@
-//! Reads offsets: OffsetFetch for one group, and those of a whole shard for exports and reports.
+//! Reads committed offsets. OffsetFetch reads those of one group. Reports, and the export to the
+//! catalog of tiered storage, read those of a whole shard (partition of `__consumer_offsets`).
 //!
 //! An offset that was never committed is no error: it is -1.
 
@@ -37,8 +38,11 @@ pub struct TopicOffsets {
     pub topic: Str,
     /// [`TopicId::ZERO`] if the records do not say.
     pub topic_id: TopicId,
+    /// Whether the group has members that subscribe to this topic.
     pub has_members: bool,
+    /// The time of the latest commit, not counting offsets that a mirror copied.
     pub committed_at: TimestampMs,
+    /// Each partition, its committed offset, and how many offsets were deleted unread.
     pub partitions: Vec<(PartitionIndex, Offset, UnreadCount)>,
 }
 
@@ -65,7 +69,8 @@ impl Groups {
                 });
             }
             let last = all.last_mut().expect("invariant: pushed with the first partition");
-            // A mirror also renews the offsets of abandoned groups.
+            // Offsets that a mirror copied from another cluster do not count as activity, because
+            // the mirror keeps rewriting them even if the group is abandoned.
             if committed.author() != Author::Mirror {
                 last.committed_at = last.committed_at.max(committed.commit_time);
             }
@@ -181,8 +186,9 @@ impl GroupTable {
 }
 
 impl Offsets {
-    /// Tags each partition with its count of offsets that were deleted unread. The age is left out,
-    /// because only the partition's leader knows it.
+    /// Adds Purlin's tagged field with lag details to each partition: how many offsets were deleted
+    /// before the group read them. The field's `age_ms` stays empty, because only the partition's
+    /// leader knows the age of records.
     fn add_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
         let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
         for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
@@ -289,6 +295,7 @@ impl Default for MetadataBudget {
 }
 
 impl MetadataBudget {
+    /// Builds one partition's result, and deducts its metadata from the budget.
     fn row(
         &mut self,
         partition_index: PartitionIndex,

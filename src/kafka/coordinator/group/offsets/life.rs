@@ -1,7 +1,8 @@
-//! Random lives of a shard's offsets beside a plain map: commits, deletions, topics that come and go,
-//! expiry and failovers. What was acknowledged never goes back, and goes away only for a reason.
+//! A randomized test that compares a shard's committed offsets with a plain map (the model),
+//! through commits, deletions, topic changes, expiry and failovers. An acknowledged offset must
+//! never move back, and may vanish only if it expires, is deleted or loses its topic.
 //!
-//! `PURLIN_TEST_SEED` lives another one.
+//! `PURLIN_TEST_SEED` selects another random run.
 
 use super::tests::{all, commit, send};
 use crate::group::testing::Script;
@@ -20,17 +21,20 @@ const PARTITIONS: i32 = 3;
 const RETENTION_MS: i64 = 10_000;
 const CHECK_MS: i64 = 1_000;
 
-/// What the shard should know: the offset, when it was committed, and when that expires.
+/// The model's entry for one partition: the committed offset, and when it expires.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     offset: i64,
     expires_ms: i64,
-    /// Whether the record has no topic id, because it says when it expires.
+    /// Whether the record lacks a topic id. A commit with its own retention time is stored in an
+    /// old format that has none.
     is_bare: bool,
 }
 
+/// The expected offsets, by index in `GROUPS`, index in `TOPICS` and partition.
 type Model = BTreeMap<(usize, usize, i32), Known>;
 
+/// One random run: the shard under test, and its model.
 struct Life {
     script: Script,
     random: Seeded,
@@ -44,6 +48,7 @@ impl Life {
         self.random.below(end as u64) as usize
     }
 
+    /// Picks a random key of the model.
     fn any_row(&mut self) -> (usize, usize, i32) {
         let group = self.below(GROUPS.len());
         let topic = self.below(TOPICS.len());
@@ -104,7 +109,7 @@ impl Life {
         let request =
             OffsetDeleteRequest { group_id: GROUPS[group].into(), topics, ..Default::default() };
         self.script.call(0, Request::OffsetDelete(request)).expect("an answer");
-        // The group without a name can commit, as ever, but not be managed.
+        // The group with the empty name may commit offsets, but OffsetDelete refuses it.
         if self.exists(topic) && !GROUPS[group].is_empty() {
             self.model.remove(&row);
         }
@@ -118,8 +123,8 @@ impl Life {
             (false, _) => drop(self.script.create_topic(name, PARTITIONS)),
             (true, true) => self.script.delete_topic(name),
             (true, false) => {
-                // An offset that does not say which topic it means could not be told from one of the
-                // new topic.
+                // The topic is created again only if all its offsets have a topic id. An offset
+                // without one could not be told from an offset of the new topic.
                 let of_topic = self.model.iter().filter(|(row, _)| row.1 == topic);
                 let bare = of_topic.clone().any(|(_, known)| known.is_bare);
                 self.script.topics.delete(name);
@@ -132,7 +137,8 @@ impl Life {
         self.model.retain(|row, _| row.1 != topic);
     }
 
-    /// Compares all with the model. An offset that has expired may still be there until the next look.
+    /// Compares the shard's offsets with the model. An expired offset may remain until the shard's
+    /// next expiry check.
     fn check(&mut self) {
         let now_ms = self.now_ms();
         for (group, name) in GROUPS.iter().enumerate() {
@@ -154,7 +160,7 @@ impl Life {
                 assert!(self.model.contains_key(row), "{row:?} was taken back");
             }
         }
-        // What has expired and is gone must not come back.
+        // Offsets that the shard has expired leave the model, so that their return would fail.
         let store = &self.script.groups.table.offsets.store;
         self.model.retain(|(group, topic, partition), _| {
             store.get(GROUPS[*group], TOPICS[*topic], PartitionIndex(*partition)).is_some()
@@ -181,7 +187,7 @@ fn acknowledged_commits_never_regress() {
             life.step();
             life.check();
         }
-        // In the end nobody comes back, and nothing is left: neither offsets nor groups.
+        // After the longest retention without commits, no offsets or groups may be left.
         life.script.advance(2 * RETENTION_MS + 3 * CHECK_MS);
         assert!(
             life.script.groups.table.groups.is_empty(),

@@ -1,4 +1,7 @@
-//! Offsets that a mirror copies. They never replace those that a client committed here.
+//! Stores the committed offsets that a mirror copies from another cluster (the source). Except in
+//! `CopyMode::Override`, they never replace offsets that a client committed here.
+//!
+//! A topic is cut over once it has been promoted or failed over, and so is no longer mirrored.
 
 use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::Step;
@@ -35,8 +38,9 @@ pub enum GroupType {
     Streams,
 }
 
-/// The offset to store for a member that arrives from a mirror's source, capped where the copy
-/// ended. Beyond that fork, the same offsets hold different records here.
+/// The offset to store for a commit by a member that joined its group at the source. It is capped
+/// at the fork, the offset up to which the partition was mirrored, because later offsets hold
+/// different records in the two clusters.
 pub(super) fn capped_source_offset(
     topics: &dyn Topics,
     topic: &Topic,
@@ -47,7 +51,8 @@ pub(super) fn capped_source_offset(
 }
 
 impl super::Offsets {
-    /// The cut-over partitions in which nobody has committed here.
+    /// The partitions of cut-over topics in which the group still has the offset that the mirror
+    /// copied, because nobody has committed here.
     pub(in crate::group) fn unclaimed(
         &self,
         topics: &dyn Topics,
@@ -62,6 +67,8 @@ impl super::Offsets {
             .collect_tree()
     }
 
+    /// Classifies where the group's offsets came from, which decides whether members that joined at
+    /// the source may still finish their work here (a handover).
     pub(in crate::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
         let origins =
             self.store.of_group(group, None).map(|(_, _, commit)| match commit.author() {
@@ -77,8 +84,9 @@ impl super::Offsets {
         origins.max().unwrap_or(Origin::Local)
     }
 
-    /// Whether a member of the source's group may commit this. It must not undo another member's
-    /// progress.
+    /// Whether a member that joined at the source may commit this partition's offset. The topic
+    /// must be cut over, and the commit must neither replace a local client's offset nor move the
+    /// offset back.
     pub(super) fn accepts_source_commit(
         &self,
         topics: &dyn Topics,
@@ -95,6 +103,8 @@ impl super::Offsets {
 }
 
 impl Groups {
+    /// Writes those of the source's offsets for `group` that `mode` allows. `group_type` is the
+    /// group's type at the source, if known.
     pub(crate) fn copy_offsets(
         &mut self,
         now: Now,

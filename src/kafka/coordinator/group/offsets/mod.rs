@@ -8,18 +8,13 @@
 //! - An offset belongs to one topic by id: a topic of the same name that was made later begins
 //!   anew.
 //!
-//! | where | what |
-//! |---|---|
-//! | `store` | the offsets in memory |
-//! | `pending` | offsets of open transactions |
-//! | `commit` | OffsetCommit and TxnOffsetCommit |
-//! | `claim` | the commits that a member's epoch allows |
-//! | `fetch` | OffsetFetch, and all offsets for the catalog of tiered storage |
-//! | `mirrored` | offsets from another cluster |
-//! | `recreated` | commits that are meant for a deleted topic of the same name |
-//! | `unread` | offsets that were deleted before their commit |
-//! | `delete` | OffsetDelete, and the end of a group |
-//! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
+//! | where | what | |---|---| | `store` | the offsets in memory | | `pending` | offsets of open
+//! transactions | | `commit` | OffsetCommit and TxnOffsetCommit | | `claim` | the commits that a
+//! member's epoch allows | | `fetch` | OffsetFetch, and all offsets for the catalog of tiered
+//! storage | | `mirrored` | offsets from another cluster | | `recreated` | commits that are meant
+//! for a deleted topic of the same name | | `unread` | counts of records that were deleted before
+//! the group had read them | | `delete` | OffsetDelete, and the end of a group | | `sweep` |
+//! offsets that expired or whose topic is gone, and groups that have nothing left |
 
 mod claim;
 mod commit;
@@ -53,12 +48,13 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, ProducerId};
 use store::Store;
 
-/// The committed offsets of one shard.
+/// The committed offsets of one shard (a partition of `__consumer_offsets`).
 #[derive(Debug, Default)]
 pub(super) struct Offsets {
     store: Store,
     pending: pending::PendingOffsets,
     sweeps: sweep::Sweeps,
+    /// Groups' last offsets in deleted topics, by which late commits for those are recognised.
     recreated: recreated::DeletedTopicPositions,
 }
 
@@ -67,8 +63,10 @@ impl Offsets {
         self.store.bytes() + self.pending.bytes()
     }
 
-    /// The bytes that a commit adds. Short metadata may vary for free, unless memory is exhausted
-    /// and the group has no members.
+    /// Estimates the memory that committing `rows` would add. Replacing an offset counts only if
+    /// its metadata grows, and beyond `OFFSET_BYTES`. But once memory is exhausted, changing
+    /// metadata that is shared with other offsets counts in full, unless it is short and the group
+    /// has members.
     pub(super) fn growth(
         &self,
         group: &str,

@@ -1,7 +1,8 @@
-//! Offsets of open transactions.
+//! Offsets that TxnOffsetCommit has written, which are pending until their transaction's marker
+//! commits or aborts them.
 //!
 //! Invariant: of the records for one key that take effect, the last in the log wins, whatever the
-//! order of the markers. Compaction keeps the same one.
+//! order of the markers. Log compaction also keeps that last record.
 
 use super::store::OFFSET_BYTES;
 use crate::group::record::{OffsetKey, OffsetValue};

@@ -4,8 +4,9 @@
 //! an offset there also gets offset 0, because after a restart it could otherwise begin at the end.
 //!
 //! Such a commit is recognised by its leader epoch, unless that is 0: some clients send 0 when they
-//! know no epoch, and records that were restored from a tier have it too. So epoch 0 counts as old
-//! only while it continues what a running group had committed in the deleted topic.
+//! know no epoch, and records that were restored from tiered storage have it too. So a commit with
+//! epoch 0 is refused only if its offset is at or beyond the last one that a running group had
+//! committed in the deleted topic.
 
 use super::store::{StoredOffset, may_be_same_topic};
 use super::{OffsetKey, OffsetValue, Offsets};
@@ -19,7 +20,8 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
-/// The refusal of a position in a deleted topic, unless the client needs another to recover.
+/// The error for such a commit. Group members get other codes, which make them recover (see
+/// `Committer::refusal`).
 pub(crate) const DELETED_TOPIC_ERROR: ErrorCode = ErrorCode::FencedLeaderEpoch;
 
 /// How long a member may go on with records of a deleted topic: the default `max.poll.interval.ms`.
@@ -42,7 +44,8 @@ pub(super) enum Committer {
 }
 
 impl Committer {
-    /// Members get the code of a commit that a rebalance has overtaken, which applications expect.
+    /// The error with which this sender's commit for a deleted topic is refused. Members get the
+    /// code that they would get if a rebalance had overtaken the commit, which applications expect.
     pub(super) fn refusal(self) -> ErrorCode {
         match self {
             Self::ClassicMember { .. } => ErrorCode::IllegalGeneration,
@@ -61,7 +64,7 @@ pub(super) struct DeletedTopicPositions(BTreeMap<(Str, Str, PartitionIndex), Las
 struct LastPosition {
     offset: Offset,
     until_ms: i64,
-    /// The last commit that was refused for continuing it.
+    /// The sender and offset of the last commit that was refused for continuing this position.
     refused: Option<(Committer, Offset)>,
 }
 
@@ -119,16 +122,17 @@ impl Offsets {
         key: &OffsetKey,
         value: &OffsetValue,
     ) -> bool {
-        // Saved offsets are valid in a restored topic. Members are not exempt, because they may
-        // have read a topic of this name that a client created between the deletion and the
-        // restore.
+        // A non-member may commit an offset within the restored part of a topic, since a restore
+        // preserves offsets. Members are not exempt, because they may have read a topic of this
+        // name that a client created between the deletion and the restore.
         let restored_end = || step.topics.restored_end(value.topic_id, key.partition);
         if committer == Committer::NonMember
             && restored_end().is_some_and(|end| value.offset <= end)
         {
             return false;
         }
-        // Java's consumer returns to offset 0, but keeps the old epoch until it has read a record.
+        // Offset 0 is accepted if the group has made no progress in the new topic. Java's consumer
+        // returns to offset 0, but keeps the old epoch until it has read a record.
         let stored = self.store.get(&key.group, &key.topic, key.partition);
         let is_at_start = stored.is_none_or(|stored| {
             stored.offset == Offset::ZERO || !may_be_same_topic(stored.topic_id(), value.topic_id)
@@ -142,8 +146,8 @@ impl Offsets {
 }
 
 impl Groups {
-    /// Does `GroupTable::store_zero_offset` for the rows of a transaction that got
-    /// [`DELETED_TOPIC_ERROR`].
+    /// Stores offset 0, unless the group has an offset there, for each partition of a
+    /// TxnOffsetCommit that was refused with [`DELETED_TOPIC_ERROR`].
     pub(crate) fn reset_refused_offsets(
         &mut self,
         now: Now,

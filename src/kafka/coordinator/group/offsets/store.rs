@@ -1,8 +1,9 @@
 //! The committed offsets of one shard, in memory. They are in one ordered map, so that a group's
 //! offsets are adjacent, and a scan can stop anywhere and resume later.
 //!
-//! Finished jobs leave their offsets for a week, so an offset is small: neighbouring partitions
-//! share an entry of the map, and what offsets have in common is kept apart.
+//! Abandoned groups leave their offsets behind for a week, so each offset must take little memory.
+//! Neighbouring partitions share an entry of the map (a block). Names, and the fields that many
+//! offsets have in common (their details), are stored once and shared.
 //!
 //! Invariant: a name or a set of details is kept once, and only as long as an offset has it.
 
@@ -33,8 +34,10 @@ const NAME_BYTES: usize = 512;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Author {
     Client,
+    /// A mirror, which copied the offset from another cluster (its source).
     Mirror,
-    /// A member of the source's group, during a handover.
+    /// A member that joined the group in the source cluster, and committed here while the group was
+    /// moving to this cluster.
     SourceMember,
 }
 
@@ -148,6 +151,7 @@ impl StoredOffset {
         self.details.author
     }
 
+    /// The count of offsets that were deleted before the group had read them.
     pub(super) fn unread(&self) -> UnreadCount {
         self.details.unread
     }
@@ -166,7 +170,8 @@ impl StoredOffset {
         Some(self.details.expire_time).filter(|timestamp| *timestamp != TimestampMs::NONE)
     }
 
-    /// Whether a commit with `metadata` may need details of its own, and frees none.
+    /// Whether replacing this offset's metadata with `metadata` may take more memory: the offset
+    /// would need other details, while its old ones stay in use by other offsets.
     pub(super) fn would_unshare_details(&self, metadata: &str) -> bool {
         !is_last_reference(&self.details) && self.details.metadata.as_str() != metadata
     }
@@ -290,6 +295,7 @@ impl Store {
         self.release_details(old);
     }
 
+    /// Returns the shared details that equal those of `value`, and adds them if they are new.
     fn details(&mut self, value: &OffsetValue) -> Arc<SharedDetails> {
         let OffsetValue { topic_id, expire_time, .. } = *value;
         let author = Author::of(value);
@@ -317,6 +323,7 @@ impl Store {
         }
     }
 
+    /// Returns the shared copy of a name, and adds it if it is new.
     fn name(&mut self, name: &Str) -> Name {
         if let Some(name) = self.names.get(name.as_str()) {
             return name.clone();

@@ -6,7 +6,8 @@
 //!
 //! An offset expires when nobody has read its topic for the time of retention: its group was empty
 //! for that long (KIP-211), or the members that it has do not want the topic. The offsets of a
-//! pipeline never expire: they are its position, which lasts until the pipeline is deleted.
+//! pipeline (a connector that Purlin runs) never expire: they record its progress, which lasts
+//! until the pipeline is deleted.
 
 use super::store::{StoredOffset, may_be_same_topic};
 use crate::group::Groups;
@@ -34,20 +35,21 @@ pub(super) struct Sweeps {
     deleted: Option<BTreeSet<Str>>,
     /// When the next sweep for expired offsets is due, on the monotonic clock.
     expiry_due_ms: i64,
-    /// The longest retention of any node.
+    /// A lower bound for the retention: the longest offset retention that any node is set to.
     retention_ms_min: i64,
-    /// Whether the wall clock is not trusted.
+    /// Whether no offsets may expire for now, because the wall clock is not trusted.
     is_expiry_suspended: bool,
 }
 
 #[derive(Debug, Default)]
 struct Sweep {
-    /// The name from which the sweep resumes. No group need have it.
+    /// The sweep resumes at the first group whose name is not less than this.
     group: Str,
     /// The last offset of that group that was looked at.
     after: Option<(Str, PartitionIndex)>,
     /// Whether to look for expired offsets, too.
     expires: bool,
+    /// The names of the deleted topics for which this sweep was requested.
     deleted: BTreeSet<Str>,
 }
 
@@ -192,7 +194,8 @@ impl Groups {
             sweep.after = Some((name.clone(), partition));
         }
         for (topic, partition) in to_delete {
-            // The tombstone would also delete the offset that a transaction is about to commit.
+            // An offset is left alone while an open transaction has written to its partition,
+            // because the tombstone would delete the transaction's offset too.
             if !self.table.offsets.pending.has(&name, &topic, partition) {
                 self.table.delete_offset(step, &name, &topic, partition);
             }
@@ -249,6 +252,8 @@ impl TopicState {
     }
 }
 
+/// Whether an offset is past its own expiry time or, without one, past the retention. `counted_ms`
+/// gives how much of the time since a given moment counts towards expiry.
 fn is_expired(
     committed: &StoredOffset,
     offset_expiry_start: TimestampMs,

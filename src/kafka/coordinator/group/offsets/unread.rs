@@ -1,7 +1,8 @@
 //! Counts the records that were deleted before their group had committed past them.
 //!
-//! The gap between a commit and the log start vanishes when the consumer resets. So each commit
-//! adds the gap of its predecessor to a count, which is stored with the offset.
+//! Such records show as a gap between the committed offset and the log start offset, but the gap
+//! vanishes when the consumer resets and commits again. So each commit adds the gap of the offset
+//! that it replaces to a count, which is stored with the new offset.
 
 use super::super::record::OffsetValue;
 use purlin_admin_api::tags::POSITION_TAG;
@@ -11,9 +12,11 @@ use purlin_base::types::{Offset, TimestampMs};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UnreadCount {
     count: i64,
-    /// A gap below this is counted already, or was read before the group went back.
+    /// Offsets below this are not added to the count. They are in it already, or the group had read
+    /// them before it moved its offset back.
     counted_upto: Offset,
-    /// When more than one offset was last added. One alone is usually a transaction's marker.
+    /// When a gap of more than one offset was last counted. A gap of one is usually just a
+    /// transaction marker.
     lost_at: TimestampMs,
 }
 
@@ -37,7 +40,8 @@ impl UnreadCount {
     pub(super) fn accumulate(self, old: Offset, start: Offset, value: &mut OffsetValue) {
         let next = Self {
             count: self.total(old, start),
-            // This is zero unless needed, so that offsets with equal counts share their details.
+            // This is zero unless the new offset is still below the log start, so that offsets with
+            // equal counts are identical here and can share memory in the store.
             counted_upto: if (Offset::ZERO..start).contains(&value.offset) {
                 start
             } else {
@@ -51,8 +55,8 @@ impl UnreadCount {
         }
     }
 
-    /// The uncounted offsets between a commit and the log start. A negative commit, which a
-    /// finished redrive leaves, has no gap.
+    /// The uncounted offsets between a commit and the log start. A negative committed offset has no
+    /// gap. `group redrive`, which resends dead letters, leaves one when it finishes.
     fn gap(self, committed: Offset, start: Offset) -> i64 {
         let from = committed.max(self.counted_upto);
         if committed < Offset::ZERO { 0 } else { start.since(from).max(0) }

@@ -13,6 +13,8 @@ pub(super) trait VersionedValue {
     fn version(&self) -> i16;
 }
 
+/// Implements encoding and decoding for each struct. `flexible` is its first flexible version
+/// (`i16::MAX` for none), `written` the version to write, and `known` the newest to read.
 macro_rules! layouts {
     ($($name:ident, flexible $flexible:expr $(, written $version:literal, known $max:literal)?;)*) => {$(
         request!(@message $name, $flexible);

@@ -132,8 +132,8 @@ fn value<M: Message + layout::VersionedValue>(value: Option<&M>) -> Option<Bytes
     value.map(|value| versioned(value.version(), value))
 }
 
-/// Writes an absent `classic` field as an explicit null, because Kafka takes a member without that
-/// field for a classic one.
+/// Writes an absent `classic` field (tag 0) as an explicit null, because Kafka assumes that a
+/// member without that field uses the classic protocol.
 fn with_classic(mut member: MemberValue) -> MemberValue {
     if member.classic.is_none() {
         member.unknown_tagged_fields.push(0, Bytes::from_static(&[0]));
@@ -148,7 +148,8 @@ fn read<M: Message + layout::VersionedValue>(
     let Some(bytes) = bytes else { return Ok(None) };
     let mut reader = Reader::new(bytes);
     let version = i16::from_be_bytes(reader.array()?);
-    // What a newer release wrote may be longer, and begins with what we know.
+    // A version from a newer release is read as the newest known one, since it begins with the same
+    // fields.
     M::decode(&mut reader, version.clamp(0, M::VERSION_MAX)).map(Some)
 }
 

@@ -1,4 +1,7 @@
-//! The membership records of share groups, in Kafka's formats.
+//! The membership records of share groups in `__consumer_offsets`, in Kafka's formats.
+//!
+//! A member with `has_receipts` is one that a node runs on behalf of its HTTP callers. Each record
+//! that it hands out comes with a receipt, the token with which a caller acknowledges it.
 
 use super::layout::{GroupKey, GroupMemberKey, VersionedValue};
 use super::{
@@ -63,6 +66,7 @@ schema! {
     }
 }
 
+/// Implements encoding and decoding for record values whose only version, 0, is flexible.
 macro_rules! values {
     ($($name:ident),*) => {$(
         request!(@message $name, 0);
@@ -127,6 +131,7 @@ impl ShareRecord {
     }
 }
 
+/// Encodes the key of a record. `kind` is the key version, which identifies the type of record.
 pub(super) fn key(kind: i16, group: &Str, member: Option<&Str>) -> Bytes {
     let group = group.clone();
     match member.cloned() {

@@ -1,4 +1,6 @@
-//! The records of streams groups. All but the graph have Kafka's formats.
+//! The records of streams groups (KIP-1071) in `__consumer_offsets`. They have Kafka's formats,
+//! except for the graph: the description of the application's processors, which a member uploads
+//! for tools to show.
 
 use super::layout::{GroupKey, GroupMemberKey, VersionedValue};
 use super::{EncodedRecord, TargetValue, read, value};

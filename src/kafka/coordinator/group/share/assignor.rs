@@ -1,4 +1,5 @@
-//! The `simple` assignor: each partition goes to ⌈members ÷ partitions⌉ members.
+//! The `simple` assignor of share groups (KIP-932): each partition goes to ⌈members ÷ partitions⌉
+//! members.
 //!
 //! Topics with the same subscribers form one pool. Within a pool, the members' partition counts
 //! differ by at most one, and members keep their partitions as far as that allows.
@@ -10,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A member's partitions.
 pub(super) type Assignment = BTreeSet<PartitionId>;
 
-/// A topic and the members that subscribe to it, by their ascending positions.
+/// A topic and the members that subscribe to it, as ascending indexes into the `current` argument
+/// of `assign`.
 pub(super) struct TopicSubscribers {
     pub(super) topic: TopicId,
     pub(super) partition_count: i32,

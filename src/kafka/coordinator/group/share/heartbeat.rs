@@ -1,4 +1,8 @@
 //! ShareGroupHeartbeat: members join, stay and leave, and the group is reassigned.
+//!
+//! A member "with receipts" is one that a node runs on behalf of its HTTP callers, who acknowledge
+//! records by tokens called receipts. `backlogs` are the partitions whose assigned members do not
+//! keep up, and which other members are therefore given too.
 
 use super::assignor::{Assignment, TopicSubscribers, assign};
 use super::state::{ShareGroup, by_topic, member_bytes, to_stored};
@@ -27,10 +31,11 @@ use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Interval at which a member is sent its assignment again, and its topics are checked for stored
-/// state.
+/// Interval at which a member is sent its assignment again, and the share state of its topics is
+/// initialised if it is missing.
 pub(crate) const ASSIGNMENT_REPEAT_MS: i64 = 30_000;
-/// The longest heartbeat interval of a member that may be asked to help with a backlog.
+/// The longest heartbeat interval of a member that lacks some partitions of its topics. It is
+/// short, so that the member soon learns when it is given a partition with a backlog.
 const HELPER_HEARTBEAT_MS: i32 = 1_000;
 
 const EPOCH_JOIN: i32 = 0;
@@ -84,7 +89,8 @@ impl ShareGroups<'_> {
         let due_in_ms = self.reassign(step, &name, limits);
         let (mut response, topics) =
             self.reconcile_share_member(step, &name, &id, request, backlogs);
-        // A member returns when the deferred assignment is due, not a whole interval later.
+        // If the next assignment was deferred, the interval is shortened, so that the member's next
+        // heartbeat comes when that assignment is due.
         response.heartbeat_interval_ms =
             limits.heartbeat_interval_ms.min(due_in_ms.unwrap_or(response.heartbeat_interval_ms));
         Ok(ShareResponse::Heartbeat { response, topics })
@@ -175,7 +181,8 @@ impl ShareGroups<'_> {
         None
     }
 
-    /// Moves a member to its target. Returns its response, and the topics to initialise.
+    /// Moves a member to its target. Returns its response, and the topics whose share state must be
+    /// initialised before the response is sent.
     fn reconcile_share_member(
         &mut self,
         step: &mut Step<'_>,
@@ -224,8 +231,9 @@ impl ShareGroups<'_> {
             || member.sent_at_ms.is_none_or(|at_ms| now_ms - at_ms >= ASSIGNMENT_REPEAT_MS);
         let mut to_initialize = Vec::new();
         if sends_assignment {
-            // Nothing shows whether a change within an epoch has arrived, so the next response
-            // repeats it.
+            // If the assignment changes while the epoch stays, the next heartbeat cannot show
+            // whether this response arrived. So `sent_at_ms` is cleared, and the assignment is sent
+            // once more.
             let is_unconfirmable = is_reassigned && epoch == request.member_epoch;
             member.sent_at_ms = (!is_unconfirmable).then_some(now_ms);
             to_initialize.extend(topics.keys().copied());
@@ -269,6 +277,7 @@ impl ShareGroups<'_> {
 }
 
 impl ShareGroup {
+    /// Checks that a heartbeat from this member, with this member epoch, may be handled now.
     fn admit(&self, id: &Str, epoch: i32, now_ms: i64) -> Result<(), Refusal> {
         match self.members.get(id) {
             None if epoch != EPOCH_JOIN => {
@@ -306,7 +315,8 @@ impl ShareGroup {
     fn targets(&self, topics: &dyn Topics) -> Vec<Assignment> {
         let mut subscribers: BTreeMap<&Str, Vec<usize>> = BTreeMap::new();
         for (position, member) in self.members.values().enumerate() {
-            // A member with receipts may fetch rarely, so no partition may depend on it.
+            // The assignor skips a member with receipts, because its HTTP callers may fetch rarely,
+            // and no partition may depend on them.
             if member.has_receipts() {
                 continue;
             }

@@ -1,7 +1,8 @@
-//! The partitions that a member serves beyond its own, so that no job waits beside an idle worker.
+//! Gives a share group's member partitions beyond those that the assignor chose, so that records do
+//! not wait while the member is idle. A partition has a backlog if its members do not keep up.
 //!
-//! librdkafka, and Java with a record limit, fetch from one node at a time and wait at each that is
-//! idle. So a member gets a further node only while that has a backlog.
+//! librdkafka, and Java with a record limit, fetch from one node at a time and wait at each node
+//! that has no records. So a member is sent to a further node only for a partition with a backlog.
 
 use super::assignor::Assignment;
 use crate::group::{Topic, Topics};
@@ -11,7 +12,8 @@ use purlin_base::types::{PartitionId, PartitionIndex};
 use std::collections::BTreeSet;
 
 /// Extends a member's assignment by partitions with a backlog and, for a small subscription, by
-/// those on nodes that it already fetches from. Returns whether it still lacks some.
+/// those on nodes that it already fetches from. Returns whether the member still lacks some
+/// partitions of its subscribed topics.
 pub(super) fn add_shared_partitions(
     assigned: &mut Assignment,
     subscribed: &[Topic],

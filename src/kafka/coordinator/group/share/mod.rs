@@ -29,7 +29,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::TopicId;
 use state::{Member, by_topic};
 
-/// How long joins are deferred for an offset change that never reports its end.
+/// How long a `ShareRequest::Hold` keeps members from joining, if no `Release` or `Delete` follows.
 const HOLD_MS_MAX: i64 = 10_000;
 
 /// A request about one share group.
@@ -44,11 +44,13 @@ pub enum ShareRequest {
         backlogs: assignor::Assignment,
     },
     Describe(Str),
-    /// Defers joins to an empty group, until `Release` or `Delete`.
+    /// Keeps members from joining an empty group while an admin request changes its offsets, until
+    /// `Release` or `Delete`. If `creates` is set, a missing group is created first.
     Hold {
         group: Str,
         creates: bool,
     },
+    /// Ends one `Hold` of the named group.
     Release(Str),
     Delete(Str),
 }
@@ -64,12 +66,14 @@ pub struct MemberLimits {
 
 #[derive(Debug)]
 pub enum ShareResponse {
-    /// The state of `topics` must be initialised before the response is sent.
+    /// The share state of the partitions of `topics` must be initialised before the response is
+    /// sent.
     Heartbeat {
         response: ShareGroupHeartbeatResponse,
         topics: Vec<TopicId>,
     },
     Described(DescribedShareGroup),
+    /// A `Hold`, `Release` or `Delete` succeeded.
     Done,
     Refused(ErrorCode, Str),
 }
@@ -125,7 +129,8 @@ impl<'a> ShareGroups<'a> {
         name: &Str,
     ) -> Result<ShareResponse, Refusal> {
         self.table.check_no_members(name)?;
-        // A transaction that began before the group existed may have committed offsets since.
+        // Consumer offsets under this name are deleted too. A share group commits none, but a
+        // transaction that began before the group existed may have committed some since.
         if !self.table.delete_group_offsets(step, name) {
             return Err((ErrorCode::CoordinatorLoadInProgress, "try again".to_owned()));
         }

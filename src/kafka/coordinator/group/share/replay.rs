@@ -31,8 +31,8 @@ impl GroupTable {
         step.record(encoded);
     }
 
-    /// Applies a record. After compaction they come in any order, so each value creates its group
-    /// and its member. Any tombstone of a member removes it.
+    /// Applies a record. After compaction, records come in any order, so any record with a value
+    /// creates its group and its member if they are missing. Any tombstone of a member removes it.
     pub(in crate::group) fn replay_share(&mut self, name: &Str, record: ShareRecord) {
         if record.has_value() && self.share_group(name).is_none() {
             self.replay_classic_group(name.clone(), None);
@@ -62,8 +62,8 @@ impl GroupTable {
                 member.assigned = from_stored(&value.assigned);
             }
             ShareRecord::TargetMember(id, None) | ShareRecord::CurrentMember(id, None) => {
-                // A member's three tombstones share a batch, but compaction drops one if it
-                // rejoined.
+                // Any one tombstone removes the whole member. Its three tombstones are written
+                // together, but if the member rejoined, compaction may have dropped some of them.
                 group.set_metadata(id, None);
             }
         }

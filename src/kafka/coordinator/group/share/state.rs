@@ -27,7 +27,8 @@ pub(in crate::group) struct ShareGroup {
     pub(super) bytes: usize,
     /// When the targets were computed. Not stored.
     pub(super) assigned_at_ms: Option<i64>,
-    /// The number of offset changes that defer joins, and when the last one times out. Not stored.
+    /// How many admin requests are changing the group's offsets, during which no member may join,
+    /// and when the last of them times out. Not stored.
     pub(super) holds: Option<(usize, i64)>,
 }
 
@@ -39,10 +40,12 @@ pub(super) struct Member {
     /// What the member was last sent.
     pub(super) assigned: Assignment,
     pub(super) target: Assignment,
-    /// When it was last sent its assignment, and its topics' state was initialised. Not stored.
+    /// When the member was last sent its assignment, which is also when the share state of its
+    /// topics is initialised. Not stored.
     pub(super) sent_at_ms: Option<i64>,
 }
 
+/// Estimates the memory that a member takes.
 pub(super) fn member_bytes(metadata: &ShareMemberValue) -> usize {
     let names = metadata.topics.iter().chain(&metadata.rack);
     let names = names.chain([&metadata.client_id, &metadata.client_host]);
@@ -72,12 +75,15 @@ pub(super) fn from_stored(topics: &[TopicPartitions]) -> Assignment {
 }
 
 impl Member {
+    /// Whether this is a member that a node runs on behalf of its HTTP callers, who acknowledge
+    /// records by tokens called receipts.
     pub(super) fn has_receipts(&self) -> bool {
         self.metadata.as_ref().is_some_and(|metadata| metadata.has_receipts)
     }
 }
 
 impl ShareGroup {
+    /// Estimates the size of the group's entry in a ShareGroupDescribe response.
     pub(in crate::group) fn described_size(&self) -> Size {
         let rows = self.members.values().map(|member| 1 + member.assigned.len()).sum();
         Size { rows, bytes: self.bytes }

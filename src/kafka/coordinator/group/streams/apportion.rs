@@ -1,4 +1,5 @@
-//! Divides the tasks of several stages among holders: instances, or the threads of one instance.
+//! Decides how many tasks of each stage (a subtopology of a Kafka Streams application) each holder
+//! gets. The holders are the application's instances, or the threads of one instance.
 //!
 //! A holder's share of each stage, and of all tasks, is proportional to its weight, rounded up or
 //! down. Each holder gets the rounded-down shares; the choice is who gets each stage's remainder.
@@ -15,7 +16,7 @@ pub(super) type Cell = (usize, usize);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Holder {
     pub(super) weight: usize,
-    /// The tasks that it has from an earlier division.
+    /// The number of tasks that earlier calls of `divide` gave it, for other stages.
     pub(super) load: usize,
 }
 
@@ -28,7 +29,8 @@ pub(super) struct Affinity {
     pub(super) warm: usize,
 }
 
-/// The number of tasks in each cell that has any. `sizes` are those of the stages.
+/// Returns how many tasks of each stage each holder gets, leaving out zeros. `sizes` has the number
+/// of tasks in each stage.
 pub(super) fn divide(
     sizes: &[usize],
     holders: &[Holder],
@@ -93,6 +95,7 @@ impl<'a> Matching<'a> {
         Self { sizes, holders, affinities, weight, total, loads, extras, spare_roundups }
     }
 
+    /// The holder's share of the stage, rounded down.
     fn base(&self, (stage, holder): Cell) -> usize {
         self.sizes[stage] * self.holders[holder].weight / self.weight
     }
@@ -117,6 +120,7 @@ impl<'a> Matching<'a> {
             - (self.loads[holder] * self.weight).cast_signed()
     }
 
+    /// Whether the holder is at least one whole task below its share of all tasks.
     fn needs_more(&self, holder: usize) -> bool {
         self.deficit(holder) >= self.weight.cast_signed()
     }
@@ -132,8 +136,8 @@ impl<'a> Matching<'a> {
         self.loads[holder] += 1;
     }
 
-    /// Assigns one task of a stage's remainder. A full holder can take it by passing on that of
-    /// another stage.
+    /// Assigns one task of a stage's remainder. A full holder can take the task if it passes its
+    /// extra task of another stage on to another holder.
     fn augment(&mut self, first: usize) {
         // For each stage that was reached, the cell that would replace its task in that holder.
         let mut replaced_by: BTreeMap<usize, Cell> = BTreeMap::new();
@@ -160,7 +164,8 @@ impl<'a> Matching<'a> {
                         continue;
                     }
                     replaced_by.insert(other, (stage, holder));
-                    // A task that moves anyway is passed on first.
+                    // Stages whose extra task this holder does not run now are tried first, because
+                    // passing such a task on causes no further move.
                     let running = self
                         .affinities
                         .get(&(other, holder))
@@ -172,7 +177,8 @@ impl<'a> Matching<'a> {
                 }
             }
         }
-        // Earlier loads leave no exact solution. The stage is spread all the same.
+        // No augmenting path exists, because of the loads that the holders started with. The task
+        // goes to the holder that is furthest below its share, among those that can be rounded up.
         let holder = self.roundable_holders(first).min_by_key(|holder| -self.deficit(*holder));
         self.add((first, holder.expect("invariant: a remainder is the sum of the open fractions")));
     }

@@ -1,13 +1,15 @@
-//! The sticky assignor: balances tasks over members, and keeps them near their state.
+//! The sticky assignor of streams groups (KIP-1071): balances tasks over members, and keeps them
+//! near their state. A member is a thread of a process. The copies of a task are its active
+//! instance and its standbys.
 //!
-//! Stages (subtopologies) differ in their work, so each is spread for itself.
+//! Stages (subtopologies) differ in their work, so each stage is balanced separately.
 //!
 //! Invariants:
 //! - Every task is active on one member, and no process has a task twice.
-//! - Members differ by at most one active task of each stage, and a process has the share of its
-//!   threads, unless standbys have just taken over.
+//! - Members differ by at most one active task of each stage, and a process's share is proportional
+//!   to its number of threads, unless standbys have just taken over.
 //! - The same holds for the stateful tasks, and for all tasks. Among processes with different
-//!   numbers of threads, the latter can be off by one more.
+//!   numbers of threads, the balance of all tasks can be off by one more.
 
 use super::apportion::{Affinity, Cell, Holder, divide};
 use super::tasks::{Role, Task, Tasks};
@@ -44,6 +46,7 @@ struct Placement<'a> {
 /// The task counts during an assignment. Members and processes are identified by index.
 struct Loads {
     process_of: Vec<usize>,
+    /// The members of each process.
     threads: Vec<Vec<usize>>,
     member_loads: Vec<usize>,
     process_loads: Vec<usize>,
@@ -56,7 +59,8 @@ struct Loads {
     /// the `unreserved` rest.
     reserved: Vec<isize>,
     unreserved: isize,
-    /// The standbys that one process holds for another, by owner and holder.
+    /// The number of standbys, by the process that runs the active task and the process that holds
+    /// the standby.
     standby_counts: BTreeMap<(usize, usize), usize>,
 }
 
@@ -85,7 +89,7 @@ impl Loads {
         }
     }
 
-    /// Recomputes the quotas for `more` copies that are about to be placed.
+    /// Recomputes the quotas for `new_copies` copies that are about to be placed.
     fn update_quotas(&mut self, new_copies: usize) {
         let total = self.member_loads.iter().sum::<usize>() + new_copies;
         let members = self.member_loads.len();
@@ -114,6 +118,7 @@ impl Loads {
         self.member_loads[member] < self.quota + usize::from(self.extras > 0 && quota > 0)
     }
 
+    /// A sort key by which the least loaded member comes first.
     fn load(&self, member: usize) -> (usize, bool, usize) {
         (
             self.member_loads[member],
@@ -122,7 +127,8 @@ impl Loads {
         )
     }
 
-    /// The member, or the least loaded thread of its process, which has the same disk.
+    /// Returns the member if it has capacity, or else the least loaded thread of its process, which
+    /// shares its state on disk.
     fn thread_with_capacity(&self, member: usize) -> usize {
         if self.has_capacity(member) {
             return member;
@@ -238,7 +244,8 @@ impl Loads {
             let has_vacancy = loads.vacancies.contains_key(&(placement.stage, member));
             (freshness == StateFreshness::Active && has_vacancy).then_some(member)
         };
-        // A member with too many tasks keeps first those that another would have to restore.
+        // Tasks stay with their active member while it has vacancies. It first keeps the tasks
+        // whose state no gaining process has, because moving those would need a restore.
         self.assign_pass(placements, 1, |loads, placement| {
             let mut others =
                 placement.warm.iter().skip(1).map(|(_, member)| loads.process_of[*member]);
@@ -252,7 +259,8 @@ impl Loads {
                 .iter()
                 .find_map(|(_, member)| loads.vacancy_in_process(placement.stage, *member))
         });
-        // A task that has lost its owner should not also wait for a restore.
+        // A task that has lost its active member goes to a standby even without a vacancy, up to
+        // about twice the quota, so that it need not wait for a restore.
         self.assign_pass(placements, 1, |loads, placement| {
             let standbys =
                 placement.warm.iter().take_while(|warm| warm.0 == StateFreshness::Standby);
@@ -279,7 +287,8 @@ impl Loads {
         placements
             .iter()
             .for_each(|placement| standby_totals[self.process_of[placement.owners[0]]] += count);
-        // The standbys of a process are spread, so that its load is too when it fails.
+        // The standbys for one process's tasks are spread over the other processes, so that they
+        // share its load evenly if it fails.
         let has_full_share_of_standbys =
             |loads: &Self, placement: &Placement<'_>, member: usize| {
                 let [owner, holder] =

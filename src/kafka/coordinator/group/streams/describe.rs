@@ -22,6 +22,8 @@ const GRAPH_NOT_REQUESTED: i8 = 0;
 const GRAPH_NOT_STORED: i8 = 1;
 const GRAPH_AVAILABLE: i8 = 3;
 
+/// Builds a group's entry in a StreamsGroupDescribe response. `with_graph` asks for the description
+/// of its processors too, if a member has uploaded one.
 pub(super) fn describe(
     name: &Str,
     group: &StreamsGroup,
@@ -50,7 +52,8 @@ pub(super) fn describe(
         .and_then(|bytes| Graph::decode(&mut Reader::new(bytes), 0).ok());
     DescribedStreamsGroup {
         group_id: name.clone(),
-        // Only Purlin's tools read a message that comes without an error code.
+        // The message says why the group is not ready. It comes without an error code, so only
+        // Purlin's tools read it.
         error_message: group
             .layout
             .problem()
@@ -106,8 +109,8 @@ fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
 /// Lists the input partitions of each endpoint, with an epoch. The epoch is a hash of the list, so
 /// that all coordinators agree on it.
 pub(super) fn endpoints(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) {
-    // A client counts the listed partitions to hash a key, so a task that is between owners is
-    // listed with its next one.
+    // An active task that nobody runs at the moment is listed under its target member. It must not
+    // be missing, because a client counts the listed partitions to find a key's partition.
     let running: BTreeSet<_> =
         group.members.values().flat_map(|member| member.current.assigned.keys()).collect_tree();
     let listed = |member: &Member| {

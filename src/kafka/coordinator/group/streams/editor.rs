@@ -1,4 +1,5 @@
-//! Changes one streams group within a step: adds and removes members, and assigns their tasks.
+//! Changes one streams group (KIP-1071) by writing its records: adds and removes members, and
+//! assigns their tasks. A member's target is the set of tasks that it should end up with.
 
 use super::assignor::{AssignorMember, assign};
 use super::group::StreamsGroup;
@@ -36,7 +37,8 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.step.now.monotonic_ms
     }
 
-    /// Encodes a record, and replays what that gives.
+    /// Queues a record for the log, and applies it to the group as decoded from the written bytes,
+    /// exactly as a new coordinator would.
     pub(super) fn write(&mut self, record: &StreamsRecord) {
         let encoded = record.encode(&self.name);
         let replayed = StreamsRecord::decode(encoded.key.clone(), encoded.value.clone());
@@ -115,12 +117,14 @@ impl<'a, 's> GroupEditor<'a, 's> {
             group_value.epoch = group_value.epoch.saturating_add(1)
         });
         self.end_shutdown();
-        // The time of an empty group's last target records since when its offsets are unused.
+        // The target record is rewritten for its timestamp, from which the offsets of an empty
+        // group expire.
         if self.group.is_empty() {
             self.write_target_epoch();
         }
     }
 
+    /// Marks a static member as stopped. It keeps its assigned tasks.
     pub(super) fn leave_temporarily(&mut self, id: &Str) {
         self.write_current(
             id,
@@ -133,7 +137,9 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.end_shutdown();
     }
 
-    /// Keeps commits of older epochs from undoing the rewinds of this one.
+    /// For each task whose offset the commit moves back, records that the member has held it only
+    /// since its current epoch. Delayed commits of older epochs are then refused, and cannot undo
+    /// the rewind.
     pub(super) fn record_rewinds(&mut self, id: &Str, claim: &CommitClaim<'_>) {
         let group = &*self.group;
         let Some(old) = group.members.get(id).map(|member| &member.current) else { return };
@@ -148,11 +154,12 @@ impl<'a, 's> GroupEditor<'a, 's> {
                     tasks.entry(task.clone()).and_modify(|since| *since = old.epoch);
                 }
             }
-            // Not `write_current`, which would extend the time for a revocation.
+            // This avoids `write_current`, which would restart the revocation timer.
             self.write(&StreamsRecord::CurrentMember(id.clone(), Some(new.to_value())));
         }
     }
 
+    /// Clears a member's request to shut the application down, once all members have stopped.
     fn end_shutdown(&mut self) {
         if self.group.members.values().all(|member| member.current.epoch == EPOCH_STATIC_LEAVE) {
             self.write_group_value(|group_value| group_value.stopped_by = Str::EMPTY);

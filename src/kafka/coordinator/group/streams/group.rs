@@ -1,4 +1,4 @@
-//! A streams group's state, and the replay that alone changes what is stored of it.
+//! The state of a streams group (KIP-1071). Its stored part changes only by replaying records.
 
 use super::limits::OFFSETS_MAX;
 use super::member::{CurrentAssignment, Member};
@@ -22,17 +22,19 @@ use std::collections::BTreeMap;
 pub(in crate::group) struct StreamsGroup {
     pub(super) group_value: GroupValue,
     pub(super) target: TargetValue,
-    /// Its subtopologies are in [`order`].
+    /// The topology, with its subtopologies sorted by [`order`].
     pub(super) topology: Topology,
+    /// The encoded description of the application's processors, which a member uploads for tools.
     pub(super) graph: Option<Bytes>,
     pub(super) members: BTreeMap<Str, Member>,
     topology_bytes: usize,
     members_bytes: usize,
 
     // The rest is not stored.
+    /// The task and partition counts that follow from the topology and the existing topics.
     pub(super) layout: Layout,
     layout_hash: Option<u64>,
-    /// No target is computed before then.
+    /// The earliest time at which the next target assignment may be computed.
     pub(super) assign_at_ms: i64,
     /// When to check that the targets are balanced.
     pub(super) balance_check_at_ms: Option<i64>,
@@ -76,6 +78,7 @@ impl StreamsGroup {
         !self.is_empty() && self.reader_of(topic).is_some()
     }
 
+    /// The subtopology that has this topic as an input.
     fn reader_of(&self, topic: &str) -> Option<&Subtopology> {
         self.topology
             .subtopologies
@@ -134,6 +137,7 @@ impl StreamsGroup {
         hash
     }
 
+    /// Keeps the task offsets and the task end offsets, in that order, that a member has reported.
     pub(super) fn store_task_offsets(&mut self, id: &Str, reported: [Option<&[TaskOffset]>; 2]) {
         for (index, rows) in reported.into_iter().enumerate() {
             let Some(rows) = rows else { continue };
@@ -157,8 +161,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Applies a record. After compaction records come in any order, so each value creates its
-    /// member, and any tombstone removes it.
+    /// Applies a record. After compaction records come in any order, so any record of a member
+    /// creates the member if it has a value, and removes the member if it is a tombstone.
     pub(super) fn replay(&mut self, record: StreamsRecord, value_bytes: usize) {
         self.endpoints = None;
         match record {

@@ -1,4 +1,5 @@
-//! StreamsGroupHeartbeat. All checks precede the first change.
+//! Validates and handles StreamsGroupHeartbeat (KIP-1071). All checks precede the first change to
+//! the group.
 
 use super::editor::GroupEditor;
 use super::group::{StreamsGroup, order};
@@ -20,6 +21,7 @@ use purlin_base::protocol::messages::streams_group_heartbeat::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_metadata::state::configs::streams::StreamsSettings;
 
+/// The first request version whose response may report missing client tags.
 const TAGS_STATUS_SINCE: i16 = 1;
 
 /// A heartbeat that has passed the checks that need no group.
@@ -29,6 +31,7 @@ pub struct Heartbeat {
     request: StreamsGroupHeartbeatRequest,
     settings: StreamsSettings,
     topology: Option<TopologyValue>,
+    /// The tasks that the member reports to have, or `None` if the request does not list them.
     owned: Option<Tasks>,
 }
 
@@ -216,7 +219,8 @@ impl Heartbeat {
             ));
         }
         let member = group.members.get(&self.request.member_id);
-        // A task that it was given stays valid after its topic has shrunk.
+        // Only reported tasks that the member was not assigned are checked against the topology. An
+        // assigned task stays valid even if its topic has fewer partitions now.
         let mut others = self
             .owned
             .iter()
@@ -231,6 +235,7 @@ impl Heartbeat {
         Ok(())
     }
 
+    /// Writes the first records of a new group, with this heartbeat's topology.
     pub(super) fn create(&self, editor: &mut GroupEditor<'_, '_>) {
         editor.write_group_value(|group_value| group_value.epoch = 1);
         editor.write_target_epoch();
@@ -322,12 +327,12 @@ impl Heartbeat {
         let early_interval_ms = delay_ms
             .and_then(|delay_ms| i32::try_from(delay_ms).ok())
             .or(current.is_waiting.then_some(QUICK_HEARTBEAT_MS));
-        // The interval stays long while the layout has a problem, because a client waits only two
-        // intervals for a missing source topic.
+        // The heartbeat interval is not shortened while the group's topics are not ready, because a
+        // client waits only two intervals for a missing source topic.
         let early_interval_ms =
             early_interval_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
-        // The endpoint list is withheld until the next assignment, as it lacks departed members'
-        // tasks.
+        // While an assignment is delayed, the member's own endpoint epoch is echoed, so that it is
+        // sent no new endpoint list. That list would lack the tasks of members that have left.
         let endpoints_epoch =
             if delay_ms.is_some() { request.endpoint_information_epoch } else { endpoints.0 };
         let response = StreamsGroupHeartbeatResponse {
@@ -342,7 +347,8 @@ impl Heartbeat {
             active_tasks: sends_assignment.then(|| to_wire(&current.assigned, Role::Active)),
             standby_tasks: sends_assignment.then(|| to_wire(&current.assigned, Role::Standby)),
             warmup_tasks: sends_assignment.then(Vec::new),
-            // Processors can change while the topics stay, so each new member is asked.
+            // Each joining member is asked for the topology description, because the application's
+            // processors can change while its topics stay the same.
             topology_description_required: self.joins()
                 && member.metadata.topology_epoch == group.topology.epoch,
             endpoint_information_epoch: endpoints_epoch,

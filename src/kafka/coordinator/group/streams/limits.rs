@@ -21,8 +21,9 @@ pub(super) const OFFSETS_MAX: usize = 1_000;
 pub(super) const TAGS_MAX: usize = 8;
 /// Memory of one entry in a set of tasks.
 pub(super) const TASK_BYTES: usize = 80;
-/// A member that waits for tasks returns after this long, not after a whole interval.
+/// The shortened heartbeat interval of a member that waits for tasks.
 pub const QUICK_HEARTBEAT_MS: i32 = 500;
-/// Time after an assignment until tasks that standbys took over beyond their share are moved on.
-/// The members that will get them restore their state meanwhile, as standbys.
+/// How long after an assignment the group's balance is checked again. Members that took over tasks
+/// as standbys may have more than their share, and the check moves the excess. During the delay,
+/// the members that will get those tasks restore their state as standbys.
 pub(super) const BALANCE_CHECK_DELAY_MS: i64 = 60_000;

@@ -1,4 +1,5 @@
-//! A member of a streams group, and the reconciliation of its tasks with its target.
+//! A member of a streams group, and the reconciliation of its tasks with its target assignment. A
+//! "copy" is a task in one role, active or standby.
 
 use super::limits::TASK_BYTES;
 use super::tasks::{Role, Task, Tasks, from_stored, to_stored};
@@ -29,7 +30,7 @@ pub(super) struct CurrentAssignment {
     pub(super) previous_epoch: i32,
     pub(super) assigned: Tasks,
     pub(super) revoking: Tasks,
-    /// Whether others still hold some of its target.
+    /// Whether the member waits for tasks of its target that other members still hold.
     pub(super) is_waiting: bool,
 }
 
@@ -45,11 +46,13 @@ impl Member {
 }
 
 impl CurrentAssignment {
+    /// The member epoch since which the member has held this copy, or `None` if it does not.
     pub(super) fn held_since(&self, task: &(Task, Role)) -> Option<i32> {
         self.assigned.get(task).or_else(|| self.revoking.get(task)).copied()
     }
 
-    /// Whether the member may report this copy. A standby may have been promoted meanwhile.
+    /// Whether the member may list this copy as its own in a heartbeat. It may list a standby of a
+    /// task that is assigned to it as active, since it may not know of the promotion yet.
     pub(super) fn covers(&self, copy: &(Task, Role)) -> bool {
         self.held_since(copy).is_some()
             || self.held_since(&(copy.0.clone(), Role::Active)).is_some()
@@ -60,10 +63,11 @@ impl CurrentAssignment {
     }
 
     /// Computes the member's next assignment. It reaches `epoch` once it has given up all that its
-    /// target lacks. `owned` is what it reports to have.
+    /// target lacks. `owned` is what it reports to have, and `is_taken` says whether another member
+    /// still holds a copy that conflicts with the given one.
     ///
-    /// A task changes its role in one step, because a client closes a task that it loses, and drops
-    /// any state in memory with it.
+    /// A task that changes its role on this member is not revoked in between, because a client
+    /// closes a task that it loses, and drops any state in memory with it.
     pub(super) fn step_towards(
         &self,
         epoch: i32,

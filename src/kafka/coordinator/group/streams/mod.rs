@@ -45,7 +45,9 @@ use purlin_base::protocol::{DecodeError, ErrorCode, Str};
 #[derive(Debug)]
 pub enum StreamsRequest {
     Heartbeat(Box<Heartbeat>),
+    /// Describes the group. `with_graph` also asks for the description that `SetGraph` stored.
     Describe { with_graph: bool },
+    /// Stores a member's encoded description of the application's processors (the graph).
     SetGraph { member: Str, topology_epoch: i32, graph: Bytes },
 }
 
@@ -54,6 +56,7 @@ pub enum StreamsResponse {
     /// The response to a heartbeat, and the internal topics that must be created.
     Heartbeat(StreamsGroupHeartbeatResponse, Vec<InternalTopic>),
     Described(DescribedStreamsGroup),
+    /// A `SetGraph` succeeded.
     Done,
 }
 
@@ -94,6 +97,8 @@ impl<'a> StreamsGroups<'a> {
         self.edit_streams(step, name, |editor| editor.remove(id));
     }
 
+    /// Records which offsets a member's commit moves back, so that delayed commits of its older
+    /// epochs cannot undo that.
     pub(super) fn record_streams_rewinds(
         &mut self,
         step: &mut Step<'_>,
@@ -145,7 +150,8 @@ impl Groups {
     ) -> (Effects, Result<StreamsResponse, Refusal>) {
         let mut step = Step::new(now, topics);
         let is_full = self.table.members_bytes >= GROUP_SHARD_MEMBERS_BYTES_MAX;
-        // An empty classic group may only hold offsets, as after a restore.
+        // The name is free if no group has it, or only an empty classic group. Such a group may
+        // exist just to hold offsets, as after a restore.
         let is_free = self
             .table
             .groups

@@ -1,4 +1,4 @@
-//! Sets of tasks, and their forms on the wire and in records.
+//! Sets of a streams group's tasks (KIP-1071), and their forms on the wire and in records.
 
 use crate::group::record::streams::StoredTasks;
 use purlin_base::ordered::CollectTree as _;
@@ -16,7 +16,8 @@ pub(super) enum Role {
     Standby,
 }
 
-/// Copies of tasks, each with the member epoch since which it is held, or 0 where none applies.
+/// A set of tasks with their roles. The value is the member epoch since which the member has held
+/// the task, or 0 in a set without epochs, such as a target assignment.
 pub(super) type Tasks = BTreeMap<(Task, Role), i32>;
 
 pub(super) fn to_stored(tasks: &Tasks, role: Role) -> Vec<StoredTasks> {
