@@ -6,7 +6,8 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-env-changed=PURLIN_COMMIT");
-    // A development build does not follow git, or each commit would compile the crate again.
+    // Only a release build asks git for the commit. Otherwise each commit would make a development
+    // build compile the crate again.
     let is_optimised = env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let full_commit = env::var("PURLIN_COMMIT").ok().filter(|commit| !commit.is_empty());
     let full_commit =

@@ -133,7 +133,8 @@ impl DataDir {
             return Err(Error::NoMetadata { dir: root });
         }
         dir.create_and_sync_dirs().map_err(unusable)?;
-        // Clients need the CA's certificate, and the node's key has a mode of its own.
+        // The directory's entries are closed to other users, except `tls`: clients need the CA's
+        // certificate in it, and the node's key has a file mode of its own.
         privacy::close_with_entries(&root, &["tls"]);
         Ok(dir)
     }
@@ -157,7 +158,8 @@ impl DataDir {
     fn initialise(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<MetaProperties, Error> {
         let root = &config.data_dir;
         let unusable = |error: io::Error| Error::DirNotUsable { dir: root.clone(), error };
-        // The seeds have said that they have no cluster, so a join that none has admitted is void.
+        // An unfinished join that no seed has admitted is turned into an init, because the seeds
+        // have said that they have no cluster.
         if !config.seeds.is_empty()
             && read_joining(disk, root)?.is_some()
             && read_identity(disk, root)?.is_none()
@@ -292,7 +294,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Notes, durably, that the cluster has this node: from now on missing metadata is a loss.
+    /// Durably records that the join is complete. From now on, a start without a metadata directory
+    /// fails, because the metadata must have been lost.
     pub(super) fn joined(&mut self) -> Result<(), Error> {
         if self.joining.take().is_none() {
             return Ok(());
@@ -309,7 +312,8 @@ impl DataDir {
         self.initialising
     }
 
-    /// Notes, durably, that the metadata group exists: from now on its absence is a loss.
+    /// Durably records that the metadata Raft group exists. From now on, a start without a metadata
+    /// directory fails, because the metadata must have been lost.
     pub(super) fn initialised(&self) -> Result<(), Error> {
         if !self.initialising {
             return Ok(());
@@ -381,9 +385,9 @@ pub(super) fn has_begun(root: &Path) -> bool {
         .any(|name| RealDisk.exists(&root.join(name)).unwrap_or(true))
 }
 
-/// Renames a directory to `NAME.MARK.SUFFIX` beside it, and returns the new path. Long names are cut,
-/// as file systems allow 255 bytes. Durable once the caller synced the directory above: one sync
-/// serves many renames.
+/// Renames a directory to `NAME.MARK.SUFFIX` beside it, and returns the new path. Long names are
+/// cut, as file systems allow 255 bytes. The caller must sync the parent directory to make the
+/// rename durable, so that one sync can serve many renames.
 pub(super) fn rename_aside(
     disk: &Arc<dyn Disk>,
     dir: &Path,

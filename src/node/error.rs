@@ -155,7 +155,8 @@ pub enum Error {
         /// Which of the two to upgrade.
         advice: &'static str,
     },
-    /// A start beside an older release would need a migration, and so end a rolling upgrade.
+    /// Other nodes run an older release, and the cluster's metadata version is too old for this
+    /// release to run beside them. Migrating the metadata would end the rolling upgrade.
     #[error(
         "{nodes}, and this release shares a cluster with an older one only at metadata version {}. \
          Either stop every node, and start them all with this release, which migrates the cluster \

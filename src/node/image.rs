@@ -17,16 +17,18 @@ pub fn is_inside() -> bool {
     std::env::var_os(IMAGE_VARIABLE).is_some_and(|value| value == "true")
 }
 
-/// What a new node does.
+/// Whether a new node creates a cluster or joins one, as the container's Kafka settings imply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Kafka's variables name no other node.
     Alone,
     /// It creates the cluster, unless another voter has one.
     FirstVoter,
+    /// It joins the cluster that the first voter creates.
     Joiner,
 }
 
+/// The data directory and the role that were chosen for this container's node.
 #[derive(Debug)]
 pub struct Plan {
     pub data_dir: PathBuf,
@@ -94,6 +96,7 @@ pub fn own_admin_address() -> HostPort {
     })
 }
 
+/// The address at which to connect to a local listener: loopback, if it is bound to a wildcard.
 fn reachable(bound: HostPort) -> HostPort {
     if bound.is_wildcard() { HostPort { host: "127.0.0.1".to_owned(), ..bound } } else { bound }
 }

@@ -34,7 +34,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The shortest time for which a stopping node keeps voting, so that nodes that stop with it can
-/// commit their uploads.
+/// commit their last uploads to the bucket (the object store for tiering and backups).
 const FLUSH_LINGER_MS: u64 = 2_000;
 
 /// How long threads that wait for a disk may hold up the end of the process.
@@ -55,6 +55,7 @@ pub(super) struct Parts {
     pub(super) extensions: Extensions,
     pub(super) registry_address: Option<SocketAddr>,
     pub(super) sockets: Arc<ClientSockets>,
+    /// Ends the background tasks, which wait on `stop_background`.
     pub(super) background: Trigger,
     pub(super) stop_background: Shutdown,
     pub(super) tasks: Vec<Task>,
@@ -96,6 +97,7 @@ impl Signals {
         Ok(Self { terminate, interrupt })
     }
 
+    /// Waits for the next SIGTERM or SIGINT, and returns its name.
     pub(super) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
@@ -293,8 +295,9 @@ impl RunningNode {
     }
 }
 
-/// Moves the leaderships away, and then uploads. Others lead before the clients are sent away, so that
-/// those have somewhere to go. Returns the deadline for uploads, if this node has a bucket.
+/// Moves this node's leaderships to other nodes, and then uploads the remaining records to the
+/// bucket. This runs before clients are disconnected, so that they have new leaders to go to.
+/// Returns the deadline for uploads, if this node has a bucket.
 async fn leave(parts: &Parts, may_lead: bool, should_upload: bool) -> Option<Instant> {
     let image = parts.metadata.image();
     let uses_bucket = parts.extensions.tiering.bucket().is_some()
@@ -328,8 +331,9 @@ async fn leave(parts: &Parts, may_lead: bool, should_upload: bool) -> Option<Ins
     tokio::join!(hand_over, save).1
 }
 
-/// Waits for logs that a start is still opening, and returns whether the stop can be clean. Otherwise
-/// a stop soon after a start would lose the evidence of the clean stop before it.
+/// Waits for logs that a start is still opening, and returns whether the stop can be clean. Without
+/// the wait, a stop soon after a start could not write the clean-shutdown mark again, and the next
+/// start would have to recover intact logs.
 async fn await_open_logs(reconciler: &Reconciler) -> bool {
     let deadline = Instant::now() + Duration::from_millis(STOP_MS_MAX);
     let mut was_opening = false;
@@ -362,7 +366,8 @@ async fn await_bucket(parts: &Parts, deadline: Instant) -> bool {
     parts.extensions.tiering.bucket().is_some()
 }
 
-/// Uploads what a restore would lack, while this node still votes and is in sync.
+/// Uploads the data that a restore from the bucket would otherwise lack, while this node still
+/// votes and is in sync.
 async fn flush_to_bucket(parts: &Parts, deadline: Instant) {
     let image = parts.metadata.image();
     let is_needed =

@@ -37,7 +37,8 @@ const FLUSHED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct NodeNotices {
     checkpoint_soon: Notify,
     pub(crate) controller_requests: Arc<ControllerRequests>,
-    /// Writes the checkpoints. It is set by `connect`.
+    /// The reconciler, which owns this node's replicas and writes their checkpoint files. It is set
+    /// by `connect`.
     reconciler: OnceLock<Weak<Reconciler>>,
     /// The replica fetchers. They are set by `connect`.
     fetchers: OnceLock<Arc<Manager>>,
@@ -129,7 +130,7 @@ pub(crate) async fn checkpoint(
     }
 }
 
-/// Waits until so many bytes were flushed.
+/// Waits until the node's logs together have flushed another `bytes` bytes.
 async fn flushed(bytes: u64, logs: &SharedResources) {
     let before = logs.flushed_bytes();
     while logs.flushed_bytes() - before < bytes {

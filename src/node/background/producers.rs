@@ -1,4 +1,5 @@
-//! Measures the memory of producers' state, and divides a limit on it among the partitions.
+//! Measures the memory that partitions use for the state of idempotent producers, and divides a
+//! node-wide limit on that state among the partitions.
 
 use purlin_base::ordered::SortDyn as _;
 use purlin_replication::partition::Table;
@@ -11,7 +12,8 @@ pub(crate) fn producer_bytes(table: &Table) -> usize {
         .sum()
 }
 
-/// The highest limit on each count that keeps their sum within `total`.
+/// The highest cap that, applied to each of `counts`, keeps their sum within `total`. Returns
+/// `usize::MAX` if the sum fits without a cap.
 pub(crate) fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
     counts.sort_dyn();
     for (index, count) in counts.iter().enumerate() {

@@ -21,6 +21,8 @@ use std::time::Duration;
 /// Milliseconds between two checks of directories whose replicas moved while the node was down.
 const LEFTOVER_CHECK_MS: u64 = 2_000;
 
+/// Gives the metadata layer's rebalancer access to this node's replicas, without keeping their
+/// owner, the reconciler, alive.
 #[derive(Debug)]
 struct ReconcilerHandle(Weak<Reconciler>);
 

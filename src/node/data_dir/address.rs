@@ -1,4 +1,5 @@
-//! The files of a directory's [`AddressRecord`]: `address`, and `barred`.
+//! Stores a data directory's [`AddressRecord`] in two files. `address` holds the RPC address at
+//! which the node last registered, and `barred` bans the directory from starting.
 //!
 //! A barred directory may be a copy of another node's, and must not start. Older releases ignore
 //! both files. Only the existence of `barred` counts, so corruption cannot lift the ban, and a full

@@ -1,4 +1,5 @@
-//! Moves a data directory to a new cluster generation, in one atomic step.
+//! Moves a data directory to a new cluster generation, in one atomic step. A generation is the new
+//! identity and metadata that `node recover` gives a cluster.
 //!
 //! The new files are staged as `NAME.next`, with `meta.properties` last. Without that file the
 //! others are ignored; with it, [`finish`] moves everything in place, also after a crash.
@@ -64,7 +65,7 @@ pub(crate) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
         disk.rename(&root.join(METADATA), &root.join(PREVIOUS))?;
         disk.sync_dir(root)?;
     }
-    // Both files are about the previous cluster.
+    // The `address` and `barred` files are removed, because they describe the previous cluster.
     address::forget(disk, root)?;
     for name in [METADATA, JOINING, META_PROPERTIES] {
         if disk.exists(&staged(root, name))? {

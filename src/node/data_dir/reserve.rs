@@ -1,7 +1,7 @@
 //! A file of zeros that shrinks when the disk is full, so that the metadata can still be written.
 //!
-//! Produce requests stop well before that, but other programs may fill the disk. A node needs a few
-//! entries to register, to learn that it lost leadership, and to delete topics.
+//! Produce requests stop well before that, but other programs may fill the disk. A node must write
+//! a few Raft entries to register, to learn that it lost leadership, and to delete topics.
 
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::shutdown::Shutdown;
@@ -22,7 +22,8 @@ const RESERVE_RELEASE_BYTES: u64 = 256 * 1024;
 const RESERVE_CHECK_MS: u64 = 1_000;
 
 const FILE: &str = "reserve";
-/// Each write is timed, and a single large one could make a busy disk look hung.
+/// The reserve is written in pieces of this size, because each write is timed, and a single large
+/// one could make a busy disk look hung.
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// Halves the reserve if the disk is full, but keeps `kept` bytes.

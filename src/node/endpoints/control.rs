@@ -12,8 +12,8 @@ use purlin_registry::Registry;
 use purlin_rpc::{Caller, ControlHandler, Declined, Payload};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// Answers registrations, heartbeats, forwarded proposals, transaction calls, audits, and those who
-/// want to join.
+/// Answers registrations, heartbeats, forwarded proposals, transaction calls, replica audits,
+/// requests to join the cluster, and the calls of extensions such as the schema registry.
 #[derive(Debug)]
 pub(crate) struct ControlService {
     pub(crate) handles: Arc<Handles>,
@@ -25,7 +25,8 @@ pub(crate) struct ControlService {
     pub(crate) auditor: OnceLock<Arc<Auditor>>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) catalog: OnceLock<Weak<CatalogService>>,
-    /// Present on a secure node.
+    /// Answers other nodes' calls about the administrator's login. It is present only on a secure
+    /// node.
     pub(crate) admin_file: Option<AdminFile>,
 }
 

@@ -1,4 +1,5 @@
-//! Connects the HTTP port to this node, and serves the connections that nodes open for their callers.
+//! Connects the HTTP API's port to this node. It also serves delegated connections, which a node
+//! opens to itself or to a peer in order to act with the identity of one of its HTTP callers.
 
 use super::delegation;
 use super::http_topics::LocalTopics;
@@ -33,9 +34,10 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::sync::watch;
 
-/// The memory budget allows one connection for each this many bytes.
+/// The HTTP port may have one connection for every this many bytes of the node's memory budget.
 const BUDGET_BYTES_PER_CONNECTION: u64 = 96 * 1024;
 
+/// The longest time that a request waits for this node's metadata to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
 /// How long health reports that a client found the port full.
@@ -50,6 +52,7 @@ pub(crate) struct Gateway {
     admin_responses: Responses,
 }
 
+/// The parts of this node that the HTTP port uses, through the `Host` trait.
 struct Node {
     handles: Arc<Handles>,
     delegated: Arc<Delegated>,
@@ -145,7 +148,8 @@ impl Gateway {
         self.port.get().into_iter().flat_map(|port| port.memory().held())
     }
 
-    /// What the admin port and the HTTP port hold of the pool `listings`.
+    /// The bytes that responses of the admin port and the HTTP port hold. They are reported under
+    /// the memory pool `listings`.
     pub(crate) fn listing_bytes(&self) -> usize {
         self.admin_responses.held() + self.port.get().map_or(0, |port| port.responses().held())
     }
@@ -242,7 +246,8 @@ impl Host for Node {
     }
 
     fn knows_name(&self, name: &str) -> bool {
-        // A proxy may pass on the `Host` of a page that may use the port anyway.
+        // The host of an allowed origin is accepted too. A proxy may pass it on in the `Host`
+        // header, and that origin's pages may use the port anyway.
         let is_of_origin = || {
             let image = self.handles.metadata.image();
             let statics = self.handles.statics();

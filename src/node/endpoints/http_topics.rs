@@ -1,4 +1,5 @@
-//! Provides topic rules, schema validation and access to the decoding pool for writes over HTTP.
+//! Provides what writes over HTTP need from the node: each topic's rules (its leaders and the
+//! configs that limit a write), schema validation, and access to the pool that decodes records.
 
 use futures::future::BoxFuture;
 use purlin_base::env::clock::Clock;
@@ -24,7 +25,7 @@ pub(crate) struct LocalTopics {
     resolved: Mutex<RulesCache>,
 }
 
-/// The topics that were written to since the metadata or the settings last changed.
+/// The rules of the topics that were written to since the metadata or the settings last changed.
 #[derive(Default)]
 struct RulesCache {
     /// The counts of applied metadata entries and of settings reloads for which `rules` is valid.
@@ -62,6 +63,7 @@ fn resolve(node: &Handles, image: &Image, topic: &Topic) -> TopicRules {
     }
 }
 
+/// Turns a rejection by schema validation into the error for the HTTP caller.
 fn fault(rejection: Rejection) -> Fault {
     match rejection {
         Rejection::Records(records) => {

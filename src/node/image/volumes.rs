@@ -1,4 +1,5 @@
-//! Chooses the data directory among the volumes of a container.
+//! Chooses the data directory among the volumes of a container, which may have been set up for a
+//! Kafka image that Purlin's image replaces.
 //!
 //! Invariants:
 //! - A directory that holds anything of Kafka's is never written to.
@@ -13,8 +14,8 @@ use std::path::{Path, PathBuf};
 /// The image's own volume.
 pub(super) const DATA_DIR: &str = "/var/lib/purlin";
 
-/// Data directories of other images, which count only if a volume is mounted exactly there. Inner
-/// ones come first.
+/// Data directories of other images, which count only if a volume is mounted exactly there. Nested
+/// directories come before their parents.
 const MOUNT_POINTS: [&str; 7] = [
     "/bitnami/kafka/data",
     "/kafka/data",
@@ -28,7 +29,7 @@ const MOUNT_POINTS: [&str; 7] = [
 /// The volumes of Apache's, Confluent's and Bitnami's images, which may also be mounted further up.
 const KAFKA_DIRS: [&str; 3] = ["/var/lib/kafka/data", "/bitnami/kafka", "/kafka"];
 
-/// A node's directory within one of Kafka's.
+/// The subdirectory that a node uses within a volume that was mounted for Kafka.
 const SUBDIRECTORY: &str = "purlin";
 
 /// What a volume may hold without being in use: Bitnami's image takes its settings from `config`.
@@ -66,7 +67,8 @@ impl Volumes {
         Self { is_default_persistent: mounts.is_lasting(&default_dir), default_dir, kafka, all }
     }
 
-    /// Chooses the data directory. An existing node keeps its directory.
+    /// Chooses the data directory. `given` is the directory that the node's settings name, if any.
+    /// An existing node keeps its directory.
     ///
     /// # Errors
     /// Why a new node's data would be lost with the container, and what to do.
@@ -134,7 +136,8 @@ fn is_empty(dir: &Path) -> bool {
 
 /// Why a new node cannot keep its data on a volume that was mounted for Kafka, and the remedy.
 fn unusable_reason(volume: &Path) -> Option<String> {
-    // A new volume is filled with the image's empty `data`, which is a mount point itself.
+    // An empty `data` is ignored too, because the image has a mount point of that name, and a new
+    // volume is filled with the image's contents.
     let is_ignored = |name: &str| {
         IGNORED_ENTRIES.contains(&name) || (name == "data" && is_empty(&volume.join(name)))
     };

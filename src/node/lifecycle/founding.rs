@@ -1,9 +1,9 @@
 //! Checks that no cluster exists at the seeds before this node founds one.
 //!
-//! A first machine that lost its disk and is started as at its first start would found a second
-//! cluster at an address that clients know, while the other nodes belong to the first one. So a node
-//! with seeds founds a cluster only once a majority of them, itself included, say that they have none.
-//! Any such majority would include a member of an earlier cluster.
+//! If the cluster's first machine loses its disk and runs `node init` again, it would found a
+//! second cluster at an address that clients know, while the other nodes belong to the first one.
+//! So a node with seeds founds a cluster only once a majority of them, itself included, say that
+//! they have none. Any such majority would include a member of an earlier cluster.
 //!
 //! This module never takes silence for a response, and never touches the data directory.
 
@@ -47,7 +47,8 @@ pub(crate) async fn await_majority(
     let started = Instant::now();
     let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_create_cluster: true };
     let mut vote = FounderVote::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
-    // A refusal comes before systemd is told of the start, so that `systemctl start` fails.
+    // The seeds are asked once before systemd is told of the start, so that `systemctl start` fails
+    // if one of them already has a cluster.
     let mut responses = query_all(own, config).await?;
     if vote.permits(&responses) {
         return Ok(());
@@ -124,8 +125,9 @@ struct FounderVote {
     own: IncarnationId,
     /// How many of the first seeds count.
     counted: usize,
-    /// The positions of seeds that would found a cluster too, and go first. Such a seed stops
-    /// responding while it founds one, so it stays listed until it responds again.
+    /// The positions of seeds that would found a cluster too, and take precedence because their
+    /// incarnation id is lower. Such a seed stops responding while it founds one, so it stays
+    /// listed until it responds again.
     competing_founders: Vec<usize>,
 }
 

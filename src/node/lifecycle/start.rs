@@ -73,7 +73,8 @@ fn start_unless_signalled(
     }
 }
 
-/// Starts everything that needs no controller. `None` if a signal has ended the wait for a migration.
+/// Starts everything that needs no controller. Returns `None` if a signal has ended the wait for
+/// the metadata to be migrated from an older release's format.
 fn launch(
     config: NodeConfig,
     options: Options,
@@ -136,7 +137,8 @@ pub(crate) fn run(
         return Ok(());
     };
     purlin_base::development::warn_of_speed();
-    // Whoever waits for this line may be gone; the node serves all the same.
+    // Errors in writing the `ready` line are ignored, because the node must serve even if nobody
+    // reads stdout any more.
     let mut stdout = std::io::stdout().lock();
     let _ = std::io::Write::write_all(&mut stdout, format!("{}\n", node.ready_line()).as_bytes());
     let _ = std::io::Write::flush(&mut stdout);

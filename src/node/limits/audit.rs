@@ -1,6 +1,7 @@
-//! Bounds of what nodes compare: replicas, defaults and clocks.
+//! Limits for comparing the nodes' clocks, and for audits. An audit compares the replicas of a
+//! partition in steps, each of which is a call that makes a replica read part of its log.
 
-/// Milliseconds that reading a clock may take. Half of it is the error of the reading.
+/// Milliseconds that reading another node's clock may take. Half of it is the error of the reading.
 pub(crate) const CLOCK_CALL_MS: u64 = 2_000;
 
 /// Bytes that a replica reads for one call of an audit.
@@ -12,16 +13,18 @@ pub(crate) const CALL_MS: u64 = 15_000;
 /// Longest pause between two steps, in milliseconds.
 pub(crate) const PAUSE_MS_MAX: u64 = 20_000;
 
-/// Milliseconds without a call after which a replica forgets an audit, and compacts again.
+/// Milliseconds without a call after which a replica forgets an audit, and resumes the compaction
+/// that it paused for the audit.
 pub(crate) const SESSION_MS: i64 = 60_000;
 
 /// Audits that one node takes part in at a time.
 pub(crate) const SESSIONS_MAX: usize = 64;
 
-/// About the memory of one key. An audit gets half of what the others have left.
+/// The approximate memory for each record key that an audit of a compacted log remembers. An audit
+/// gets half of the memory that the other running audits have left.
 pub(crate) const KEY_BYTES: usize = 40;
 
-/// Keys that an audit may hold even if others have used up the memory.
+/// Record keys that an audit may remember even if other audits have used up the memory.
 pub(crate) const KEYS_MIN: usize = 8 * 1024;
 
 /// Audits that one node runs for `cluster verify` at a time.

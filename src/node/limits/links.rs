@@ -1,7 +1,9 @@
-//! Bounds of link monitoring and relaying. Spans are counted in pings, so that a paused process
-//! does not take its own pause for a broken link.
+//! Limits for monitoring the links between nodes, and for relaying traffic through a third node
+//! when a direct link is broken. Time spans are counted in pings, so that a paused process does not
+//! take its own pause for a broken link.
 
-/// Pings without a response after which a peer is no longer offered to others.
+/// Pings without a response after which this node no longer offers to relay other nodes' traffic to
+/// a peer.
 pub(crate) const SUSPECT_PINGS: u32 = 3;
 
 /// Pings without a response after which a link is broken.

@@ -166,7 +166,8 @@ impl Broker {
                     if is_duplicate {
                         self.peers.note_duplicate(&refusal.message);
                     }
-                    // The process before this one may only just have died.
+                    // A refusal as a duplicate is retried for a while, because the previous process
+                    // with this node id may only just have died.
                     let is_transient = is_duplicate && begun.elapsed() < REFUSAL_RETRY_MAX;
                     if !is_transient {
                         return Err(match refusal.kind {
@@ -254,7 +255,8 @@ impl Broker {
         interval: Duration,
         mut shutdown: Shutdown,
     ) {
-        // A response that takes longer than some intervals is not worth waiting for.
+        // A heartbeat times out after four intervals, because so late a response is not worth
+        // waiting for.
         let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
             let response =
@@ -287,8 +289,8 @@ impl Broker {
                         },
                     }
                 }
-                // If this node's metadata has diverged, it ends as soon as the cluster has been
-                // told.
+                // If this node's metadata has diverged from the cluster's, the node exits as soon
+                // as it has reported that to the cluster.
                 Ok(Err(purlin_metadata::Error::Failed(reason))) => tokio::select! {
                     () = shutdown.wait() => return,
                     is_reported = self.metadata.report_divergence() => if is_reported {
@@ -308,7 +310,8 @@ impl Broker {
     }
 
     fn heartbeat(&self) -> Heartbeat {
-        // A bad disk must not keep the node fenced: it may hold the only copy of a partition.
+        // A bad disk clears `ready` only while the node is unfenced. It must not keep a fenced node
+        // fenced, because the node may hold the only copy of a partition.
         let is_disk_usable =
             self.disk_healthy.load(Ordering::Acquire) || !self.status.borrow().unfenced;
         Heartbeat {

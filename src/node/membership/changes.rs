@@ -29,6 +29,7 @@ pub(crate) async fn log(metadata: purlin_metadata::Handle, node: NodeId, mut shu
     }
 }
 
+/// One step from a metadata image to the next, whose differences are logged.
 struct Update<'a> {
     node: NodeId,
     before: &'a Image,
@@ -123,7 +124,8 @@ impl Update<'_> {
             old.into_iter().chain(new).flat_map(|map| map.keys()).collect_tree();
         for key in keys {
             let [from, to] = [old, new].map(|map| map.and_then(|map| map.get(key)));
-            // Every new node publishes its defaults, which nobody has changed.
+            // Every new node publishes its config defaults in the metadata. That first value is not
+            // logged, because nobody has changed a config.
             let is_first = from.is_none() && key == PUBLISHED_DEFAULTS.name;
             if from != to && !is_first && self.count_and_should_log("config") {
                 let [from, to] = [from, to].map(|value| match value {
@@ -143,7 +145,8 @@ impl Update<'_> {
     }
 }
 
-/// A suffix counts too, because of `listener.name.<name>.<key>`.
+/// Whether a config is a password, whose value must not be logged. Keys are matched by suffix, to
+/// cover `listener.name.<name>.<key>`.
 fn is_secret(key: &str) -> bool {
     listed(BROKER)
         .any(|setting| setting.kind == ConfigKind::Password && key.ends_with(setting.name()))

@@ -1,13 +1,14 @@
 //! The node's wall clock, checked against those of the other nodes.
 //!
-//! A reading is kept as the other node's time when this node's elapsed time was zero, its *origin*.
-//! A jump of this node's wall clock therefore shows at once, without another call. The others may
-//! have jumped too, as when their host has slept, so the readings are unverified until one is taken
-//! again.
+//! A reading of another node's clock is stored as an *origin*: that node's wall time minus this
+//! node's elapsed time, which does not jump. This node's own clock has an origin too, and clocks
+//! agree if their origins are close. A jump of this node's wall clock therefore shows at once,
+//! without another call. The others may have jumped too, as when their host has slept, so the
+//! readings are unverified until one is taken again.
 //!
 //! Invariant: with one wrong clock, no timestamp is early, and nothing expires early. A node uses
-//! the time of a majority. Without one, it stamps with the latest clock, and expires by the
-//! earliest.
+//! the time of a majority. Without a majority, it takes timestamps from the latest clock, and
+//! expires data by the earliest.
 
 use super::broker::Broker;
 use crate::limits::audit::CLOCK_CALL_MS;
@@ -41,7 +42,7 @@ const CLOCK_ALONE_MS: i64 = 30_000;
 const NO_ORIGIN: i64 = i64::MIN;
 
 /// The smallest change of this node's origin that counts as a jump. A smaller one could be the
-/// error of two readings.
+/// measurement error of two readings.
 const JUMP_MS_MIN: u64 = CLOCK_CALL_MS;
 
 /// The result of comparing this node's clock with the others.
@@ -146,7 +147,8 @@ impl Readings {
         is_unverified && before.is_none()
     }
 
-    /// After a jump, the older readings stay only if the new one shows that this clock jumped alone.
+    /// Stores a reading. If this node's clock has jumped, the older readings are dropped, unless
+    /// the new reading shows that the other node's clock did not jump too.
     fn insert(&mut self, node: NodeId, reading: Reading, own_origin_ms: i64) {
         if let Some(jump_ms) = self.jump_ms(own_origin_ms) {
             let is_unmoved = |old: &Reading| {
@@ -253,6 +255,7 @@ impl CheckedClock {
         (readings, origin_ms)
     }
 
+    /// Whether the current time is known well enough to expire data by it.
     fn is_known(&self) -> bool {
         let (readings, origin_ms) = self.lock_and_detect_jump();
         let is_known = match readings.status(origin_ms, self.own.monotonic_ms()) {
@@ -381,12 +384,14 @@ pub(crate) async fn compare(
                     _ = calls.next() => {}
                     () = clock.jumped.notified() => continue 'rounds,
                 }
-                // A dead node must not delay the start.
+                // The start goes on as soon as the clock is trusted, without waiting for calls to
+                // dead nodes.
                 if clock.is_trusted() {
                     clock.is_compared.send_replace(true);
                 }
             }
-            // A sole voter may be the only node that runs.
+            // The start also goes on without any reading if this node is the sole voter, because it
+            // may be the only node that runs.
             if clock.status() != ClockStatus::Pending
                 || broker.metadata.status().voters == [broker.node_id()]
             {
@@ -420,7 +425,8 @@ async fn read(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
     let requested_at = clock.own_time();
     let requested_at_ms = clock.monotonic_ms();
     match peer.clock(Duration::from_millis(CLOCK_CALL_MS)).await {
-        // After a pause or a jump, the response says little about the present.
+        // The response is dropped if the process paused or its clock jumped during the call,
+        // because it then says little about the present.
         Ok(_) if clock.own_time().0.abs_diff(requested_at.0) > CLOCK_CALL_MS => {}
         Ok(time) => clock.record(node, time, requested_at_ms),
         Err(error) => purlin_base::debug!(%node, %error, "cannot read a node's clock"),

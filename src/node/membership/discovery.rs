@@ -1,5 +1,6 @@
-//! Finds members that returned at new addresses, and notices a cluster that was recovered without
-//! this node.
+//! Finds members that returned at new addresses, and notices when `node recover` has rebuilt the
+//! cluster without this node. Such a recovery gives the cluster a new id, which is a later
+//! generation of the old one.
 
 use super::broker::{Broker, ExitReason};
 use crate::limits::recovery::DISCOVERY_MS;

@@ -1,4 +1,6 @@
-//! Asks the seeds to admit a new node to their cluster.
+//! Asks the seeds (the configured addresses of other nodes) to admit a new node to their cluster. A
+//! founder is a node that waits to create a cluster, which it does only once a majority of its
+//! seeds say that they have none.
 
 use super::migration::Guest;
 use crate::Error;
@@ -115,18 +117,21 @@ pub(crate) async fn request_admission(
         let mut other_cluster_error = None;
         let mut has_own_seed = false;
         for seed in &joining.seeds {
-            // This waits as long as an admission, so a seed that starts meanwhile is checked too.
+            // The seed is asked who it is. This call waits for a connection as long as the
+            // admission request would, so a seed that starts meanwhile is checked too.
             let identified = purlin_rpc::identify(&seed.to_string(), joiner.trust).await;
-            // A directory that was admitted before is checked after the admission instead, which
-            // has the right advice for it. With TLS, a seed of an older release may look
-            // unreachable, so it is checked all the same.
+            // The seed's cluster is checked for a pending metadata migration before it admits this
+            // node. For a directory that was admitted before, that check comes after the admission
+            // instead, where the error has the right advice. With TLS, a seed of an older release
+            // may look unreachable, so it is checked all the same.
             let is_down = matches!(identified, Err(purlin_rpc::Error::Unreachable { .. }))
                 && joiner.trust.is_none();
             if own_identity.is_none() && !is_down {
                 joiner.guest.check_seed_once(seed).await?;
             }
             match (identified, &own_identity) {
-                // An admission would change the address that another cluster has for this directory.
+                // A seed of another cluster is skipped, because an admission would change the
+                // address that this other cluster has for the directory.
                 (Ok(identified), Some(own_identity))
                     if identified.cluster_id != own_identity.cluster_id =>
                 {
@@ -177,7 +182,7 @@ pub(crate) async fn request_admission(
     }
 }
 
-/// Keeps the seed's latest reason, and logs its first.
+/// Records why a seed has not admitted this node yet. Only the first reason of each seed is logged.
 fn record_delay(tried: &mut BTreeMap<String, String>, seed: &HostPort, reason: &str) {
     if tried.insert(seed.to_string(), reason.to_owned()).is_none() {
         purlin_base::info!(%seed, reason, "the seed does not let this node in yet");

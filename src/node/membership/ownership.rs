@@ -1,4 +1,7 @@
-//! Keeps a copy of a data directory out of its original's cluster. `metadata::ownership` decides.
+//! Keeps a copy of a data directory out of its original's cluster. The directory stores the node's
+//! rpc address. A node that starts at another address looks for a second process with its id, and
+//! if it finds one, the directory is barred: a file bans it from starting. `metadata::ownership`
+//! has the decision logic, and this file does the I/O.
 //!
 //! Invariant: a new address becomes the stored one only once the node has registered there. The
 //! metadata cannot vouch for that, because its log may hold a registration that was never committed.
@@ -144,11 +147,13 @@ impl Ownership {
         if (other.cluster_id, other.node_id) != (own.cluster_id, own.node_id) {
             return Ok(());
         }
-        // Without a stored address, the start ban holds wherever the directory starts.
+        // Another process with this node's id runs at the advertised address. The stored address is
+        // cleared, so that the start ban holds wherever the directory starts.
         self.record = AddressRecord::new(Some(String::new()), false);
         Err(self.ban_start(&format!("node {} also ran at {}", own.node_id, self.address)))
     }
 
+    /// Searches for duplicates before the node votes, and keeps the search for `guard` to continue.
     async fn begin(&mut self, mut search: Search) -> Result<(), Error> {
         purlin_base::info!(
             stored = self.record.stored().map(String::as_str),

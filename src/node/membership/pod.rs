@@ -1,7 +1,8 @@
 //! What a node of the Helm chart does by itself, where an operator would do it on a machine.
 //!
-//! A pod's volume outlives a scale-down, and its address outlives its volume. So a pod that finds the
-//! directory of a removed node joins again, and one that has replaced a node removes it.
+//! A pod's volume outlives a scale-down, and its address outlives its volume. So a pod that finds
+//! the directory of a removed node joins again, and a pod whose new node has taken over an old
+//! node's address removes that old node from the cluster.
 
 use crate::{Error, data_dir};
 use purlin_base::env::disk::{Disk, RealDisk};
@@ -42,8 +43,9 @@ impl Pod {
         remove_predecessors(&metadata).await;
     }
 
-    /// Makes way for a new node if this one ended because it was removed. The pod in which it was
-    /// removed is about to go, and must not join again.
+    /// Renames the data directory aside if the node exited because it was removed, so that the next
+    /// start joins as a new node. Nothing is done in the pod in which the node last served, because
+    /// that pod is about to be deleted and must not join again.
     pub(crate) fn clear_if_removed(&self, exit_error: &Error) {
         let served_in = read_small(&RealDisk, &self.data_dir.join(FILE)).ok().flatten();
         if !matches!(exit_error, Error::Removed(_))

@@ -1,4 +1,5 @@
-//! Gives the cluster the defaults and the topics that this node's settings ask for.
+//! Sets the cluster-wide config defaults, and creates the topics, that this node's settings
+//! declare.
 
 use purlin_base::env::disk::RealDisk;
 use purlin_base::env::{coalesced_timer, rng, spawn};
@@ -26,6 +27,8 @@ pub(crate) struct Provisioner {
     file: PathBuf,
     /// The defaults that this node declared at its previous start. `None` for a new node.
     earlier: Option<ConfigMap>,
+    /// The defaults that the settings declare now. `None` once they are applied, or if there are
+    /// none.
     declared: Option<ConfigMap>,
     topics: Vec<TopicToCreate>,
     /// The last logged reason why an attempt failed.
@@ -49,7 +52,8 @@ impl Provisioner {
         }
     }
 
-    /// Returns whether all is done. A topic may have to wait for further nodes.
+    /// Tries once to apply the remaining defaults and topics, and returns whether all are applied.
+    /// A topic may have to wait for further nodes.
     pub(crate) async fn attempt(&mut self, node: &Handles) -> bool {
         let outcome = self.declare(node).await.and(self.create_topics(node).await);
         let Err(last_failure) = outcome else { return true };
@@ -112,7 +116,8 @@ impl Provisioner {
     async fn create_topics(&mut self, node: &Handles) -> Result<(), String> {
         let image = node.metadata.image();
         self.topics.retain(|topic| image.topic_by_name(&topic.name).is_none());
-        // A topic that waits for nodes must not fill the metadata log with refusals.
+        // A topic is proposed only once enough nodes are alive for its replicas, or the retries
+        // would fill the metadata log with refused commands.
         let nodes = image.brokers_alive().count();
         let (due, waiting): (Vec<_>, Vec<_>) =
             self.topics.iter().partition(|topic| topic.replicas as usize <= nodes);

@@ -1,4 +1,5 @@
-//! Raises replication factors to their targets as nodes join. The controller's node does it.
+//! Adds replicas, as nodes join, to partitions that have fewer than their target replication
+//! factor. Only the controller's node does this.
 //!
 //! The new replicas copy at `follower.replication.throttled.rate`, like any that are far behind.
 

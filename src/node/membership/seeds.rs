@@ -1,4 +1,5 @@
-//! Notices seeds that belong to another cluster, as when each machine has created its own.
+//! Notices seeds (the configured addresses of other nodes) that belong to another cluster, as when
+//! each machine has created its own.
 //!
 //! Invariant: only a node whose cluster never had another member is refused or reported unhealthy.
 //! For any other node, the seed may be the one that is wrong, or an address that was reused.
@@ -116,7 +117,8 @@ async fn find_conflict(broker: &Broker, seeds: &[HostPort]) -> Option<Conflict> 
 async fn query(broker: &Broker, seed: String) -> Option<Conflict> {
     let identifying = async {
         match broker.peers.identify(&seed).await {
-            // Another secure cluster has another CA, but tells its id to anybody.
+            // The seed is asked again without TLS, because another secure cluster has another CA,
+            // but tells its id to anybody.
             Err(_) => purlin_rpc::identify(&seed, None).await,
             result => result,
         }
@@ -124,7 +126,8 @@ async fn query(broker: &Broker, seed: String) -> Option<Conflict> {
     let within = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);
     let theirs = tokio::time::timeout(within, identifying).await.ok()?.ok()?.cluster_id;
     let ours = broker.metadata.image().cluster_id();
-    // A cluster of another generation is no conflict, because `discovery` stops the earlier one.
+    // Two generations of one cluster (before and after `node recover`) are no conflict, because
+    // `discovery` stops the nodes of the earlier generation.
     let is_related = theirs == ours || theirs.supersedes(ours) || ours.supersedes(theirs);
     (!is_related).then_some(Conflict { seed, theirs, ours })
 }

@@ -3,8 +3,10 @@
 //! Invariants:
 //! - The gate that lets lower layers write a newer format opens only after `meta.properties`
 //!   durably makes older binaries refuse the directory.
-//! - A version that needs migration is never recorded, although a replay passes through it.
-//! - Old logs are prepared before the directory forgets which version wrote them.
+//! - A version too old for this release to serve (it "needs migration") is never recorded, although
+//!   a replay of the metadata log passes through it.
+//! - `prepare_old_logs` runs before the stored version is raised, because afterwards nothing shows
+//!   that an older version wrote the logs.
 
 use crate::Error;
 use crate::data_dir::DataDir;
@@ -26,7 +28,8 @@ const VERSION_RETRY_MS: u64 = 1_000;
 
 /// Starts a new cluster at the latest version, before any node is admitted.
 pub(crate) async fn bootstrap(metadata: &purlin_metadata::Handle) -> Result<(), Error> {
-    // An interrupted `node init` may have got further, even under an older binary.
+    // The version is left alone if a node exists, because an interrupted `node init` may have got
+    // past this step, even under an older binary.
     if metadata.image().state().nodes().next().is_some() {
         return Ok(());
     }

@@ -120,9 +120,9 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
     }
 }
 
-/// Whether an orchestrator may rely on this node while it stops another. If no node is in sync, the
-/// controller counts: clients then still find the cluster, and the other nodes' failing probes
-/// prevent evictions.
+/// Whether an orchestrator may rely on this node while it stops another. That holds if the node has
+/// caught up with its replicas and its vote. If no node has, the controller alone passes, so that
+/// clients still find the cluster, while the other nodes' failing probes prevent evictions.
 fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
     let image = metadata.image();
     let status = metadata.status();
@@ -137,7 +137,8 @@ async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> 
     let mut findings =
         sources.map_or_else(|| probes.starting(), |sources| sources.health.readiness.findings());
     if let Some(sources) = sources.filter(|_| query.as_deref() == Some("in-sync")) {
-        // A node with a full disk still serves reads, and the deletions that free its disk.
+        // A full disk is ignored for `?in-sync`, because the node still serves reads, and the
+        // deletions that free its disk.
         findings.retain(|finding| finding.code != DISK_FULL.name);
         if is_ready(&findings) && !counts_as_in_sync(&sources.handles.metadata) {
             let reason = "catching up: it lacks replicas or a vote that belong here; see `purlin cluster health`\n";
@@ -145,7 +146,8 @@ async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> 
         }
     }
     if sources.is_some() && query.as_deref() == Some("serving") {
-        // A restart cures none of these, and would end the reads that the node still serves.
+        // `?serving` ignores these findings, because a restart cures none of them, and would end
+        // the reads that the node still serves.
         let ignored_codes = [DISK_FULL.name, FENCED.name, NO_CONTROLLER.name, READ_ONLY.name];
         findings.retain(|finding| !ignored_codes.iter().any(|name| finding.code == *name));
     }

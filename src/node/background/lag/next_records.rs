@@ -1,5 +1,6 @@
-//! Caches the next record after each committed offset, so that a group that stands still costs one
-//! read. This module does no I/O.
+//! Consumer lag in time is the age of the next record that a group will read. This cache holds that
+//! record's offset and timestamp, so that the log is read only once for a group that makes no
+//! progress. This module does no I/O.
 
 use super::Extents;
 use super::leader::{Extent, Next};
@@ -11,7 +12,8 @@ use purlin_broker::kafka::CommittedAt;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The cache holds the offsets of one measurement, and as many more that tools have asked about.
+/// The most entries in the cache: enough for the committed offsets of one periodic lag measurement,
+/// and for as many again that tools have asked about.
 const ENTRIES_MAX: usize = 2 * GROUP_LAG_OFFSETS_MAX;
 
 #[derive(Debug)]
@@ -21,11 +23,13 @@ struct Entry {
     last_stable: Offset,
     end: Offset,
     compacted: Offset,
+    /// Whether the entry was stored or asked for since the last `forget_unused`.
     is_used: bool,
 }
 
 impl Entry {
-    /// Whether another read of a log with this extent would find the same.
+    /// Whether reading the log again would find the same next record, given the log's current
+    /// offsets in `now`.
     fn is_valid_for(&self, now: &Extent) -> bool {
         match self.next {
             Next::Nothing => now.end == self.end,
@@ -47,7 +51,8 @@ pub(super) struct NextRecords {
 }
 
 impl NextRecords {
-    /// The offsets that have to be read, the furthest behind first. The others count as used.
+    /// Returns the offsets whose next record has to be read from the log, the furthest behind
+    /// first. Valid cache entries for the other offsets are marked as used.
     pub(super) fn missing(
         &mut self,
         extents: &Extents,
@@ -71,7 +76,7 @@ impl NextRecords {
         missing.into_iter().map(|(_, partition_id, from)| (partition_id, from)).collect()
     }
 
-    /// Stores what was read after `extents` were taken.
+    /// Caches the results of log reads. `extents` holds each log's offsets from before the reads.
     pub(super) fn store(&mut self, extents: &Extents, records: Vec<(CommittedAt, Next)>) {
         for ((partition_id, from), next) in records {
             let Some(&Extent { last_stable, end, compacted, .. }) = extents.get(&partition_id)

@@ -5,7 +5,8 @@ use purlin_admin_api::lag::GroupPosition;
 use purlin_metadata::state::configs::TopicConfig;
 use purlin_settings::topic::{RETENTION_BYTES, RETENTION_MS};
 
-/// A limit of which a group's backlog has used more than three quarters.
+/// A retention limit (time or size) of which a group's unread records have used more than three
+/// quarters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RetentionRisk {
     /// The name of the topic config.
@@ -24,6 +25,7 @@ impl RetentionRisk {
         Self::within(limits, extent, position)
     }
 
+    /// The risk under the given `retention.ms` and `retention.bytes`. A negative limit means none.
     fn within(
         (ms_max, bytes_max): (i64, i64),
         extent: &Extent,
@@ -47,6 +49,7 @@ impl RetentionRisk {
         Self::sooner(by_time, by_size)
     }
 
+    /// The risk with less time left. An unknown time counts as the longest.
     pub(super) fn sooner(first: Option<Self>, second: Option<Self>) -> Option<Self> {
         first
             .into_iter()

@@ -1,4 +1,6 @@
-//! Background work that keeps stored records intact: scrub, repair from peers or the bucket, `durable-offsets`.
+//! Background work that keeps stored records intact. It scrubs (rereads and verifies) the logs,
+//! repairs damage from peers or from the tiered storage bucket, and syncs `durable-offsets`, the
+//! file that records how far each log was flushed.
 
 use super::super::cleaner::Throttle;
 use crate::replicas::reconcile::Reconciler;
@@ -17,7 +19,8 @@ use tokio::time::Instant;
 /// Time between two checks for partitions that need repair, a flush retry or reopening.
 const REPAIR_INTERVAL_MS: u64 = 500;
 
-/// Partitions that such a check covers per interval. With more, it comes less often.
+/// The partitions that a repair check may cover per `REPAIR_INTERVAL_MS`. A node with more
+/// partitions waits proportionally longer between checks.
 const REPAIR_PARTITIONS_PER_INTERVAL: usize = 2_000;
 
 /// Time between two syncs of `durable-offsets`: how far it can lag after a power loss.
@@ -33,8 +36,8 @@ const SCRUB_PAUSE_FACTOR: u32 = 10;
 /// number of partitions divided by this.
 const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
 
-/// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have set aside,
-/// while there is little of it.
+/// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have reserved
+/// but not used. The count runs sooner if that space may exceed its limit.
 const UNUSED_COUNT_ROUNDS: u64 = 120;
 
 const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
@@ -124,8 +127,8 @@ fn repair_one(
     let others = partition_state.replicas.iter().filter(|id| **id != reconciler.node);
     let mut peers: Vec<_> =
         others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
-    // The leader is asked last, because it is the busiest, and the only peer that would spread a
-    // loss of records.
+    // The leader is asked last, because it is the busiest, and because it is the only peer that
+    // would spread a loss of records to other replicas.
     peers.sort_dyn_by_key(|peer| partition_state.leader == Some(peer.id));
     let runtime = tokio::runtime::Handle::current();
     let throttles = || reconciler.throttles(&metadata.image());
@@ -159,7 +162,7 @@ fn repair_one(
         // The peer that answered is asked first next time, so that a timeout is not repeated.
         peers.rotate_left(rank);
         throttle.spend(batches.len(), now_ms());
-        // An operator may raise the rate meanwhile.
+        // The rate is read again while waiting for the throttle, because an operator may raise it.
         while !stopping.has_begun() {
             throttle.set_rate(rate(), now_ms());
             if throttle.is_open(now_ms()) {
@@ -174,7 +177,8 @@ fn repair_one(
     }
 }
 
-/// Gives reserved space back, retries postponed flushes, and reopens replicas that stopped although their disk works.
+/// Releases the disk space that logs have reserved but not used, retries postponed flushes, and
+/// reopens replicas that stopped although their disk works.
 async fn resume(
     reconciler: &Arc<Reconciler>,
     metadata: &purlin_metadata::Handle,

@@ -1,4 +1,4 @@
-//! Keeps the metadata informed of this node's disk.
+//! Reports this node's disk usage to the controller, which uses it to place and move replicas.
 
 use crate::replicas::reconcile::Reconciler;
 use purlin_base::env::{spawn, usage};
@@ -17,7 +17,7 @@ const DISK_MEASURE_MS: u64 = 1_000;
 pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metadata::Handle) {
     loop {
         let image = metadata.image();
-        // A single node has nowhere else to put a replica.
+        // A single node does not report, because it has nowhere else to put a replica.
         if image.state().broker_count() > 1 && image.is_alive(reconciler.node) {
             let local = Arc::clone(reconciler);
             if let Some(Some(disk)) =
@@ -41,7 +41,8 @@ fn changed_usage(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
     let log_bytes = LazyCell::new(|| {
         reconciler.table.all().iter().map(|partition| partition.size_bytes()).sum::<u64>()
     });
-    // The reserve does not count as available, because writes stop there.
+    // The last `DISK_RESERVE_BYTES` do not count as available, because writes stop when only that
+    // much is free.
     let measured = usage::disk(&reconciler.logs_dir)
         .map(|(used, available)| (used, available.saturating_sub(DISK_RESERVE_BYTES)));
     let (used, available) = match REBALANCE_DISK_CAPACITY_BYTES.get(&configs) {

@@ -1,4 +1,5 @@
-//! The controller's findings and metrics about dead nodes, crowded disks and racks.
+//! The controller's health findings and metrics about rebalancing: dead nodes whose replicas are
+//! rebuilt elsewhere, disks that have passed their usage threshold ("crowded"), and racks.
 
 use crate::vitals::Vitals;
 use purlin_admin_api::findings as codes;
@@ -11,7 +12,8 @@ pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
     let HealingStatus { down, disks, .. } = metadata.rebalance().healing_status();
     let mut findings = Vec::new();
     let mut add = |code: codes::Code, message: String| findings.push(code.finding(message));
-    // The status is a step behind, and nodes that have just returned must not degrade the cluster.
+    // Nodes that are active again are left out. The rebalancer's status lags behind the metadata,
+    // and a node that has just returned must not make the cluster look degraded.
     let image = metadata.image();
     let paused = down
         .iter()
@@ -60,7 +62,8 @@ pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
     findings
 }
 
-/// The findings about racks. Only the controller reports them, and it visits every partition.
+/// The findings about racks. Only the controller reports them, and computing them visits every
+/// partition.
 pub(crate) fn rack_findings(metadata: &purlin_metadata::Handle, vitals: &Vitals) -> Vec<Finding> {
     let status = metadata.status();
     // An isolated node's metadata may be out of date.

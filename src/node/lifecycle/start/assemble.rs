@@ -1,6 +1,7 @@
 //! The third stage of a start: it creates the services, and gives each the handles that it uses.
 //!
-//! This is where the extensions are started. Nothing here needs a controller.
+//! This is where the extensions (schema registry, mirrors, tiering and the backup catalog) are
+//! started. Nothing here needs a controller.
 
 use super::broker::{create_broker, create_handles, create_reconciler};
 use super::join::Membership;
@@ -38,7 +39,9 @@ use tokio::sync::watch;
 pub(super) struct Assembled {
     pub(super) parts: Parts,
     pub(super) periodic: PeriodicWork,
+    /// Tells the Kafka port to stop serving.
     pub(super) clients: Trigger,
+    /// The task that serves the Kafka port.
     pub(super) serving: Task,
 }
 
@@ -132,7 +135,8 @@ pub(super) fn assemble(
     control.catalog.get_or_init(|| Arc::downgrade(&parts.extensions.catalog));
     let monitoring = outage::monitor(Arc::clone(&parts.quorum), parts.stop_background.clone());
     parts.tasks.push(startup.spawn_control("quorum monitor", monitoring));
-    // Tiering runs before the node is ready, because read-only mode reads from the bucket too.
+    // Tiering runs before the node is ready, because a node that has no metadata quorum still
+    // serves reads, and some of them come from the bucket.
     tiering_may_run.send_replace(true);
     parts.tasks.push(tiering_task);
     let node = (parts.broker.node_id(), parts.metadata.clone());

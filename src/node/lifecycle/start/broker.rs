@@ -33,8 +33,8 @@ pub(super) fn create_broker(
     membership: &Membership,
 ) -> Result<Arc<Broker>, Error> {
     let _runtime_guard = startup.control.enter();
-    // The mark is removed once the metadata can no longer refuse the start, and before any
-    // partition opens.
+    // The clean-shutdown mark is read and removed here, once the metadata can no longer refuse the
+    // start, and before any partition opens.
     let clean_shutdown = checkpoint::take_clean_shutdown(&startup.disk, &startup.dir.logs_dir())
         .map_err(|error| Error::Corrupt(error.to_string()))?;
     let registration = registration(startup, clean_shutdown);
@@ -92,7 +92,7 @@ pub(super) fn create_reconciler(
     let node = startup.dir.identity().node_id;
     pool.limit_memory(startup.config.broker.memory_budget());
     let fetchers = {
-        // Followers copy on the runtime that serves clients.
+        // The replica fetchers run on the data runtime, which also serves clients.
         let _runtime_guard = startup.data.enter();
         Manager::new(ManagerOptions {
             node,
@@ -117,7 +117,8 @@ pub(super) fn create_reconciler(
         page_window_bytes,
         ..SharedBounds::default()
     };
-    // The write-ahead log and the other files of the whole node always stay open.
+    // Only the partitions' files go through the file cache, which may close them. The write-ahead
+    // log and the other files of the whole node always stay open.
     let logs_disk = FileCache::global().wrap(Arc::clone(&startup.disk));
     let reconciler = Arc::new(Reconciler {
         core: Arc::clone(core),
@@ -151,7 +152,7 @@ pub(super) fn create_reconciler(
     Ok((reconciler, notices))
 }
 
-/// What the process was started with, under the names that tools ask for.
+/// The settings that the process was started with, under the Kafka config names that tools ask for.
 fn static_configs(startup: &Startup) -> StaticConfigs {
     let identity = startup.dir.identity();
     let mut values = startup.config.broker.given().clone();

@@ -1,4 +1,5 @@
-//! The second stage of a start: admission to the cluster, the metadata group, and any migration.
+//! The second stage of a node's start: it obtains admission to the cluster, starts its member of
+//! the metadata Raft group, and migrates metadata that an older release wrote.
 
 use super::startup::{Host, Outcome, Startup};
 use crate::Error;
@@ -101,7 +102,8 @@ fn obtain_admission(startup: &mut Startup, candidate: &Candidate<'_>) -> Result<
     )
 }
 
-/// Refuses a copy of a node's directory, before it can vote.
+/// Refuses to start if the data directory is a copy of another node's. This runs before Raft
+/// starts, so that the copy never votes.
 fn check_ownership(startup: &Startup, listener: &TcpListener) -> Result<Ownership, Error> {
     let applicant = StartingProcess {
         incarnation: startup.incarnation,
@@ -162,7 +164,8 @@ fn start_metadata(startup: &Startup) -> Result<Membership, Error> {
     Ok(Membership { metadata, peers, pool })
 }
 
-/// Runs only Raft until the metadata and the directory need no migration. Otherwise stops Raft.
+/// Runs Raft, and no other service, until the metadata and the directory are migrated. If the
+/// migration fails or a signal interrupts it, Raft is stopped.
 fn migrate(
     startup: &mut Startup,
     membership: &Membership,

@@ -81,7 +81,8 @@ pub(super) fn serve_nodes(
     ]
 }
 
-/// Starts the client port. It accepts connections once the node is ready or read-only.
+/// Starts the client port. It accepts connections once the node is ready, or serves only reads
+/// because it has no metadata quorum. Returns the trigger that stops the port, and the port's task.
 pub(super) fn serve_clients(
     startup: &mut Startup,
     parts: &Parts,

@@ -43,6 +43,7 @@ const BLOCKING_THREAD_IDLE_MS: u64 = 1_500;
 #[derive(Debug, Default)]
 pub struct Options {
     pub security: secure::Options,
+    /// An observer of the traffic on the Kafka port.
     pub tap: Option<Arc<dyn kafka::Tap>>,
     pub ports: Ports,
 }

@@ -24,8 +24,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Registers the broker and opens its partitions. Returns what is left to provision, or `None` if
-/// `interrupt` completes first.
+/// Registers the broker and opens its partitions. Returns the provisioner, which creates whatever
+/// the settings declare (such as topics) and does not exist yet, or `None` if `interrupt` completes
+/// first.
 pub(super) fn register(
     startup: &mut Startup,
     ownership: &mut Ownership,
@@ -86,7 +87,8 @@ async fn register_broker(
         let outcome = admitted.map_err(|error| Error::Metadata(error.to_string()))?;
         outcome.map_err(|refusal| Error::NotRegistered(refusal.message))?;
     }
-    // A member waits indefinitely. A first registration that fails suggests a wrong address.
+    // An existing member waits indefinitely. A new node's registration has a time limit, because
+    // its failure suggests a wrong address.
     let is_new = startup.dir.is_initialising() || startup.dir.joining().is_some();
     broker.register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX))).await?;
     warn_of_other_voters(&startup.config.broker, &metadata.image());
@@ -95,7 +97,8 @@ async fn register_broker(
     security.provide_administrator(metadata, &startup.config.broker, &endpoints).await
 }
 
-/// Starts the tasks of a registered broker. The result shows the last reconciled image.
+/// Starts the tasks of a registered broker. The returned channel describes the last metadata image
+/// that was applied to this node's partitions.
 fn follow_metadata(
     startup: &Startup,
     parts: &mut Parts,
@@ -143,12 +146,13 @@ async fn await_unfenced(
     parts.broker.seeds.refuse_separate_cluster(&parts.broker).await?;
     // The first reconciled image is at least as new as the registration.
     reconciled.wait_for(Option::is_some).await.map_err(ended)?;
-    // Losses are reported first, or the node could be elected for records that it has lost.
+    // Replicas that have lost records are reported to the controller first, or the node could be
+    // elected for records that it has lost.
     parts.notices.controller_requests.all_reported().await;
-    // The defaults are published before the node gets records that other nodes' defaults might
-    // delete.
+    // This node's default topic configs are published in the metadata before it accepts records,
+    // which other nodes' defaults, such as a shorter retention, might delete.
     defaults::publish(&parts.reconciler, &parts.metadata).await;
-    // The clock is compared before the node assigns any timestamp.
+    // The clock is compared with other nodes' clocks before the node assigns any timestamp.
     clock.compared().await;
     parts.broker.set_ready();
     parts.broker.unfenced().await;

@@ -30,7 +30,8 @@ pub(super) struct PeriodicWork {
     pub(super) lags: Arc<Lags>,
     pub(super) memory: Arc<MemoryMonitor>,
     pub(super) readiness: Arc<Readiness>,
-    /// Releases `waiting_tasks`. If it is dropped first, they end without having run.
+    /// Setting this to true lets `waiting_tasks` run. If it is dropped first, they end without
+    /// having run.
     pub(super) ready: watch::Sender<bool>,
     /// The tasks of the extensions that need a ready node.
     pub(super) waiting_tasks: Vec<Task>,
@@ -91,8 +92,8 @@ impl PeriodicWork {
         }
         self.ready.send_replace(true);
         parts.tasks.append(&mut self.waiting_tasks);
-        // Only the first listener is checked, because another may advertise a port that only a host
-        // or a load balancer forwards.
+        // The advertised address is checked only for the first listener, because another listener
+        // may advertise a port that only a host or a load balancer forwards.
         let first = startup.listeners.first_advertised().clone();
         drop(startup.spawn_control("advertised address", advertise::check(first)));
         parts.quorum.accepts_clients.send_replace(true);
@@ -137,7 +138,8 @@ impl PeriodicWork {
     }
 }
 
-/// Starts the tasks that act on what a chart or an image has given the node.
+/// Starts the tasks that act on the deployment's settings: they create declared resources such as
+/// topics, run the Helm chart's pod logic, and keep the administrator's password file current.
 pub(super) fn follow_deployment(
     startup: &Startup,
     parts: &mut Parts,

@@ -41,9 +41,11 @@ pub(super) struct Startup {
     pub(super) listeners: Listeners,
     /// `None` on a plaintext node.
     pub(super) security: Option<Security>,
+    /// An observer of the traffic on the Kafka port, which only `purlin dev` sets.
     pub(super) tap: Option<Arc<dyn kafka::Tap>>,
     /// The rpc address that is advertised to other nodes.
     pub(super) advertised_rpc: String,
+    /// The bound addresses of the Kafka, rpc and admin ports, in that order.
     pub(super) addresses: [SocketAddr; 3],
     pub(super) config: NodeConfig,
     pub(super) disk: Arc<dyn Disk>,
@@ -56,7 +58,9 @@ pub(super) struct Startup {
     pub(super) host: Host,
     /// Present if the node has listened for signals during a migration.
     pub(super) signals: Option<Signals>,
+    /// The runtime that serves metadata, other nodes and probes.
     pub(super) control: Runtime,
+    /// The runtime that serves clients.
     pub(super) data: Runtime,
 }
 

@@ -1,4 +1,6 @@
-//! What a node does about metadata that may need a migration.
+//! Decides what a starting node does if its metadata version may be too old for this release. A
+//! migration is a Raft entry that raises the version, after which older releases cannot run in the
+//! cluster.
 
 use purlin_base::types::version::MetadataVersion;
 
@@ -37,7 +39,8 @@ pub(super) enum Decision {
     Migrate,
     /// The node neither talks to an older release nor migrates, until it knows more.
     QueryAgain,
-    /// A migration would end a rolling upgrade, and with it the way back.
+    /// The node refuses to start, because older nodes still run. A migration would end the rolling
+    /// upgrade and rule out a rollback.
     Refuse,
 }
 
@@ -72,7 +75,9 @@ impl VersionFacts {
 
     /// Whether there is evidence that the cluster needs no migration.
     fn is_cluster_current(&self) -> bool {
-        // Older nodes would discard an uncommitted migration, so that entry is no evidence.
+        // The log counts as evidence only if it ends at the previous release's version. A migration
+        // entry in it does not count, because older nodes would discard that entry if it is
+        // uncommitted.
         let has_finalized_in_log =
             self.logged == MetadataVersion::PREVIOUS && self.older != OlderNodes::Absent;
         !self.recorded.needs_migration()

@@ -1,4 +1,6 @@
-//! The start of a node whose directory is older than the previous release's version (decision 013).
+//! Starts a node whose directory is older than the previous release's metadata version (decision
+//! 013). Such a cluster needs a migration: one Raft entry that raises its version. The node applies
+//! that entry, records the version in `meta.properties`, and only then serves.
 //!
 //! ```text
 //! check_directory ──> Raft only ──> the entry ──> meta.properties ──> snapshot ──> the broker
@@ -36,7 +38,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The id under which a node asks before it has one. The previous release answers only members.
+/// The node id with which a joining node asks for a cluster's version before it has an id of its
+/// own. The previous release answers only members.
 const GUEST: NodeId = NodeId(i32::MAX);
 
 /// Whether the directory holds a member from before the previous version. A joiner gets its metadata
@@ -92,7 +95,8 @@ impl Guest {
     pub(crate) async fn wait_and_check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
         let mut poll = self.poll();
         match poll.settle(&seed_addresses(seeds), newcomer()).await {
-            // The admission waits for a controller, or says why the seeds reject this node.
+            // No seed has told the version, so the join goes on. The admission request then waits
+            // for a controller, or says why the seeds reject this node.
             Err(_) if poll.is_awaiting_response() => Ok(()),
             outcome => outcome,
         }
@@ -134,11 +138,12 @@ pub(crate) async fn check_admission(
     }
 }
 
+/// The version facts of a joining node, which has no metadata of its own.
 fn newcomer() -> VersionFacts {
     VersionFacts::of_directory(MetadataVersion::INITIAL, MetadataVersion::INITIAL)
 }
 
-/// A process that has no rpc port yet.
+/// The identity with which this process calls other nodes before it has an rpc port.
 fn caller(cluster_id: ClusterId, node_id: NodeId) -> LocalIdentity {
     LocalIdentity {
         cluster_id,
@@ -150,7 +155,8 @@ fn caller(cluster_id: ClusterId, node_id: NodeId) -> LocalIdentity {
 
 /// The metadata in the Raft log and the snapshots, if it can be read.
 fn read_log(disk: &dyn Disk, root: &Path, identity: &MetaProperties) -> Option<Survivor> {
-    // Reading the state store would copy it within the directory.
+    // An empty path skips the state store, because reading it would write a copy of it into the
+    // directory.
     let no_store = Path::new("");
     Survivor::read(disk, &data_dir::raft_dir(root), no_store, identity).ok()
 }

@@ -1,4 +1,5 @@
-//! Asks the other nodes for their release and their cluster's metadata version.
+//! Asks the other nodes for their release and their cluster's metadata version, so that a starting
+//! node can decide whether its metadata must and may be migrated.
 
 use super::decision::{Decision, OlderNodes, VersionFacts};
 use crate::Error;
@@ -33,6 +34,7 @@ pub(super) struct PeerPoll {
     trust: Option<Arc<Trust>>,
     /// The nodes of the latest round, of whatever cluster.
     peers: Vec<Peer>,
+    /// The highest metadata version that other nodes have shown the cluster to have reached.
     reported: Option<MetadataVersion>,
     /// Since when nodes of the previous release have left the question for the version unanswered.
     awaiting_since: Option<Instant>,
@@ -130,9 +132,11 @@ impl PeerPoll {
         self.older().filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
     }
 
+    /// Probes `address` for a node's identity and release. Returns `None` if no node responds.
     async fn sight(&self, address: &str) -> Option<Peer> {
         let mut sighting = purlin_rpc::probe_stage(address, self.trust.as_deref()).await;
-        // A node that runs must not count as stopped because TLS fails. It names its release to anybody.
+        // If the TLS probe fails, a plaintext one follows, so that a running node of an older
+        // release does not count as stopped. Such a node names its release to any caller.
         if sighting.is_none() && self.trust.is_some() {
             sighting = purlin_rpc::probe_stage(address, None)
                 .await

@@ -1,4 +1,6 @@
-//! Runs Raft and nothing else, until the state needs no migration and the directory says so.
+//! Runs Raft and nothing else on a node whose metadata version is too old to serve. It ends once
+//! the node has applied the Raft entry that raises the version (the migration), and has recorded
+//! the new version in its data directory.
 
 use super::decision::{Decision, VersionFacts};
 use super::peer_poll::{PAUSE, PeerPoll};
@@ -29,7 +31,7 @@ use tokio::net::TcpListener;
 /// How often a node that waits for the same nodes says so in its log.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a node has started when its metadata is paused.
+/// The parts of a node that already exist while it waits for the migration.
 pub(crate) struct Migration<'a> {
     pub(crate) config: &'a NodeConfig,
     pub(crate) dir: &'a DataDir,
@@ -98,7 +100,8 @@ impl Migration<'_> {
         let mut poll = PeerPoll::new(self.pool.own().clone(), self.trust.clone());
         let mut last_reminder = None;
         loop {
-            // The order matters: read after that check, the applied version is the cluster's.
+            // The applied version is read after `leads_with_whole_log`, because only then is it
+            // known to be the cluster's version.
             let has_whole_log = self.metadata.migration().leads_with_whole_log().await;
             let applied = self.applied();
             let facts = VersionFacts {
@@ -135,8 +138,8 @@ impl Migration<'_> {
         spawn::blocking("stored addresses", move || read_log(&*disk, &root, &identity)).await?
     }
 
-    /// Proposes the migration. The kept values are logged first, because the state no longer has
-    /// them afterwards.
+    /// Proposes the migration. The old config defaults that it will store as explicit values are
+    /// logged first, because `defaults_to_preserve` no longer lists them afterwards.
     async fn propose(&self, from: MetadataVersion) {
         let to = MetadataVersion::LATEST;
         purlin_base::info!(%from, %to, "migrating the cluster; there is no rollback");
@@ -204,7 +207,8 @@ impl Migration<'_> {
         *last = Some((Instant::now(), nodes));
     }
 
-    /// Makes the directory ready for the applied version, and ends the pause.
+    /// Makes the directory ready for the applied version, and resumes the metadata service, which
+    /// was paused for the migration.
     async fn finish(&self) -> Result<(), Error> {
         let version = self.applied();
         purlin_base::info!(%version, "the metadata is up to date; preparing the directory");

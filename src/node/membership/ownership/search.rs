@@ -1,4 +1,6 @@
-//! Asks a node's seeds and stored peers who they are, for a [`CopyCheck`].
+//! Looks for two processes with one node id, which shows that a data directory was copied. A node
+//! that starts at a new address asks its seeds and the peers in its stored metadata who they are,
+//! in rounds, and a [`CopyCheck`] judges the responses.
 
 use futures::future::join_all;
 use purlin_base::types::{ClusterId, NodeId};
@@ -12,7 +14,8 @@ use tokio::time::sleep;
 
 /// How long silent seeds get to start, if they may be other copies.
 const SEEDS_WAIT: Duration = Duration::from_secs(1);
-/// The most rounds before the node votes. Later ones run beside its registration.
+/// The most rounds of queries before the node starts voting in Raft. Later rounds run while it
+/// registers as a broker.
 const FIRST_ROUNDS_MAX: usize = 20;
 /// The pause between rounds that hold up the start.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,5 @@
-//! Logins on the admin port: HTTP Basic against the SCRAM users. Without them, it checks `Host`.
+//! Logins on the admin port: HTTP Basic against the SCRAM users. Where no login is required, the
+//! `Host` header must name this node instead, which stops DNS rebinding.
 
 use super::Probes;
 use axum::extract::{Extension, Request, State};

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The longest `wait`. It must end, with its last check, before a secure port closes a silent
-/// connection.
+/// The largest value of the `wait` parameter, for which a request waits until stopping is safe. The
+/// wait and its last check must end before a secure port closes a silent connection.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
@@ -22,6 +22,7 @@ struct Query {
     /// `None` stands for the node that is asked.
     target: Option<Target>,
     wait: Duration,
+    /// Whether the nodes may stop although that causes an outage which no waiting can avoid.
     allows_unavoidable: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Bounds the admin port's responses, and the work for them. The probes do not pass through here.
+//! Limits the memory of the admin port's responses, and how many are built at once. `/livez` and
+//! `/readyz` do not pass through here.
 
 use super::Probes;
 use axum::body::Body;
@@ -18,7 +19,8 @@ const SCRAPES_MAX: usize = 2;
 /// Other responses that are built at once.
 const READS_MAX: usize = 8;
 
-/// A browser opens this many connections, so one user of the console never waits for a turn.
+/// The responses that are built at once for one client. A browser opens this many connections, so a
+/// single user of the console never waits.
 const READS_PER_OWNER_MAX: usize = 6;
 
 /// The state of [`bound`].
@@ -38,6 +40,7 @@ impl ResponseLimiter {
         }
     }
 
+    /// The semaphore that limits how many responses for `path` are built at once, if any does.
     fn turns_of(&self, path: &str) -> Option<&FairSemaphore> {
         match path {
             "/metrics" => Some(&self.scrapes),
@@ -50,14 +53,14 @@ impl ResponseLimiter {
 }
 
 /// Charges each response to the memory budget. It runs after the login, so only authenticated
-/// clients take turns.
+/// clients can take the semaphores' permits.
 pub(super) async fn bound(
     State(limiter): State<ResponseLimiter>,
     Extension(caller): Extension<AdminCaller>,
     request: Request,
     next: Next,
 ) -> Response {
-    // A node that is starting has nothing large to show.
+    // No limit applies while the node is starting, because it has nothing large to show.
     let Some(sources) = limiter.probes.sources.get() else { return next.run(request).await };
     let responses = sources.http.admin_responses();
     let user: &str = caller.login.as_ref().map_or("", |login| &login.user);

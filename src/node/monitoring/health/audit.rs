@@ -1,4 +1,4 @@
-//! Findings of the replica audit.
+//! Health findings from the replica audit, which compares the records of a partition's replicas.
 
 use crate::replicas::audit::{Auditor, ReplicaIssue};
 use purlin_admin_api::findings::{self as codes, listing};

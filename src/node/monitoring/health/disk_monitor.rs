@@ -1,4 +1,5 @@
-//! Watches the disk, reports faults through heartbeats, and sends clients elsewhere.
+//! Watches the disk, reports faults through heartbeats, and disconnects clients once other nodes
+//! have taken over their partitions.
 //!
 //! It has a thread of its own and takes no partition lock: a hung disk can block every async worker.
 
@@ -67,7 +68,8 @@ fn probe(disk: &dyn Disk, root: &Path, write: bool) -> io::Result<u64> {
 struct Monitor {
     activity: Arc<Activity>,
     clients: Arc<ClientSockets>,
-    /// Accepts a request only while no probe is in flight.
+    /// Asks the probe thread to measure the free space, and with `true` to test a write first. It
+    /// accepts a request only while no probe is in flight.
     requests: mpsc::SyncSender<bool>,
     results: mpsc::Receiver<io::Result<u64>>,
     state: DiskState,
@@ -98,7 +100,8 @@ impl Monitor {
         }
         let sample = self.activity.take_sample();
         let observation = Observation {
-            // Syncs that each stay below the timeout can still queue up for much longer.
+            // The wait in the flusher's queue counts too, because syncs that each stay below the
+            // timeout can still queue up for much longer.
             slowest_ms: ms(sample.slowest.max(readiness.reconciler.flusher.longest_wait())),
             timeout_ms: DISK_TIMEOUT_MS.get(&configs),
             available_bytes: self.available_bytes,
