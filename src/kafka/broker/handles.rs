@@ -58,7 +58,8 @@ impl Handles {
         if is_current { Ok(()) } else { Err("this node's metadata lags".to_owned()) }
     }
 
-    /// ACLs, users and quotas; `None` until a restarted node has replayed its log.
+    /// The ACLs, users and quotas, or `None` while they may be outdated because this node has
+    /// restarted and not yet replayed the metadata log.
     pub fn current_rules(&self) -> Option<Arc<Rules>> {
         let is_current = !self.metadata.has_outdated_access();
         is_current.then(|| Arc::clone(self.metadata.image().state().access()))

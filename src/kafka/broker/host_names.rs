@@ -9,7 +9,8 @@ use purlin_settings::broker::{
     SCHEMA_REGISTRY_LISTENER,
 };
 
-/// Whether this node's ports without a login serve requests for `name`, which is in lower case.
+/// Whether this node's HTTP ports that need no login serve requests addressed to the host `name`,
+/// which is in lower case.
 ///
 /// The names of all nodes count, because a proxy may pass a request to any of them.
 pub fn is_known(handles: &Handles, name: &str) -> bool {

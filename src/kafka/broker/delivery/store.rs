@@ -1,7 +1,9 @@
-//! A queue's calls to the store, and its timers.
+//! The task of a *queue* (a loaded share-partition) that writes its state to the *store* (the share
+//! coordinator), and that ends its locks and waits on time.
 //!
 //! One call is in flight at a time. It carries all changes since the last one, so that the members
-//! of a busy partition share their writes.
+//! of a busy partition share their writes. Each request that waits for the call has a *ticket*,
+//! through which it learns the outcome.
 
 use super::pages::{self, PageMetadata};
 use super::queue::{Queue, Ticket};
@@ -21,7 +23,8 @@ struct Changes {
 }
 
 enum Step {
-    /// A write, or without changes a check of the token.
+    /// A write of `changes`. Without changes, the call only checks that the queue's fencing token
+    /// is still valid.
     Call {
         changes: Option<Box<Changes>>,
         tickets: Vec<Ticket>,
@@ -92,10 +95,12 @@ impl Queue {
                 page_metadata: PageMetadata { leader_epoch, seed: self.seed, longest_delay },
             })
         });
-        // An idle queue learns of a reset or a deletion from its checks.
+        // Even an idle queue calls the store every `CHECK_MS`, to learn whether the group's offsets
+        // were reset or deleted.
         let check_in = Duration::from_millis(CHECK_MS).saturating_sub(quiet_for);
         if check_in.is_zero() {
-            // A reload of the node's settings does not show in the metadata.
+            // This forces the group's settings to be read again, because a reload of the node's
+            // settings does not show in the metadata.
             inner.applied_count = None;
         }
         if changes.is_some() || !inner.tickets.is_empty() || check_in.is_zero() {

@@ -1,4 +1,5 @@
-//! Translates between the state machine's view of the stored state and the coordinator's.
+//! Converts a share-partition's stored state between the types of the leader's state machine and
+//! those of the share coordinator.
 
 use super::state::{Mark, Stored, StoredRange, StoredState};
 use purlin_admin_api::receipts::Holder;
@@ -7,6 +8,7 @@ use purlin_coordinator::share::{
     ClaimedState, DeadLetterMark, Key, Range, RecordState, Token, Write,
 };
 
+/// Converts the state that the coordinator returned when this leader took over the share-partition.
 pub(super) fn from_claim(
     claimed: &ClaimedState,
     start: Offset,

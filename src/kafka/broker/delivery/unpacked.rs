@@ -1,5 +1,6 @@
-//! Trims batches down to the records that a member has acquired, so that a job does not cost its
-//! whole batch. The result looks like a batch after compaction.
+//! Trims batches down to the records that a share group's member has acquired, so that delivering
+//! one record does not send its whole batch. The result looks like a batch after compaction. A
+//! batch is *unpacked* (decompressed and indexed) for that, and cached for later fetches.
 
 use super::state::Acquired;
 use bytes::Bytes;
@@ -19,7 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const TRIMMED_BYTES_MIN: usize = 512;
 /// Batches that one share-partition keeps unpacked, because it delivers them in parts.
 const UNPACKED_BATCHES_MAX: usize = 64;
-/// How long a batch stays unpacked. Compaction takes effect that much later.
+/// How long an unpacked batch stays cached. A record that compaction has removed may still be
+/// delivered from the cache during that time.
 const UNPACKED_MS_MAX: i64 = 5_000;
 
 /// The acquired offsets of a batch, if they are few enough to send them alone.
@@ -40,6 +42,7 @@ pub(super) fn ranges_to_trim_to(
 /// A batch with an index of its records.
 #[derive(Debug)]
 pub(super) struct UnpackedBatch {
+    /// The batch as the log has it.
     stored: Bytes,
     header: BatchHeader,
     records: Bytes,
@@ -51,7 +54,8 @@ pub(super) struct UnpackedBatch {
 
 impl UnpackedBatch {
     pub(super) fn new(stored: Bytes) -> Result<Self, BatchError> {
-        // A part gets a new checksum, which must not hide corruption from the client.
+        // The checksum is verified here, because a trimmed batch gets a new one, which would hide
+        // corruption from the client.
         let header = BatchHeader::parse_checked(&stored)?;
         let (bytes, records, count) = match unpack_records(&stored, DECOMPRESSED_BYTES_MAX)? {
             (Cow::Borrowed(records), count) => (0, stored.slice_ref(records), count),

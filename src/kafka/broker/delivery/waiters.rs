@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     fetches: Mutex<VecDeque<Arc<Notify>>>,
+    /// The subscription that wakes the first waiting fetch at the log's next change.
     watch: Mutex<Option<ChangeGuard>>,
 }
 
@@ -48,6 +49,7 @@ pub(crate) struct Waiting {
     partition: Arc<Partition>,
     wake: Arc<Notify>,
     seen_changes: ChangeCount,
+    /// Whether this fetch wakes the next one when it leaves, because it was woken or got records.
     wakes_next: bool,
 }
 

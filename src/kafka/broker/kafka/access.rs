@@ -13,7 +13,8 @@ use purlin_metadata::Image;
 use purlin_security::access::{EnforcedRules, Operation, Policy, Resource, ResourceType, Session};
 use purlin_settings::config::BrokerConfig;
 
-/// Checks for one request. The default allows everything.
+/// The ACL checks for one request. The request is *restricted* if ACLs apply to its sender. The
+/// default is unrestricted, and allows everything.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Access(Option<(Arc<Restrictions>, ApiKey)>);
 
@@ -80,7 +81,8 @@ impl Access {
         })
     }
 
-    /// As `may`, but without an audit line. It serves listings, and the first of two alternatives.
+    /// As `may`, but a denial is not audited. It is for filtering listings, and for trying the
+    /// first of two rights of which either is enough.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.check(|this, image, _| {
             this.policy.allows(this.enforced(image), &this.session, operation, resource)

@@ -4,6 +4,10 @@
 //! handler is the module of the same name, and an `estimated` row has a function of that name in
 //! `handlers::estimates`. Every row runs the same steps: decode, reserve, authorise, handle, audit,
 //! throttle, encode, charge the memory.
+//!
+//! The response of an `estimated` row reserves its memory before it is built, and that of a
+//! `measured` row afterwards. The flag `audited` writes the request to the audit log. The flag
+//! `carrier` means that the request can carry one of Purlin's own commands in a tagged field.
 
 use std::sync::Arc;
 
@@ -235,7 +239,8 @@ pub(super) fn route<'a>(
             $response.throttle_time_ms = call.quotas.throttle_time_ms()
         };
         ($response:ident $(, $flag:ident)*) => {
-            // The connection is still muted.
+            // This response has no field for the throttle time. The call is made anyway, because it
+            // also pauses reading from the connection for that time.
             (_, _) = (&mut $response, call.quotas.throttle_time_ms())
         };
     }

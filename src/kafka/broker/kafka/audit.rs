@@ -31,6 +31,7 @@ pub(super) struct Entry<'a> {
     call: &'a Call,
     api: ApiKey,
     subjects: Vec<String>,
+    /// The error codes of the outcome, or `None` until the request has finished.
     errors: Option<Vec<ErrorCode>>,
 }
 
@@ -75,7 +76,7 @@ impl Drop for Entry<'_> {
 
 /// A request that changes the cluster.
 pub(super) trait Audited {
-    /// Describes each item.
+    /// Describes each item that the request changes, such as a topic. Each gets one audit line.
     fn subjects(&self) -> Vec<String>;
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A large batch is in memory once for a producer, once for a consumer, and once for a background
 //! job. With replication, one more is on its way to a follower, and one comes from a leader. The
-//! limits let those copies fit the container, which is a third larger than the budget.
+//! limits let those copies fit the memory limit of the node's container, which is a third larger
+//! than the budget.
 
 use super::errors::ProduceFailure;
 use super::{Decoder, oversized_batches};
@@ -15,6 +16,7 @@ use purlin_settings::broker::MEMORY_BYTES;
 pub(super) struct BatchSizeLimits {
     /// The largest batch in bytes for a partition with one replica.
     pub(super) single: usize,
+    /// The largest batch in bytes for a partition with several replicas.
     pub(super) replicated: usize,
 }
 
@@ -24,7 +26,8 @@ impl BatchSizeLimits {
         Self { single: bytes / 3, replicated: bytes / 32 * 7 }
     }
 
-    /// Refuses a batch whose records were dropped on arrival.
+    /// Refuses a batch of which only the header is left, because its records were discarded for
+    /// lack of memory while the request was read from the socket.
     pub(super) fn check_not_dropped(self, batch: &[u8]) -> Result<(), ProduceFailure> {
         match oversized_batches::original_bytes(batch) {
             None => Ok(()),
@@ -38,7 +41,7 @@ impl BatchSizeLimits {
         }
     }
 
-    /// Refuses a batch that is too large, together with what its decompression has to keep.
+    /// Refuses a batch if its size plus the window that its decompression needs exceeds the limit.
     pub(super) async fn check(
         self,
         batch: &[u8],
@@ -52,7 +55,9 @@ impl BatchSizeLimits {
         if needed > self.replicated {
             let max = if is_replicated() { self.replicated } else { self.single };
             let bytes_left = max.checked_sub(bytes).ok_or_else(|| too_large(bytes, max))?;
-            // A streaming compressor declares its window before it knows how small the input is.
+            // A large declared window is not enough to refuse the batch, because a streaming
+            // compressor declares it before it knows how small the input is. So the batch is
+            // decompressed to see whether it really exceeds the remaining memory.
             let exceeds_bytes_left =
                 |_| matches!(scan_records(batch, bytes_left, drop), Err(BatchError::TooLarge(_)));
             if window > bytes_left && Box::pin(decoder.run(exceeds_bytes_left, |_| false)).await {

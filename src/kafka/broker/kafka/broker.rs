@@ -18,6 +18,7 @@ use std::sync::Arc;
 pub(crate) struct Broker {
     /// The node's metadata, partitions, coordinators and settings.
     pub(super) context: Context,
+    /// The node's other services that handlers call, and its memory pools.
     pub(super) hooks: Hooks,
     /// The incremental fetch sessions (KIP-227).
     pub(super) sessions: SessionCache,
@@ -26,8 +27,11 @@ pub(crate) struct Broker {
     pub(super) producer_ids: ProducerIds,
     /// Topics that are being created because a Metadata request named them.
     pub(super) auto_creations: Mutex<BTreeSet<TopicName>>,
+    /// The settings for authorisation, such as the super users.
     pub(super) policy: Arc<Policy>,
+    /// Reduces how often appends, which may block, move a worker's other tasks to another thread.
     pub(super) appends: Handover,
+    /// The usage that counts against client quotas.
     pub(super) meters: Arc<Meters>,
 }
 

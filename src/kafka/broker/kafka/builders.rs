@@ -1,4 +1,4 @@
-//! Builds large responses beside the threads that serve clients, a few at a time.
+//! Builds large responses a few at a time, without blocking the tasks that serve other clients.
 //!
 //! Invariant: a *turn*, which is a permit to use a thread, is held for one poll, never across a
 //! wait.
@@ -26,7 +26,8 @@ impl ResponseBuilders {
         spawn::in_place(work)
     }
 
-    /// Takes a turn for each poll of `work`.
+    /// Runs the future `work` to its end. Each poll takes a turn, which is given back while it
+    /// waits.
     pub(super) async fn drive<T>(&self, kind: &str, mut work: BoxFuture<'_, T>) -> T {
         loop {
             let turn = self.turns.take(kind).await;

@@ -29,15 +29,19 @@ pub(crate) struct Call {
     pub(super) client_host: Str,
     /// Size of the whole request.
     pub(super) frame_bytes: usize,
-    /// The connection's state in read-only mode.
+    /// The other nodes to which this connection was referred, while this node has no metadata
+    /// quorum and only serves reads.
     pub(super) referrals: Arc<Referrals>,
     /// Ends the connection's share sessions when it closes.
     pub(super) shares: Arc<delivery::Connection>,
+    /// The connection's cache of the topics that it produces to, with their authorisation.
     pub(super) targets: Arc<Targets>,
-    /// The positions at which this connection's reads of older records continue. Only a fetch has
-    /// them, and not under a tap, because records that a tap inspects cannot be sent in parts.
+    /// The log positions at which this connection's reads of older records continue. Only a Fetch
+    /// has them, and only without a tap (the fault injector of `purlin dev --chaos`), because
+    /// records that a tap inspects cannot be sent in parts.
     pub(super) cursors: Option<Arc<Cursors>>,
-    /// Distinguishes a transactional producer's late requests from its new ones.
+    /// Identifies the connection, so that a transactional request can be refused if it arrives
+    /// late, on a connection that its producer has since replaced.
     pub(super) connection: Arc<late::Connection>,
     /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
     /// error to the application.
@@ -60,8 +64,9 @@ impl Call {
         }
     }
 
-    /// The connection of a transactional request. A client that cannot prove that it is alive by
-    /// repeating the request counts as alive, unless it has used a newer connection.
+    /// The connection of a transactional request. To tell whether a request on an old connection is
+    /// late, the node may ask the client to repeat it. A client that cannot be asked counts as
+    /// still using this connection, unless it has used a newer one.
     pub(super) fn producer_connection(&self) -> &Arc<late::Connection> {
         if !self.can_retry {
             self.connection.confirm();
@@ -102,7 +107,8 @@ impl Call {
         writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
         metrics::request(R::KEY, self.received_at.elapsed());
         let deferred = DeferredRecords::at(writer.deferred_positions(), remaining_parts);
-        // Java 4.4 would keep a refused connection to its coordinator, and wait on it for ever.
+        // The connection is closed after REBOOTSTRAP_REQUIRED. Otherwise the Java client 4.4 would
+        // keep it as the connection to its coordinator, and wait on it for ever.
         let is_last = writer.errors().contains(&ErrorCode::RebootstrapRequired);
         ResponseFrame { chunks: writer.into_chunks(), deferred, lease, is_last }
     }

@@ -15,7 +15,7 @@ use purlin_base::protocol::{ApiKey, ErrorCode, Request, Str, TaggedFields};
 use purlin_security::access::{Operation, Resource};
 use serde::Serialize;
 
-/// A row of the table in `apis`.
+/// One command: how it travels, who may send it, and its handler. `apis::COMMANDS` lists them all.
 pub(super) struct Command {
     pub(super) carrier: ApiKey,
     pub(super) tag: u32,
@@ -24,7 +24,7 @@ pub(super) struct Command {
     pub(super) serve: for<'a> fn(Input<'a>) -> BoxFuture<'a, Outcome>,
 }
 
-/// Who may send a command, besides passing its carrier's rule.
+/// Who may send a command. The sender must also be authorised for the carrier request itself.
 #[derive(Clone, Copy)]
 pub(super) enum Rule {
     /// A principal with Alter on the cluster.
@@ -124,7 +124,7 @@ pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::R
     response
 }
 
-/// Returns the health report. It names topics, so its row requires Describe on the cluster.
+/// Returns the health report. It names topics, so the command requires Describe on the cluster.
 pub(super) async fn report(Input { broker, .. }: Input<'_>) -> Outcome {
     let Some(reporter) = broker.hooks.reporter.clone() else { return Ok(None) };
     reply(&reporter.report().await)
@@ -137,6 +137,7 @@ pub(super) async fn rebalance_query(Input { broker, json, .. }: Input<'_>) -> Ou
     })
 }
 
+/// Serves `purlin cluster verify`.
 pub(super) async fn verify(Input { broker, json, .. }: Input<'_>) -> Outcome {
     reply(&match (&broker.hooks.reporter, serde_json::from_slice(json)) {
         (Some(reporter), Ok(request)) => reporter.verify(request).await,
@@ -146,12 +147,14 @@ pub(super) async fn verify(Input { broker, json, .. }: Input<'_>) -> Outcome {
     })
 }
 
+/// Checks whether nodes can be stopped safely.
 pub(super) async fn stop_check(Input { broker, json, .. }: Input<'_>) -> Outcome {
     let request = serde_json::from_slice(json)
         .map_err(|error| (ErrorCode::InvalidRequest, format!("not a stop check: {error}")))?;
     reply(&broker.context.metadata.stop_check(request).await)
 }
 
+/// Passes a request to the schema registry.
 pub(super) async fn registry(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
     let Some(registry) = &broker.hooks.registry else { return Ok(None) };
     let request = serde_json::from_slice(json)
@@ -159,6 +162,7 @@ pub(super) async fn registry(Input { broker, call, json, .. }: Input<'_>) -> Out
     reply(&registry.call(&call.session, request).await)
 }
 
+/// Passes a command to one of the node's extensions, such as mirroring.
 pub(super) async fn extension(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
     let Some(node) = &broker.hooks.reporter else { return Ok(None) };
     Ok(Some(node.extension_command(call.session.clone(), json).await))
@@ -172,6 +176,7 @@ pub(super) async fn rebalance(Input { broker, json, .. }: Input<'_>) -> Outcome 
     reply(&result.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
+/// Moves a vote in the metadata quorum from one node to another.
 pub(super) async fn move_vote(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let order = serde_json::from_slice(json)
         .map_err(|error| (ErrorCode::InvalidRequest, format!("not a move of a vote: {error}")))?;
@@ -187,11 +192,14 @@ pub(super) async fn move_controller(Input { broker, json, is_dry_run, .. }: Inpu
     reply(&result.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
+/// Saves the cluster's current state in the bucket, and replies whether that succeeded.
 pub(super) async fn restore_point(Input { broker, .. }: Input<'_>) -> Outcome {
     let Some(tiering) = &broker.hooks.tiering else { return Ok(None) };
     reply(&tiering.take_restore_point().await)
 }
 
+/// Serves `purlin cluster bucket`, which settles a conflict with another copy of the cluster that
+/// uses the same bucket.
 pub(super) async fn bucket(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let (Some(tiering), Ok(choice)) = (&broker.hooks.tiering, serde_json::from_slice(json)) else {
         return Err((ErrorCode::InvalidRequest, "this node does not know that choice".to_owned()));

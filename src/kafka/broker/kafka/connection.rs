@@ -10,6 +10,10 @@
 //! only the wait for their commit is left to the writer, so that the next request can be appended
 //! meanwhile (pipelined idempotent producers depend on appends in request order).
 //!
+//! A *lease* is a reservation in a memory budget. A connection is *evicted* (closed) if it is slow
+//! while others wait for its memory. A *pipe* is a connection that a node opens for its HTTP
+//! callers.
+//!
 //! Invariants:
 //! - Responses leave in the order of their requests. The exception is a pipe, whose client is this
 //!   cluster's own: it carries unrelated HTTP requests, so a produce that waits for its commit may
@@ -108,10 +112,11 @@ pub(super) struct ConnectionOptions {
     pub(super) write_stall_max: Duration,
 }
 
-/// The memory that a connection holds besides its current request and response.
+/// The memory that a connection's queued requests and responses hold.
 struct ConnectionMemory {
     responses: Budget,
-    /// Whether the client has sent an oversized request, and so may hold the one permit for those.
+    /// Whether the client has sent an oversized request. The node has a single permit for reading
+    /// such requests, and this connection may be holding it.
     has_oversize: AtomicBool,
 }
 
@@ -353,7 +358,9 @@ async fn write_responses(
         let left = AtomicUsize::new(write_buffer.output.bytes());
         let watch =
             options.pools.responses.watch(write_buffer.in_flight.iter().flat_map(|entry| &entry.1));
-        // No request is read while a large batch is written, so the connection holds no others.
+        // Only a connection that may hold request memory is evicted for the sake of waiting
+        // requests. No request is read while a large batch is written, so then only the requests of
+        // this write can hold any.
         let holds_requests = !watch.has_large_batch()
             || write_buffer.in_flight.iter().any(|(queued, _)| queued.request.1.bytes() > 0);
         let eviction = async {
@@ -416,7 +423,8 @@ async fn eviction(
         }
     };
     let requests = async {
-        // The oversized request may arrive while this write is stalled.
+        // The wait restarts periodically to read `has_oversize` again, because an oversized request
+        // may arrive while this write is stalled.
         let period = Duration::from_millis(2 * FRAME_STEP_MS_MAX);
         while timeout(period, pools.wait_for_request_stall(backlog.has_oversize.load(Relaxed)))
             .await

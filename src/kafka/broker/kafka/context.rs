@@ -1,4 +1,4 @@
-//! What the client port needs of the rest of the node.
+//! What the *client port*, the server for Kafka clients, needs of the rest of the node.
 
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use purlin_settings::config::BrokerConfig;
 pub struct Context {
     /// This node.
     pub node_id: NodeId,
-    /// The metadata group.
+    /// The cluster's metadata, and the Raft group that replicates it.
     pub metadata: purlin_metadata::Handle,
     /// The partitions that this node holds.
     pub partitions: Arc<partition::Table>,
@@ -40,6 +40,7 @@ pub struct Context {
 }
 
 impl Context {
+    /// Lets a request wait until this node has taken up a leadership that the metadata gives it.
     pub(crate) fn roles(&self) -> Roles<'_> {
         Roles::new(self.node_id, &self.metadata, &self.partitions)
     }

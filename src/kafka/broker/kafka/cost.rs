@@ -10,7 +10,8 @@
 //!   closes. One that is not much larger than its request, as that of a commit, is covered by the
 //!   request's reservation.
 //!
-//! Invariant: a response above [`RESPONSE_BYTES_FREE`] holds a lease until it is written.
+//! Invariant: a response above [`RESPONSE_BYTES_FREE`] holds a *lease* (a reservation in the node's
+//! memory budget) until it is written.
 
 use super::broker::Broker;
 use super::call::Call;
@@ -22,17 +23,20 @@ use crate::limits::memory::RESPONSE_BYTES_FREE;
 use futures::future::BoxFuture;
 use purlin_base::protocol::{ApiKey, Request};
 
-/// A larger request is estimated on a builder thread, because each of its names is looked up.
+/// The largest request whose response size is estimated in place. A larger one is estimated on a
+/// builder thread, because every topic or group that it names is looked up.
 const INLINE_REQUEST_BYTES_MAX: usize = 4 * 1024;
 
-/// The bytes of a response for each byte of its request, whose names it repeats.
+/// The bytes that a response is assumed to take for each byte of its request, because it repeats
+/// the names in the request.
 const ECHO_WEIGHT: usize = 4;
 
-// A request's own lease lasts until its response is written, and covers such a response's buffer.
+// A response within `ECHO_WEIGHT` times its request needs no lease. The request's own lease lasts
+// until the response is written, and must be large enough to cover the response's buffer.
 const _: () = assert!(2 * ECHO_WEIGHT <= CONTROL_REQUEST_WEIGHT);
 
-/// Removes what a request names more than once, and returns about the memory that its response
-/// takes, as structures and encoded.
+/// A function that removes duplicate entries from a request, and estimates the bytes that the
+/// response takes, both as structures and in encoded form.
 pub(super) type Estimator<R> = fn(&Broker, &Call, &mut R) -> usize;
 
 /// The memory to reserve for the response to `request`.

@@ -1,6 +1,6 @@
 //! Limits the CPU and memory of work whose cost a producer controls: decompression, validation and
 //! recompression. Such work runs only while it has a *turn*, which is a permit that owners share
-//! fairly.
+//! fairly. An *owner* is the producer's principal, or the topic if the producer is anonymous.
 //!
 //! Work begins with a small budget of memory. Work that exceeds it starts again in a second queue,
 //! so that a few huge batches delay only each other.
@@ -8,7 +8,9 @@
 use purlin_base::env::fair_semaphore::{FairPermit, FairSemaphore};
 use purlin_base::env::spawn;
 
+/// The memory that each turn of the first queue should have, which decides the number of its turns.
 const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
+/// The most memory that one turn has.
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 const CORES_MAX: usize = 16;
 
@@ -64,6 +66,7 @@ impl Decoders {
         }
     }
 
+    /// The bytes of memory that the turns in use may take.
     pub(super) fn held(&self) -> usize {
         [&self.small, &self.large].iter().map(|pool| pool.turns.held() * pool.bytes).sum()
     }

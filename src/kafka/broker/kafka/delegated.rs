@@ -1,4 +1,5 @@
-//! Connections that a node opens for a caller whom it has authenticated itself.
+//! *Delegated* connections: Kafka connections that a node opens on behalf of an HTTP caller whom it
+//! has authenticated itself. The *client port* is the node's server for Kafka clients.
 //!
 //! They arrive from this process or through the rpc port, never through a listener. From then on
 //! they are served like any other, so ACLs, quotas and the audit log apply to the caller.
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 const HOST_PREFIX: &str = "node-";
 
-/// The client port's entry for delegated connections.
+/// The entry point through which delegated connections reach the client port.
 #[derive(Debug, Default)]
 pub struct Delegated {
     serving: Mutex<Option<Arc<dyn Acceptor>>>,
@@ -32,7 +33,8 @@ pub(super) trait Acceptor: Debug + Send + Sync {
     fn admit_connection(&self, address: IpAddr) -> BoxFuture<'_, bool>;
 }
 
-/// Stops serving when dropped, which frees the broker even if its node is abandoned.
+/// Unregisters the `Acceptor` when dropped. That releases the acceptor's reference to the broker,
+/// even if the node is dropped without an orderly shutdown.
 pub(super) struct Registration<'a>(&'a Delegated);
 
 impl Drop for Registration<'_> {

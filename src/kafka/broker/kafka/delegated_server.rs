@@ -1,5 +1,8 @@
 //! Serves the connections that arrive through [`Delegated`](super::Delegated), up to a number that
 //! the memory budget allows.
+//!
+//! A *delegated* connection is a Kafka connection that a node opens on behalf of an HTTP caller
+//! whom it has authenticated itself.
 
 use super::broker::Broker;
 use super::connection::{self, ConnectionOptions};
@@ -25,6 +28,7 @@ const CONNECTIONS_MAX: u64 = 100_000;
 struct DelegatedServer {
     broker: Arc<Broker>,
     options: ConnectionOptions,
+    /// One permit for each connection that may be open.
     slots: Arc<Semaphore>,
     runtime: Handle,
     shutdown: Shutdown,

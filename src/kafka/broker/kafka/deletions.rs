@@ -1,11 +1,12 @@
-//! Wakes the connections that have logged in with a password when a user may have been deleted.
+//! Signals that a user may have been deleted, so that the connections that logged in with a
+//! password can check whether their user still exists.
 
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Signals possible deletions of users. One task follows the metadata, so that other changes wake
-/// no connection.
+/// Signals possible deletions of users. A single task watches the metadata for all connections, so
+/// that other metadata changes wake none of them.
 #[derive(Debug, Default)]
 pub(super) struct UserDeletions(watch::Sender<()>);
 

@@ -46,18 +46,26 @@ struct AuthenticatedSession {
 pub(super) struct Requests {
     broker: Arc<Broker>,
     client_host: Str,
+    /// The other nodes to which the client was referred while this node has no metadata quorum.
     referrals: Arc<Referrals>,
+    /// Ends the connection's share sessions when it closes.
     shares: Arc<delivery::Connection>,
+    /// The cache of the topics that the connection produces to.
     targets: Arc<Targets>,
+    /// The log positions at which the connection's last fetches ended.
     cursors: OnceLock<Arc<Cursors>>,
+    /// Detects transactional requests that arrive after their producer has reconnected.
     connection: Arc<late::Connection>,
+    /// Whether any request so far had a flexible version (KIP-482).
     is_flexible: AtomicBool,
     /// Counts this connection as a producer's, from its first Produce on.
     as_producer: OnceLock<Arc<()>>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
     authenticated: Mutex<Option<AuthenticatedSession>>,
+    /// The time until which a quota keeps further requests from being read.
     mute: Arc<MuteDeadline>,
+    /// The fault injector of `purlin dev --chaos`, which sees requests and may drop responses.
     tap: Option<Box<dyn TappedConnection>>,
 }
 
@@ -152,7 +160,8 @@ impl Requests {
             }
             return Err(format!("{key} version {} is not served", call.version));
         }
-        // Records and commits are stamped, and timestamps are checked, by the node's clock.
+        // The request waits while the node's clock settles after a jump, because that clock stamps
+        // records and commits, and checks producers' timestamps.
         while self.broker.context.clock.is_settling() {
             Box::pin(tokio::time::sleep(CLOCK_POLL)).await;
         }
@@ -181,18 +190,20 @@ impl Requests {
             return Err(format!("{key} was sent before authentication"));
         }
         if call.access.is_restricted() && self.broker.context.metadata.has_outdated_access() {
-            // Clients retry after a disconnect, but give up on an authorisation error.
+            // The connection is closed instead of checking outdated ACLs, because clients retry
+            // after a disconnect, but give up on an authorisation error.
             return Err("this node's ACLs may be outdated until it reaches the quorum".to_owned());
         }
         if key == ApiKey::InitProducerId && read_only::is_without_quorum(&self.broker) {
-            // After an error the client would retry on this connection for ever.
+            // The connection is closed, because after an error response the client would retry on
+            // this same connection for ever.
             return Err("a producer id needs the metadata quorum".to_owned());
         }
         Ok(())
     }
 
-    /// Whether this request or an earlier one has a flexible version (KIP-482). librdkafka and Java
-    /// begin each connection with one.
+    /// Records and returns whether this request or an earlier one has a flexible version (KIP-482).
+    /// librdkafka and Java begin each connection with one.
     fn record_flexible_version(&self, header: &RequestHeader) -> bool {
         let is_flexible = self.is_flexible.load(Relaxed)
             || served(header.api_key).is_some_and(|api| header.api_version >= api.flexible_from);

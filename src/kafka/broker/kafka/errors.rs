@@ -21,7 +21,8 @@ pub(crate) struct ProduceFailure {
     pub(super) message: Option<String>,
     /// Errors of single records, by their index in the batch (Produce 8 and later).
     pub(super) records: Vec<RecordError>,
-    /// If there are too many idempotency keys, the age of the one whose expiry will free a slot.
+    /// Set if the batch was refused because too many idempotency keys (with which HTTP producers
+    /// avoid duplicates) are remembered. It is the age of the key whose expiry will make room.
     pub(super) key_age_ms: Option<u32>,
 }
 
@@ -86,7 +87,8 @@ fn append_code(error: &AppendError) -> ErrorCode {
         E::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
         E::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
         E::UnsupportedCodec(_) => ErrorCode::UnsupportedCompressionType,
-        // Only a leader takes client batches, and those have no offsets yet.
+        // This error concerns batches that already have offsets, as on a follower. A client's batch
+        // has none, so the client is told to look for the leader.
         E::UnexpectedOffset { .. } => ErrorCode::NotLeaderOrFollower,
         E::DiskFull(_) | E::TooManyProducers | E::Failed(_) => ErrorCode::KafkaStorageError,
     }

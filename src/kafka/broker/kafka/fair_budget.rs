@@ -1,6 +1,8 @@
 //! A memory budget whose queue does not make a small request wait behind many large ones.
 //!
-//! Each size class has one waiter in the budget's queue, and within a class the owners take turns.
+//! Requests are grouped into classes of similar size. Only one request of each class waits in the
+//! budget's queue at a time. Within a class, the *owners* (the clients to which the requests are
+//! accounted) take turns.
 
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::fair_semaphore::FairSemaphore;

@@ -10,6 +10,9 @@
 //!   changed.
 //!
 //! This module never reads a partition or builds a response: `handlers::fetch` does both.
+//!
+//! A partition is *due* if it has to be read for a fetch, because it may have changed since its
+//! last response. A session's `Watch` tracks that.
 
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
@@ -115,7 +118,7 @@ pub(super) enum SessionError {
 pub(super) struct FetchPlan {
     /// What to fetch, in order. An incremental fetch starts empty; see [`SessionCache::select`].
     pub(super) wanted: Vec<(PartitionKey, PartitionRequest)>,
-    /// The partitions of the fetch, selected or not.
+    /// The number of partitions that the fetch covers, including those that are not due.
     pub(super) partition_count: usize,
     pub(super) watch: Arc<Watch>,
     kind: FetchPlanKind,
@@ -184,7 +187,8 @@ struct Session {
 /// Partitions in the order in which they are to be served: one that got data goes to the end.
 #[derive(Debug, Default)]
 struct SessionPartitions {
-    /// Each partition is stored with its rank, which counts up.
+    /// Each partition with its rank. Lower ranks are served first, and a partition moves to the end
+    /// by taking `next_rank`.
     by_key: HashMap<PartitionKey, (u64, CachedPartition)>,
     next_rank: u64,
 }

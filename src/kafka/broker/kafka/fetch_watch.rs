@@ -1,8 +1,8 @@
 //! Tracks which partitions of a fetch need reading, so that idle ones cost nothing.
 //!
-//! Invariant: between reads, each partition of a session is either watched or marked as changed.
-//! Whatever else can alter a response is part of the [`FetchInputs`], and new inputs read
-//! everything.
+//! Invariant: between reads, each partition of a session is either *watched* (subscribed to its
+//! next change) or *marked* as changed, and so due for the next read. Whatever else can alter a
+//! response is part of the [`FetchInputs`]. If those change, all partitions are read.
 
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
@@ -43,6 +43,7 @@ pub(super) enum DuePartitions {
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     changes: Arc<Changes>,
+    /// The subscriptions to the watched partitions. Dropping one ends it.
     guards: Mutex<HashMap<PartitionKey, ChangeGuard>>,
     /// The names that topic ids had when the client added them. They outlive a deletion.
     names: Mutex<HashMap<PartitionKey, TopicName>>,
@@ -66,6 +67,7 @@ impl Changes {
     }
 }
 
+/// Marks one partition, and wakes the fetch, when that partition changes.
 #[derive(Debug)]
 struct Entry {
     key: PartitionKey,

@@ -15,10 +15,12 @@ const OFFER_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct FollowerOffers(Mutex<HashMap<PartitionKey, Instant>>);
 
 impl FollowerOffers {
+    /// Whether the connection may be offered a follower of this partition again.
     pub(super) fn is_due(&self, key: &PartitionKey, now: Instant) -> bool {
         self.0.lock().get(key).is_none_or(|offered_at| now >= *offered_at + OFFER_INTERVAL)
     }
 
+    /// Records that a follower of this partition was offered at `now`.
     pub(super) fn note(&self, key: &PartitionKey, now: Instant) {
         let mut offers = self.0.lock();
         // Expired offers are removed only before the table grows, which costs constant time on

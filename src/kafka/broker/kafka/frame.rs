@@ -1,5 +1,8 @@
 //! Reads request frames, each a 32-bit length and then that many bytes, within memory budgets.
 //!
+//! A *lease* is a reservation in a budget. A request is *estimated* if its API waits for the
+//! estimated memory of its response before it is handled.
+//!
 //! Invariants:
 //! - A peer costs no more than [`limits::FRAME_BYTES_FREE`] outside the budgets. A larger frame is
 //!   budgeted as it arrives (`request_admission`).
@@ -108,7 +111,8 @@ impl FrameBudgets {
     /// Waits until a request of `bytes` may go on to queue for the memory of its response.
     async fn admit_estimated(&self, bytes: usize) -> Option<Lease> {
         if self.is_ordered {
-            // This waits for all earlier responses, or the new one would hold memory behind them.
+            // Taking the connection's whole budget waits until all earlier responses are written.
+            // Otherwise the new response would hold its memory while it queues behind them.
             drop(self.connection.take(self.connection.bytes()).await);
         }
         if bytes <= limits::FRAME_BYTES_FREE {
@@ -268,7 +272,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 // Capacity that is not written yet takes address space, but no memory.
                 let expected_bytes = end.max(self.last_large);
                 let capacity = (4 * expected_bytes).max(FRAME_CAPACITY_BYTES_MIN);
-                // A late copy would nearly double the frame's memory.
+                // A buffer that would exceed a quarter of the frame gets the full length at once,
+                // because growing it later would copy most of the frame and nearly double its
+                // memory.
                 let capacity = if 4 * capacity > length { length } else { capacity };
                 let received = std::mem::replace(&mut frame, BytesMut::with_capacity(capacity));
                 frame.put(received);
@@ -300,8 +306,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
         }
         if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {
-            // Copy the rest. Otherwise a small cached batch would keep the pages that the dropped
-            // batch touched.
+            // Oversized batches were discarded, so what remains is copied to a smaller buffer.
+            // Otherwise a small batch in the log's cache would keep alive the pages that the
+            // discarded batch touched.
             frame = BytesMut::from(&frame[..]);
         }
         self.last_large = length;

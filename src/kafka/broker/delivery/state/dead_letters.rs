@@ -1,6 +1,9 @@
 //! Decides how dead letters are written, so that each is written exactly once.
 //!
-//! A record stays in Archiving until its letter is replicated. `mark` says where to search for it.
+//! A *letter* is written to a dead-letter topic for each record that a share group gives up. The
+//! record stays in the state Archiving until its letter is replicated. Before letters are appended,
+//! that topic is searched for earlier copies, from a stored offset called the *mark*. The *store*
+//! is the share coordinator.
 
 use super::SharePartition;
 use super::runs::{Cause, State};
@@ -17,7 +20,8 @@ pub(crate) struct DeadLetter {
     pub(crate) cause: Cause,
 }
 
-/// Whether the letter for `offset` is appended, given those that the search has found.
+/// Whether the letter for `offset` still has to be appended. `existing` has the offsets whose
+/// letters the search has found.
 pub(crate) fn is_missing(existing: &BTreeSet<Offset>, offset: Offset) -> bool {
     !existing.contains(&offset) || Mutant::DeadLetterRepeated.is_active()
 }
@@ -33,8 +37,9 @@ impl SharePartition {
         })
     }
 
-    /// Finishes records in Archiving, and counts them. Such a record may have no letter, if an
-    /// earlier accept that failed and was undone here took effect in the store after all.
+    /// Finishes those of `offsets` that are in Archiving, and returns their number. Such a record
+    /// may have no letter: an accept whose write seemed to fail, and which this leader therefore
+    /// undid, may have taken effect in the store after all.
     pub(crate) fn archive(&mut self, offsets: &BTreeSet<Offset>) -> u64 {
         let ranges: Vec<_> = offsets.iter().map(|offset| (*offset..offset.next(), ())).collect();
         let due = offsets.iter().filter_map(|offset| {
@@ -58,8 +63,9 @@ impl SharePartition {
     pub(crate) fn dead_lettered(&mut self, written: &BTreeSet<Offset>, searched_to: Offset) {
         self.totals.dead_lettered += self.archive(written);
         let archiving = || self.runs.iter().filter(|run| matches!(run.state, State::Archiving(_)));
-        // A successor can write the letter of a record whose write is still unanswered here. The
-        // next search must find that letter again.
+        // The mark does not advance if a found letter's record is still in Archiving here. That
+        // happens if a later leader wrote the letter while this leader's write to the store is
+        // unanswered. The next search must then find the letter again.
         let is_needed = archiving().any(|run| written.range(run.offsets.clone()).next().is_some());
         if archiving().next().is_none() && self.waiting.count(WaitClass::Letter) == 0 {
             self.mark.set(None);

@@ -1,5 +1,9 @@
 //! The stored keys and due times of unfinished jobs, so that a new leader need not scan the log.
 //!
+//! A *job* is a record that a share group delivers. The index consists of *pages*, which *list*
+//! jobs in order of offset and are kept in the *store* (the share coordinator). A *refresh* is a
+//! periodic call of `refresh_index`, and a *letter* is the dead letter of a job that was given up.
+//!
 //! Pages are appended as jobs begin to wait, and all are rewritten once most of their jobs are
 //! finished.
 //!
@@ -72,9 +76,10 @@ pub(crate) struct Index {
     pages: BTreeMap<Offset, PageExtent>,
     /// The pages to delete.
     obsolete: BTreeSet<Offset>,
-    /// The offset below which all unfinished jobs are listed. With `None`, listing starts at the
-    /// oldest.
+    /// The offset below which all unfinished jobs are listed. With `None`, the next write lists
+    /// them again from the oldest job on.
     end: Option<Offset>,
+    /// Whether the next write to the store must include pages.
     is_due: bool,
     /// Refreshes that are still to be skipped.
     refreshes_to_skip: u8,
@@ -132,7 +137,8 @@ impl Index {
     }
 }
 
-/// Looks up a new leader's unfinished offsets in the stored pages. Both ascend.
+/// Looks up a new leader's unfinished offsets in the stored pages. The offsets and the pages must
+/// both come in ascending order.
 pub(super) struct IndexLookup<P> {
     pages: P,
     contents: PageContents,
@@ -170,7 +176,8 @@ impl<P: Iterator<Item = Page>> IndexLookup<P> {
         }
     }
 
-    /// The next `PREFETCH_JOBS` jobs if such a group begins here, and otherwise an empty slice.
+    /// Returns the next `PREFETCH_JOBS` jobs of the page once in that many jobs, so that the caller
+    /// can prefetch their keys together. In between, it returns an empty slice.
     pub(super) fn upcoming(&self) -> &[ScannedRecord] {
         let rest = self.jobs.as_ref().map(std::vec::IntoIter::as_slice).unwrap_or_default();
         rest.get(..PREFETCH_JOBS)
@@ -209,12 +216,15 @@ impl Policy {
         if self.is_ordered { tracked.min(pages * PAGE_JOBS_MAX) } else { 0 }
     }
 
-    /// Whether all that a successor needs to know of an unfinished run is known.
+    /// Whether the records of `run` may be listed in a page, because this leader knows all that the
+    /// next one would need of them.
     fn can_list(&self, run: &Run) -> bool {
         match (run.state, run.readiness) {
             (State::Finished | State::Archiving(Cause::Removed), _)
             | (_, Readiness::Unread | Readiness::Gone) => false,
-            // A letter forgets its key, and a job may have left the log before its key was read.
+            // With key order, these are listed only if their key is known. A job that waits for its
+            // letter drops its key after a while, and a job may have left the log before its key
+            // was read.
             (State::Archiving(_), _) | (_, Readiness::Removed) => {
                 run.key.is_some() || !self.is_ordered
             }

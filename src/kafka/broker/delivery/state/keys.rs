@@ -1,6 +1,8 @@
-//! The unfinished records of each key, in an ordered share-partition.
+//! Tracks the unfinished records of each key, in a share-partition that delivers the records of a
+//! key one at a time and in order.
 //!
-//! Keys are hashes. A collision only orders two keys among each other.
+//! Keys are represented by their hashes. If two keys collide, their records merely wait for each
+//! other as if they had one key.
 //!
 //! A new leader adds all waiting records before it delivers a later one. Adding one therefore costs
 //! a single probe of a hash table, and no search.
@@ -13,12 +15,14 @@ use std::num::NonZeroU64;
 
 pub(crate) type KeyHash = NonZeroU64;
 
-/// Records that are sorted into the blocks together, so that each block is loaded once for many.
+/// How many records `Keys::unsorted` collects before they are inserted into `Keys::later`.
+/// Inserting them in order brings each of its blocks into the CPU cache once for many records.
 const UNSORTED_MAX: usize = 65_536;
 
 /// A table with so few slots does not shrink.
 const SLOTS_MIN: usize = 32;
 
+/// The slots in one page, the unit in which `KeySet` allocates its hash table.
 const PAGE_SLOTS: usize = 1024;
 
 type Page = Vec<Option<KeyHash>>;
@@ -36,8 +40,9 @@ impl Entry for (KeyHash, Offset) {
 pub(super) struct Keys {
     /// The keys that have a record.
     present: KeySet,
-    /// With `unsorted`, all records but the first of each key.
+    /// The records that wait behind the first record of their key, except those in `unsorted`.
     later: Blocks<(KeyHash, Offset)>,
+    /// Records that were added recently, and are not yet inserted into `later`.
     unsorted: Vec<(KeyHash, Offset)>,
 }
 
@@ -61,7 +66,8 @@ impl Keys {
         std::hint::black_box(loaded_slots.fold(0, |all, slot| all ^ slot.map_or(0, KeyHash::get)));
     }
 
-    /// Adds the next record of the log.
+    /// Adds the next record of the log. Returns `Free` if it is the only unfinished record of its
+    /// key, and otherwise `Behind`.
     pub(super) fn push(&mut self, key: KeyHash, offset: Offset) -> Readiness {
         if self.present.insert(key) {
             return Readiness::Free;
@@ -107,8 +113,8 @@ impl Keys {
 }
 
 /// A hash set with linear probing. It takes 11 to 16 bytes a key while it grows, and at most 22
-/// while it shrinks. A table whose size is a power of two would exceed the memory that a waiting
-/// record is charged.
+/// while it shrinks. A table whose size is a power of two would take more memory than the node's
+/// budget assumes for each waiting record.
 #[derive(Debug, Default)]
 struct KeySet {
     /// The slots, in pages that are allocated on use.

@@ -1,8 +1,10 @@
 //! The position from which a share-partition's dead letters are searched for duplicates.
 //!
-//! Before any letter is sent, a *mark* is stored: a committed offset of the dead-letter partition.
-//! Every copy that any leader writes for a record in Archiving thus lies at or above the mark. The
-//! dead-letter partition's leader searches from there, and appends only the missing letters.
+//! A *letter* is written for each record that the group gives up, and the record is in the state
+//! Archiving meanwhile. Before any letter is sent, a *mark* is written to the *store* (the share
+//! coordinator): a committed offset of the dead-letter partition. Every copy that any leader writes
+//! for a record in Archiving thus lies at or above the mark. The dead-letter partition's leader
+//! searches from there, and appends only the missing letters.
 //!
 //! To change the destination, the mark is stored as sealed, which stops all calls that are still on
 //! their way. A last search then finds every letter that the old destination will ever have.
@@ -26,8 +28,10 @@ pub(crate) enum Route {
     Choose,
     /// Wait until the mark is stored.
     Wait,
+    /// Send the letters, and search for earlier copies from this mark.
     Send(Mark),
-    /// Search to the end, and then clear the mark.
+    /// Leave the former dead-letter partition: search it from this sealed mark to its end, and then
+    /// clear the mark.
     Leave(Mark),
 }
 
@@ -38,8 +42,8 @@ pub(crate) struct MarkState {
     /// Whether the mark's destination is stored. Its stored offset may lag, which only lengthens a
     /// search.
     durability: Durability,
-    /// Whether the mark's offset has moved. The stored offset blocks deletions, so it needs a
-    /// write.
+    /// Whether the mark's offset has advanced since the last write. That needs a write too, because
+    /// the letters from the stored offset on cannot be deleted.
     has_moved: bool,
 }
 
@@ -68,7 +72,8 @@ impl MarkState {
         }
     }
 
-    /// Chooses a destination. An earlier one must be sealed and searched to its end, or be gone.
+    /// Sets or clears the mark. Before the destination changes, the earlier one must be sealed and
+    /// searched to its end, or its topic must be deleted.
     pub(crate) fn set(&mut self, mark: Option<Mark>) {
         self.mark = mark;
         self.durability = Durability::Unwritten;

@@ -9,6 +9,10 @@
 //! An unfinished record is either *active* (`runs`), or it *waits* (`waiting`). Requests work
 //! through the few active ones only.
 //!
+//! A *job* is a record to deliver, and a *run* is a range of active records in the same state. A
+//! *scan* reads records' keys and delivery times ahead of their delivery. The *store* is the share
+//! coordinator. A *receipt* stands for the lock of an HTTP caller, which has no share session.
+//!
 //! Invariants:
 //! - An offset has at most one owner.
 //! - An acknowledgement has no effect on delivery until it is stored, and is undone if that fails.
@@ -64,8 +68,10 @@ pub(crate) struct Policy {
     pub(crate) may_renew: bool,
     pub(crate) backoff_ms: i64,
     pub(crate) backoff_ms_max: i64,
+    /// Whether the records of one key are delivered one at a time, in order.
     pub(crate) is_ordered: bool,
     pub(crate) has_dead_letters: bool,
+    /// Whether a record's header may postpone its delivery.
     pub(crate) has_delays: bool,
     /// The most unfinished records that are tracked. At this limit, no more are read.
     pub(crate) tracked_max: i64,
@@ -77,6 +83,8 @@ impl Policy {
         self.is_ordered || self.has_delays
     }
 
+    /// Whether a record can be held back, by a back-off, its key or its delay, while later ones are
+    /// delivered.
     fn lets_records_wait(&self) -> bool {
         self.backoff_ms > 0 || self.scans()
     }
@@ -96,7 +104,7 @@ impl Policy {
     /// Gives up a run that the log does not have. Returns how many of its offsets count as expired.
     fn discard(&self, run: &mut Run, log_start: Offset) -> u64 {
         let is_job = run.readiness == Readiness::Removed;
-        // A member that has the job may still complete it.
+        // A locked job gets no dead letter, because its member may still complete it.
         let needs_letter = is_job && run.lock().is_none();
         run.change(if needs_letter {
             self.state_after_giving_up(Cause::Removed)
@@ -107,8 +115,9 @@ impl Policy {
         len(&(run.offsets.start..end)).unsigned_abs()
     }
 
-    /// Ends a lock without a result. A member's lock from an earlier leader never uses up the last
-    /// delivery, because members cannot acknowledge across a change of leader.
+    /// Ends a lock that expired or lost its session without an acknowledgement. A member's lock
+    /// from an earlier leader never uses up the last delivery, because members cannot acknowledge
+    /// across a change of leader.
     fn unlock(&self, run: &mut Run, retry_at_ms: i64) {
         if run.lock().is_some_and(|lock| lock.is_inherited() && !lock.owner.is_receipt()) {
             run.deliveries = run.deliveries.min(self.delivery_limit.saturating_sub(1));
@@ -157,8 +166,8 @@ pub struct Totals {
     pub accepted: u64,
     pub redelivered: u64,
     pub dead_lettered: u64,
-    /// Unfinished offsets that retention or DeleteRecords removed, and known jobs that compaction
-    /// did.
+    /// The unfinished offsets that retention or DeleteRecords removed, plus the known jobs that
+    /// compaction removed.
     pub expired: u64,
 }
 
@@ -197,7 +206,8 @@ pub(crate) struct SharePartition {
     verified: [Offset; 2],
     /// How often the log cleaner had run when the last [`VerificationScope::All`] began.
     verified_compactions: Option<u64>,
-    /// Fetches in a row that got only retries and the next records of busy keys.
+    /// The number of fetches in a row that got only retries, or records that had waited behind an
+    /// earlier one of their key.
     repeat_fetches: u8,
     now: Time,
     log_start: Offset,
@@ -269,7 +279,8 @@ impl SharePartition {
                 State::Archiving(_) if !policy.has_dead_letters => run.change(State::Finished),
                 // A dead letter that is due is still written.
                 State::Archiving(_) | State::Finished => continue,
-                // The lock holds back its key, and its end decides whether the job is lost.
+                // A locked record stays even if the log has lost it. Its lock still blocks its key,
+                // and how the lock ends decides whether the job counts as lost.
                 State::Acquired(_) if policy.lets_records_wait() => continue,
                 _ if run.readiness.is_gone() => {
                     self.totals.expired += policy.discard(run, self.log_start)
@@ -287,6 +298,7 @@ impl SharePartition {
         self.activate_if_idle() || has_changed
     }
 
+    /// Notes that the log has no records in `ranges`.
     fn mark_gone(&mut self, ranges: &[(Range<Offset>, ())]) {
         let policy = self.policy;
         self.runs.update(ranges, |run, ()| {
@@ -339,7 +351,8 @@ impl SharePartition {
         let policy = self.policy;
         let mut has_changed = false;
         for run in self.runs.iter_mut() {
-            // An inherited lock was never part of this session.
+            // A lock that an earlier leader granted stays, because it was never part of this
+            // session.
             if run.lock_of(owner).is_some_and(|lock| !lock.is_inherited()) {
                 policy.unlock(run, runs::NO_BACKOFF);
                 has_changed = true;

@@ -1,4 +1,8 @@
-//! Loading the stored state, and the writes that keep it current. One write is in flight at a time.
+//! Loads a share-partition's state from the *store* (the share coordinator), and builds the writes
+//! that keep the store current. One write is in flight at a time.
+//!
+//! A *job* is a record to deliver, and the *index* has the stored keys and delivery times of
+//! waiting jobs. A *receipt* stands for the lock of an HTTP caller, which has no share session.
 
 use super::index::{Index, IndexLookup, Page};
 use super::keys::Keys;
@@ -39,14 +43,15 @@ pub(crate) struct Stored<R = Vec<StoredRange>> {
     pub(crate) start: Offset,
     /// The ranges in ascending order. In a load, an offset without a range was never acknowledged.
     pub(crate) ranges: R,
+    /// The position from which the dead-letter topic is searched for letters that exist already.
     pub(crate) mark: Option<Mark>,
 }
 
 impl SharePartition {
     /// The state of a new leader. Back-offs and stored locks start again, and other locks are lost.
     ///
-    /// The stored state passes `log_end` only if the log lost records. Their offsets will be used
-    /// again, so it is disregarded there.
+    /// The stored state reaches beyond `log_end` only if the log has lost records. New records will
+    /// get those offsets, so the state beyond `log_end` is ignored.
     pub(crate) fn load(
         stored: Stored<impl IntoIterator<Item = StoredRange>>,
         pages: impl IntoIterator<Item = Page>,
@@ -95,7 +100,8 @@ impl SharePartition {
                     until_ms: now_ms.saturating_add(policy.lock_ms),
                 }),
                 StoredState::Removed => State::Archiving(Cause::Removed),
-                // The other causes are not stored.
+                // Only the cause `Removed` is stored. The other two are inferred from the delivery
+                // count.
                 StoredState::Archiving if deliveries >= policy.delivery_limit => {
                     State::Archiving(Cause::DeliveryLimit)
                 }
@@ -127,7 +133,8 @@ impl SharePartition {
             self.keys.prefetch(lookup.upcoming().iter().filter_map(|job| job.key));
             let readiness = key.map_or(Readiness::Free, |key| self.keys.push(key, offset));
             let state = match (run.state, deliver_at) {
-                // A page keeps the time of a job that has been delivered since.
+                // The index may still have the delivery time of a job that was delivered since, so
+                // the time applies only to a job without deliveries.
                 (State::Available { .. }, Some(at)) if run.deliveries == 0 => State::Delayed { at },
                 (state, _) => state,
             };
@@ -142,6 +149,8 @@ impl SharePartition {
         }
     }
 
+    /// Adds a range of the stored state, as waiting jobs if possible, and otherwise as an active
+    /// run.
     fn restore(&mut self, mut run: Run, lookup: &mut IndexLookup<impl Iterator<Item = Page>>) {
         if run.state != State::Finished {
             self.restore_indexed(&mut run, lookup);
@@ -217,8 +226,9 @@ impl SharePartition {
         self.mark.end_write(outcome);
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Writing) {
             run.durability = outcome;
-            // The store may have moved its start past the record, and would then drop its next
-            // lock.
+            // With key order, a failed write that finished a record is repeated instead of undone.
+            // The store may have applied it and moved its start offset past the record, and would
+            // then drop the record's next lock.
             if !is_stored && run.state == State::Finished && self.policy.is_ordered {
                 continue;
             }

@@ -1,5 +1,8 @@
-//! Acknowledgements of locks that belong to a receipt. Each applies on its own, and may be
-//! repeated.
+//! Applies the acknowledgements of HTTP callers to a share-partition. Each applies on its own, and
+//! may be repeated.
+//!
+//! Such a caller has no share session. It gets a *receipt* for each locked record, which names the
+//! lock's *holder*, a random id of that delivery. The *store* is the share coordinator.
 
 use super::runs::{Owner, State};
 use super::{AckError, AckKind, SharePartition};
@@ -15,11 +18,13 @@ pub(crate) struct ReceiptAck {
     pub(crate) verb: Verb,
 }
 
-/// The result for an acknowledgement's first offset. It holds once the next call to the store
-/// succeeds.
+/// The result for an acknowledgement's first offset. It may be reported only once the next call to
+/// the store has succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReceiptAckResult {
+    /// The acknowledgement has taken effect, or it accepts a record that is already finished.
     Done,
+    /// The holder no longer has the lock.
     Lost,
     /// An earlier change may still be undone. Ask again after the next call to the store.
     Undecided,

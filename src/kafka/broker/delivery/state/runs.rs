@@ -1,4 +1,9 @@
-//! The active records, as ranges of records in the same state.
+//! A share-partition's *active* records, as *runs*: ranges of records in the same state. Unfinished
+//! records that are not active *wait* in a separate set, such as for a delay or for their key.
+//!
+//! A *job* is a record to deliver, and the *store* is the share coordinator. A *receipt* stands for
+//! the lock of an HTTP caller, which has no share session, and its *holder* is a random id. A lock
+//! is *inherited* if an earlier leader granted it.
 
 use super::keys::KeyHash;
 use super::{len, overlap};
@@ -17,7 +22,7 @@ pub(super) const NO_BACKOFF: i64 = i64::MIN;
 const RECEIPT: u64 = u64::MAX;
 const INHERITED_RECEIPT: u64 = u64::MAX - 1;
 
-/// A member, for as long as it has a session on this node, or the holder of receipts.
+/// Who holds a lock: a member, for as long as it has a session on this node, or a receipt's holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
     /// A hash of the member's id, which is the same on every node, or the holder of a receipt.
@@ -80,7 +85,7 @@ impl Readiness {
         matches!(self, Self::Gone | Self::Removed)
     }
 
-    /// Whether the record or its key has just had a delivery.
+    /// Whether a delivery would be a retry, or would follow the previous record of the same key.
     pub(super) fn is_repeat(self, deliveries: u16) -> bool {
         self == Self::Next || deliveries > 0
     }
@@ -109,7 +114,7 @@ pub(super) enum State {
     Finished,
 }
 
-/// Whether the store has a change.
+/// Whether the latest change has reached the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Durability {
     Stored,
@@ -117,7 +122,7 @@ pub(super) enum Durability {
     Writing,
 }
 
-/// What an acknowledgement replaced.
+/// The lock that an acknowledgement ended. It is restored if the write to the store fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Undo {
     pub(super) lock: Lock,
@@ -207,7 +212,8 @@ impl Run {
             }
     }
 
-    /// Whether a member may be working on it.
+    /// The lock under which a member may be working on the records. That includes a lock whose
+    /// acknowledgement is not stored yet.
     pub(super) fn lock(&self) -> Option<Lock> {
         match self.state {
             State::Acquired(lock) => Some(lock),
@@ -215,7 +221,8 @@ impl Run {
         }
     }
 
-    /// Whether it has a lock that outlives its leader. Others are not stored, as in Kafka.
+    /// Whether the run's lock is written to the store, so that later leaders respect it. Other
+    /// locks are not stored, as in Kafka.
     pub(super) fn stores_lock(&self) -> bool {
         self.lock().is_some_and(|lock| {
             lock.owner.is_receipt() || self.key.is_some() || lock.is_inherited()
@@ -312,7 +319,8 @@ impl Runs {
         &self.list[self.indexes(offsets)]
     }
 
-    /// The active records within `offsets` that may be delivered now.
+    /// The active records within `offsets` that may be delivered now. With `skips_repeats`, those
+    /// for which `Readiness::is_repeat` holds are left out.
     pub(super) fn ready(
         &self,
         offsets: Range<Offset>,

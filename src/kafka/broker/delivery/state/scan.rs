@@ -1,4 +1,5 @@
-//! Learns the keys and delivery times of records, in log order.
+//! *Scans* a share-partition's log: learns the keys and delivery times of its records (*jobs*), in
+//! log order and before they are delivered. A record is *unread* until it is scanned.
 //!
 //! A new leader reads them again only for the unfinished records that the stored index lacks.
 
@@ -10,16 +11,17 @@ use crate::limits::delivery::{AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECO
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
-/// A scan needs space for this many records, so that a large batch is not decoded for each record.
+/// A scan starts only if more than this many further records may be tracked. Otherwise a large
+/// batch would be decoded again for every few records.
 const SCAN_RECORDS_MIN: i64 = 2_000;
-/// Waiting records that a share-partition checks against a compacted log, per refresh.
+/// The most waiting records that one call of `next_to_verify` passes over.
 const VERIFIED_RECORDS_MAX: usize = 4_096;
 
 /// The waiting jobs that a leader looks for in a compacted log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum VerificationScope {
-    /// The delayed jobs that block a later job of their key. They are checked without waiting for
-    /// `All`.
+    /// The delayed jobs that block a later job of their key. They are checked continually, and not
+    /// only when a pass of `All` reaches them.
     Blocking,
     /// All waiting jobs, once after a load and after each run of the cleaner.
     All,
@@ -70,7 +72,7 @@ impl SharePartition {
         if self.policy.scans() { self.first_unread() } else { self.runs.end() }
     }
 
-    /// Whether records below `end` are left out because too many wait.
+    /// Whether records below `end` cannot be tracked yet, because too many records are waiting.
     pub(crate) fn is_full(&self, end: Offset) -> bool {
         self.first_unknown() < end && self.waiting.len() > 0 && !self.has_space()
     }
@@ -89,7 +91,8 @@ impl SharePartition {
     }
 
     fn next_scan(&self) -> Option<Range<Offset>> {
-        // Any later record may have the key of a locked one that is gone.
+        // With key order, scanning pauses while a record that an earlier leader locked has left the
+        // log. Its key is unknown, so any later record may have the same key.
         let has_unknown_key = || {
             self.policy.is_ordered
                 && self.runs.iter().any(|run| run.readiness.is_gone() && holds_unknown_key(run))
@@ -238,8 +241,8 @@ impl SharePartition {
         offset < self.runs.end()
     }
 
-    /// Gives up the tracked records that a scan no longer has, unless they are locked or need a
-    /// letter.
+    /// Gives up the tracked records that a scan no longer has, unless they are locked or wait for
+    /// their dead letter.
     pub(crate) fn drop_absent(&mut self, scan: &Scan) {
         self.waiting.update(&scan.offsets, |job| {
             if scan.records.binary_search_by_key(&{ job.offset }, |record| record.offset).is_err() {

@@ -1,7 +1,9 @@
-//! The records that wait: for their time, their back-off, their key or their dead letter.
+//! The records (*jobs*) of a share-partition that wait: for their delivery time, for the end of a
+//! back-off, for an earlier record of their key, or for their dead letter to be written.
 //!
-//! Their state is stored, and nobody has a lock on them. An operation reads the summaries of all
-//! blocks at most, and only the blocks that it concerns.
+//! The share coordinator has their state, and nobody has a lock on them. They are kept in sorted
+//! *blocks*, each with a summary. An operation reads at most all summaries, and the jobs of only
+//! those blocks that it concerns.
 
 use super::blocks::{Blocks, Entry};
 use super::keys::KeyHash;
@@ -43,13 +45,17 @@ const _: () = assert!(size_of::<Job>() == 30);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WaitClass {
     Letter,
+    /// The log no longer has the record, and the job is about to be given up.
     Gone,
     Delay,
     Backoff,
+    /// The job's key and delivery time have not been read from the log yet.
     Scan,
+    /// An earlier record of the job's key is unfinished.
     Key,
     /// The job waits only for a fetch, and counts as a [repeat](Readiness::is_repeat).
     Repeat,
+    /// The job waits only for a fetch, and is no repeat.
     Fetch,
 }
 
@@ -166,6 +172,7 @@ impl Entry for Job {
 #[derive(Debug, Default)]
 struct JobCounts {
     by_class: [i64; 8],
+    /// The jobs whose key and delivery time have not been read yet, whatever their class.
     unread: i64,
     /// A time at or before the first deadline of any job.
     due: Time,
@@ -300,7 +307,8 @@ impl Waiting {
         );
     }
 
-    /// Ends the waits that are over. Returns the dead letters that no longer hold back their keys.
+    /// Ends the waits that are over. Returns the key and offset of each job that still waits for
+    /// its dead letter, but has blocked its key for long enough.
     pub(super) fn expire(&mut self, now: Time) -> Vec<(KeyHash, Offset)> {
         let mut released = Vec::new();
         if self.job_counts.due.is_reached(now) {

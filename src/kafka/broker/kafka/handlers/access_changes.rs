@@ -13,11 +13,11 @@ use purlin_security::access::{
     Acl, AclFilter, Change, NameMatch, Operation, PatternType, Permission, ResourceType, Rules,
 };
 
-/// ACLs of a cluster.
+/// The most ACLs that a cluster may have.
 const ACLS_MAX: usize = 100_000;
-/// SCRAM credentials of a cluster. A user has one per mechanism.
+/// The most SCRAM credentials that a cluster may have. A user has one per mechanism.
 const CREDENTIALS_MAX: usize = 100_000;
-/// Quota values of a cluster.
+/// The most quota values that a cluster may have.
 const QUOTAS_MAX: usize = 100_000;
 
 /// The wire value with which a filter matches every value.
@@ -42,12 +42,13 @@ pub(super) fn require_authorizer(broker: &Broker) -> Result<(), ResourceError> {
     Err(ResourceError { code: ErrorCode::SecurityDisabled, message: message.to_owned() })
 }
 
-/// The rules as this node has applied them.
+/// The ACLs, users and quotas as this node has applied them, which may lag behind the controller.
 pub(super) fn applied(broker: &Broker) -> Arc<Rules> {
     Arc::clone(broker.context.metadata.image().state().access())
 }
 
-/// The rules with every change that was acknowledged so far, so that a removal misses nothing.
+/// The ACLs, users and quotas with every change that was acknowledged so far, so that a removal
+/// misses nothing. It commits an empty change to catch up.
 pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, ResourceError> {
     broker.context.metadata.alter_access(Vec::new()).await?;
     Ok(applied(broker))
@@ -110,8 +111,9 @@ fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), ResourceError
     Ok(())
 }
 
-/// Whether `filter` selects `acl`. Kafka's tools cannot show or restore an ACL on a schema subject,
-/// so their filters skip those.
+/// Whether `filter` selects `acl`. Kafka's tools cannot show or restore an ACL on a schema registry
+/// subject. So such ACLs are skipped, unless the filter names their resource type or the client has
+/// said that it understands them (`knows_subjects`).
 pub(super) fn selects(filter: &AclFilter, acl: &Acl, knows_subjects: bool) -> bool {
     let is_visible = acl.resource_type != ResourceType::Subject
         || knows_subjects

@@ -9,6 +9,7 @@ use purlin_base::protocol::messages::add_offsets_to_txn::{
 };
 use purlin_coordinator::txn::{Operation, Producer};
 
+/// The first version that knows `PRODUCER_FENCED`.
 const FENCED_SINCE: i16 = 2;
 
 /// Handles the request.
@@ -29,7 +30,8 @@ async fn add(
 ) -> Result<Producer, ErrorCode> {
     let coordinator = transactions::coordinator(broker)?;
     let coordinators = &broker.context.coordinators;
-    // A producer sends this before it looks for the group's coordinator.
+    // The offsets topic is created if it is missing, because a producer sends this request before
+    // it looks for the group's coordinator, which would otherwise create it.
     coordinators.ensure_topic().await.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     let operation = Operation::Add {
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },

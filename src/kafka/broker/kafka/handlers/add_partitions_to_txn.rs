@@ -15,8 +15,11 @@ use purlin_base::types::TopicPartition;
 use purlin_coordinator::txn::{Operation, Producer, Response};
 use std::collections::BTreeSet;
 
+/// The first version that knows `PRODUCER_FENCED`.
 const FENCED_SINCE: i16 = 2;
+/// The first version that carries several transactions. Only brokers send it.
 pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
+/// The first version that knows `TRANSACTION_ABORTABLE`.
 const ABORTABLE_SINCE: i16 = 5;
 
 /// Whether clients are barred from adding this topic, whatever their rights.
@@ -105,14 +108,16 @@ async fn add(
     requested.topics.iter().map(result).collect()
 }
 
-/// Returns the partitions that a verification did not find.
+/// Asks the coordinator to add the partitions to the transaction, or with `verify_only` to check
+/// that it has them. Returns the partitions that such a check did not find.
 async fn run_operation(
     broker: &Broker,
     call: &Call,
     requested: &AddPartitionsToTxnTransaction,
     partitions: Vec<TopicPartition>,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
-    // A marker would take an offset that the restore needs.
+    // A read-only topic, such as one that is being restored, may not join a transaction. The commit
+    // or abort marker would take an offset that a restored record needs.
     let image = broker.context.metadata.image();
     for name in &partitions {
         writability::check_writable(&image, &name.topic).map_err(|failure| failure.code)?;
@@ -122,7 +127,9 @@ async fn run_operation(
         true => Operation::Verify { producer, partitions },
         false => Operation::Add { producer, partitions },
     };
-    // Later versions come from brokers.
+    // The coordinator gets the producer's connection, to detect requests that arrive after the
+    // producer has reconnected. Batched versions come from brokers, so they have no such
+    // connection.
     let connection = (call.version < BATCHED_SINCE).then(|| &**call.producer_connection());
     let coordinator = transactions::coordinator(broker)?;
     match coordinator.call(&requested.transactional_id, &operation, None, connection).await? {

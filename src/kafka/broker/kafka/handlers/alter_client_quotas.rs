@@ -34,6 +34,7 @@ pub(in crate::kafka) async fn handle(
     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
 }
 
+/// Validates one entry, and returns its changes. `seen` has the entities of the earlier entries.
 fn read(entry: &EntryData, seen: &mut BTreeSet<Entity>) -> Result<Vec<Change>, String> {
     let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
     let entity = Entity::from_parts(parts)?;

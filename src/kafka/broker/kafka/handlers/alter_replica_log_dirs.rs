@@ -54,7 +54,8 @@ fn check_move(broker: &Broker, name: &str, index: PartitionIndex, is_local_dir: 
     let image = broker.context.metadata.image();
     match topics::local_replica_by_name(&broker.context, &image, name, index) {
         Ok(_) => ErrorCode::None,
-        // The tool plans moves for replicas that do not exist yet, and asks again on this code.
+        // `kafka-reassign-partitions` also asks for replicas that do not exist yet, and repeats the
+        // request if it gets this code.
         Err(_) => ErrorCode::ReplicaNotAvailable,
     }
 }

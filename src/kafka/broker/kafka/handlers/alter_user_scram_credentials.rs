@@ -2,7 +2,8 @@
 //! none.
 //!
 //! As KIP-554 specifies, a request may change several mechanisms of a user, but may not both set
-//! and remove them. With a tagged field, an item adds the user to a group, or removes it from one.
+//! and remove them. As an extension of Purlin's, an item with the tagged field `MEMBERSHIP_TAG`
+//! instead adds the user to a group of users, or removes the user from one.
 
 use std::collections::BTreeMap;
 
@@ -63,6 +64,7 @@ fn unacceptable(message: impl Into<String>) -> ResourceError {
     refused(ErrorCode::UnacceptableCredential, message)
 }
 
+/// Appends `change` to one user's `changes`, unless it conflicts with an earlier one.
 fn add(mut changes: Vec<Change>, change: Change) -> Result<Vec<Change>, ResourceError> {
     let conflicts = |earlier: &Change| match earlier {
         _ if std::mem::discriminant(earlier) != std::mem::discriminant(&change) => true,

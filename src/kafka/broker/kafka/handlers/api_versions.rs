@@ -34,8 +34,9 @@ pub(super) const FIXED_FEATURES: [(&str, i16); 4] =
 /// Characters of a client's software name or version that may stand at neither end.
 const INNER_CHARACTERS: [char; 2] = ['-', '.'];
 
-/// Answers a version that is too new: in the layout of version 0, which every client reads, with
-/// the versions of this API alone. The body of the request was not looked at.
+/// Responds to an ApiVersions request whose version is too new, without reading its body. The
+/// response uses version 0, which every client can read, and lists only the versions of
+/// ApiVersions.
 pub(in crate::kafka) fn refuse_version(call: &Call) -> ResponseFrame {
     let versions = SERVED.iter().filter(|api| api.key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {

@@ -67,6 +67,8 @@ pub(in crate::kafka) async fn handle(
     CreatePartitionsResponse { results: rows, ..Default::default() }
 }
 
+/// Charges the added partitions to the mutation quota, and returns whether it allows them. An
+/// unknown topic is not charged, and is refused later.
 fn admit(broker: &Broker, call: &Call, topic: &CreatePartitionsTopic) -> bool {
     let wanted = usize::try_from(topic.count).unwrap_or(0);
     broker.context.metadata.image().topic_by_name(&topic.name).is_none_or(|known| {

@@ -24,8 +24,9 @@ use purlin_metadata::state::{
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 6;
 
-/// A response lists the configs of one topic for each this many bytes of the pool `responses`. They
-/// take about a quarter of that.
+/// Limits how many created topics get their configs listed in a response: one topic for each this
+/// many bytes of the node's memory pool for responses. A topic's configs take about a quarter of
+/// that.
 const POOL_BYTES_PER_TOPIC: usize = 32 * 1024;
 
 /// Handles the request. Every requested topic appears once.
@@ -43,7 +44,7 @@ pub(in crate::kafka) async fn handle(
     let mut wanted: Vec<NewTopic> = Vec::new();
     for topic in &request.topics {
         match times_named.remove(&*topic.name) {
-            // Its row is there already.
+            // The name appeared earlier in the request, and its result was added then.
             None => {}
             Some(2..) => rows.push(failed(
                 &topic.name,

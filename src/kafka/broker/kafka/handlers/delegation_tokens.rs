@@ -14,7 +14,8 @@ use purlin_base::protocol::{ErrorCode, Request, Str};
 
 /// A request about delegation tokens.
 pub(in crate::kafka) trait TokenRequest: Request {
-    /// `user` is the caller's name.
+    /// Builds the response that refuses this request with `error_code`. `user` is the caller's
+    /// name.
     fn refusal(self, error_code: ErrorCode, user: &str) -> Self::Response;
 }
 

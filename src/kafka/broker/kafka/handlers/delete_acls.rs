@@ -17,6 +17,7 @@ use purlin_base::protocol::messages::delete_acls::{
 use purlin_base::protocol::{ApiKey, Str};
 use purlin_security::access::{Acl, Change};
 
+/// The ACLs that one filter matches, or why the filter is invalid.
 type Matches = Result<Vec<Arc<Acl>>, ResourceError>;
 
 /// Handles the request.

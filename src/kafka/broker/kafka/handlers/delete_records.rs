@@ -113,6 +113,7 @@ impl Deletion {
     }
 }
 
+/// The refusal, if the topic is protected from deletion.
 fn protection(image: &Image, topic: &str) -> Option<Refusal> {
     image.state().deletion_refusal(&image.topic_by_name(topic)?.name)
 }
@@ -136,7 +137,8 @@ fn check(
     Ok(Deletion { partition, upto, leader_epoch })
 }
 
-/// Waits until no share group needs a dead letter among the records.
+/// Waits until the records may be deleted, if they are in a dead-letter topic. A share group still
+/// needs a dead letter until it has stored that the letter was written, to avoid writing it twice.
 async fn wait_for_dead_letter_holds(
     broker: &Broker,
     checked: Result<Deletion, ErrorCode>,
@@ -167,12 +169,14 @@ async fn commit_log_starts(
                 .extend(advance.with_commit(|start| partition.commits().commit_deleted_by(start)));
         }
     }
-    // As in Kafka, a timeout of zero only means not to wait for the followers.
+    // The commit gets a minimum time whatever the request's timeout, because, as in Kafka, a
+    // timeout of zero only means not to wait for the followers.
     let deadline = deadline.max(Instant::now() + Duration::from_millis(CONTROL_CALL_MS_MAX));
     let committed = metadata.advance_bounds(AdvanceBounds::batches(advances), deadline).await;
     committed.map_err(|_| ErrorCode::RequestTimedOut)
 }
 
+/// Applies the committed log start, and waits for the live replicas. Returns the low watermark.
 async fn delete(
     broker: &Broker,
     call: &Call,
@@ -185,7 +189,8 @@ async fn delete(
     let partition = &deletion.partition;
     let wanted = deletion.upto;
     commit_result?;
-    // The controller skips the decision of a deposed leader.
+    // The committed log start is checked, because the controller ignores the proposal of a deposed
+    // leader without an error.
     let bounds = deletion.bounds(&context.metadata.image());
     let bounds = bounds.filter(|bounds| bounds.start() >= wanted);
     partition.history().set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);

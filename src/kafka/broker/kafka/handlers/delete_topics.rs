@@ -73,7 +73,9 @@ pub(in crate::kafka) async fn handle(
     let image = image_for_deletion(broker).await;
     selectors.retain(|selector| {
         let topic = find(&image, selector);
-        // The controller refuses too, but saving the records would already have stopped the writes.
+        // A topic that is protected from deletion is refused here. The controller would refuse it
+        // too, but only after the upload of its records to the bucket had stopped writes to the
+        // topic.
         let protection = topic.and_then(|topic| image.state().deletion_refusal(&topic.name));
         let (code, message) = if times_named.get(selector) > Some(&1) {
             (ErrorCode::InvalidRequest, "the topic is named more than once in the request")
@@ -104,6 +106,8 @@ fn find<'a>(image: &'a Image, selector: &TopicSelector) -> Option<&'a Topic> {
     }
 }
 
+/// Uploads the topics' records to the bucket, so that the deletion can be undone, and deletes the
+/// topics. With `keeps_unsaved`, a topic whose records were not all uploaded is refused instead.
 async fn save_and_delete(
     broker: &Broker,
     mut selectors: Vec<TopicSelector>,

@@ -35,6 +35,9 @@ pub(in crate::kafka) async fn handle(
     DescribeAclsResponse { error_code, error_message, resources, ..Default::default() }
 }
 
+/// Groups the matching ACLs by resource pattern. `knows_subjects` says that the client understands
+/// ACLs on schema registry subjects, which are otherwise hidden from a filter for any resource
+/// type.
 fn list(acls: &Acls, filter: &AclFilter, knows_subjects: bool) -> Vec<DescribeAclsResource> {
     let matching: Vec<&Acl> =
         acls.iter().map(|acl| &**acl).filter(|acl| selects(filter, acl, knows_subjects)).collect();

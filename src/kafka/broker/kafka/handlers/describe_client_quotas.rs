@@ -17,7 +17,8 @@ const MATCH_NAME: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
-/// The parts that an entity must have; `None` accepts any name, and the default.
+/// The parts (user, client id or IP address) that a matching entity must have, each with its
+/// required name. `None` accepts any name, and also the default entity.
 type Filter = BTreeMap<EntityType, Option<EntityName>>;
 
 /// Handles the request.
@@ -51,6 +52,8 @@ fn read(components: &[ComponentData]) -> Result<Filter, String> {
     Ok(filter)
 }
 
+/// The matching entities with their quotas. With `is_strict`, an entity must have no part that the
+/// filter does not name.
 fn list(rules: &Rules, filter: &Filter, is_strict: bool) -> Vec<EntryData> {
     let matches = |entity: &Entity| {
         EntityType::ALL.into_iter().all(|kind| match (filter.get(&kind), entity.part(kind)) {

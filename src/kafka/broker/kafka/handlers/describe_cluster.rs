@@ -1,8 +1,8 @@
 //! DescribeCluster: brokers or controllers, for admin clients (KIP-700, KIP-919, KIP-1073).
 //!
-//! Every node serves everything on its one port, so a client that was given controllers to begin
-//! with (`bootstrap.controllers`) is served like any other. The controllers are the nodes that
-//! vote.
+//! Nodes have no separate controller port, so a client that bootstraps from controllers
+//! (`bootstrap.controllers`) is served like any other. The controllers are the nodes that vote in
+//! the metadata quorum.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -18,9 +18,9 @@ use purlin_metadata::state;
 
 use crate::kafka::topics;
 
-/// Endpoints of brokers.
+/// The endpoint type that asks for the brokers.
 const BROKERS: i8 = 1;
-/// Endpoints of the nodes that vote.
+/// The endpoint type that asks for the controllers.
 const CONTROLLERS: i8 = 2;
 
 /// Handles the request.

@@ -30,7 +30,8 @@ const TOO_LARGE: &str = "the response would not fit the node's memory; ask for f
 /// About the length of a config's documentation.
 const DOCUMENTATION_BYTES: usize = 160;
 
-/// A resource counts as at least this many configs, because all of its configs are looked up.
+/// In the memory estimate, a resource counts as at least this many configs even if the request
+/// names fewer, because all of its configs are looked up.
 const CONFIGS_MIN: usize = 8;
 
 /// Computed configs that tools which copy a topic request by name. They are not listed
@@ -53,8 +54,9 @@ pub(in crate::kafka) async fn handle(
         row.documentation.take_if(|_| !request.include_documentation);
         row
     };
-    // Only other resources than topics need this budget: any name is a group with configs, whereas
-    // the cluster bounds its topics.
+    // The results for resources other than topics share a memory budget. Any name is a valid group
+    // with configs, so a request could ask for any number of them. Topics need no budget, because
+    // their number in the cluster is bounded.
     let mut bytes_left = broker.hooks.pools.responses.bytes();
     let results = request.resources.iter().map(|resource| {
         let mut result = DescribeConfigsResult {
@@ -76,7 +78,8 @@ pub(in crate::kafka) async fn handle(
             ));
         }
         match rows(&broker.context, &image, resource) {
-            // Tools identify a read-only node by its broker configs.
+            // Outdated configs are refused, except a broker's, because tools read those to identify
+            // a node that has no quorum and only serves reads.
             _ if is_outdated && resource.resource_type != resources::BROKER => {
                 result.error_code = ErrorCode::LeaderNotAvailable;
                 result.error_message = Some(Str::from_static(OUTDATED));
@@ -199,7 +202,8 @@ fn entries(
         }
         // Of the defaults of all brokers, only what was set is listed.
         ConfigResource::BrokerDefault => {
-            // This node's own settings would hide the values that an upgrade has stored.
+            // This node's static settings are left out, because they would hide the cluster-wide
+            // defaults that an upgrade has stored.
             let none = StaticConfigs::default();
             let all = image.config_layers(None, context.node_id, &none).describe_broker();
             Ok(all.into_iter().filter_map(cluster_default).collect())

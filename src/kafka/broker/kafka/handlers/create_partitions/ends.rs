@@ -1,7 +1,11 @@
 //! Records where a topic's partitions end, before partitions are added (`types::former_ends`).
 //!
-//! The ends are stored first, so whoever sees the new partitions can read them. If the addition
-//! then fails, readers ignore the entry, and the next one replaces it.
+//! Adding partitions changes the partition of a key. A reader that needs each key's records in
+//! order, such as a pipeline's sink, therefore first reads the old partitions up to these *ends*.
+//!
+//! The ends are stored in a topic config before the addition, so whoever sees the new partitions
+//! can read them. If the addition then fails, readers ignore those ends, and the next addition
+//! replaces them.
 
 use crate::kafka::context::Context;
 use futures::future::join_all;
