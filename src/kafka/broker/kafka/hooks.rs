@@ -16,20 +16,26 @@ use tokio::net::tcp::OwnedWriteHalf;
 /// What the node gives to [`super::serve`] besides the context. An absent service is `None`.
 #[derive(Debug, Default)]
 pub struct Hooks {
+    /// The schema registry, which validates produced records.
     pub registry: Option<Arc<dyn super::Registry>>,
     pub sockets: Arc<ClientSockets>,
+    /// Accepts the connections that a node opens for a caller whom it has authenticated itself,
+    /// such as a client of the HTTP port.
     pub delegated: Arc<super::Delegated>,
+    /// The memory budgets that all clients share.
     pub pools: Arc<super::Pools>,
+    /// Says whether an outage, such as a lost metadata quorum, limits this node to reads.
     pub read_only: Arc<super::ReadOnly>,
     pub reporter: Option<Arc<dyn Reporter>>,
     /// Issues join tokens and rotates the CA, on a secure node.
     pub trust: Option<Arc<dyn purlin_security::trust::control::Handler>>,
     /// Serves share groups.
     pub delivery: Option<Arc<crate::delivery::Delivery>>,
-    /// Attaches the tiers of restored topics.
+    /// Serves the requests that concern tiered storage, such as a restore from it.
     pub tiering: Option<Arc<dyn TieredStorage>>,
-    /// Puts records into the bucket before they are deleted.
+    /// Uploads records to the object store before they are deleted, so that this can be undone.
     pub saver: Option<Arc<dyn Saver>>,
+    /// Observes requests and drops responses, under `purlin dev --chaos` only.
     pub tap: Option<Arc<dyn super::Tap>>,
 }
 
@@ -39,11 +45,13 @@ pub type CommittedAt = (PartitionId, Offset);
 /// The source of the node's health report, and of what is measured on demand.
 pub trait Reporter: fmt::Debug + Send + Sync {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report>;
+    /// Serves `purlin cluster verify`, which compares a partition's replicas, and `purlin partition
+    /// acknowledge-loss`.
     fn verify(&self, request: audit::Request) -> BoxFuture<'static, audit::Reply>;
     /// The age of the next record after each of these offsets, in milliseconds, where that is
     /// known.
     fn ages_ms(self: Arc<Self>, offsets: Vec<CommittedAt>) -> BoxFuture<'static, Vec<Option<i64>>>;
-    /// Authorises and serves a command of an extension. Both it and the reply are JSON.
+    /// Authorises and serves a command of an extension. The request and the reply are both JSON.
     fn extension_command(
         &self,
         session: Arc<Session>,
@@ -62,6 +70,7 @@ pub struct ClientSockets {
 #[derive(Debug)]
 struct Client {
     socket: Weak<OwnedWriteHalf>,
+    /// Whether the previous `sweep` saw this connection with `evict` set.
     marked: bool,
 }
 
@@ -83,8 +92,9 @@ impl ClientSockets {
         Arc::strong_count(&self.producers) > 1
     }
 
-    /// Closes the connections that two consecutive sweeps with `evict` have seen. A transient
-    /// condition closes nothing, and short requests such as health checks still finish.
+    /// Closes a connection if `evict` is true in this call, and was true in the previous call while
+    /// that connection was already open. So a transient reason to evict closes nothing, and short
+    /// requests such as health checks still finish.
     pub fn sweep(&self, evict: bool) {
         for client in self.clients.lock().iter_mut() {
             if std::mem::replace(&mut client.marked, evict)

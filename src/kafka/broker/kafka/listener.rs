@@ -1,8 +1,9 @@
 //! Accepting connections, within their bounds.
 //!
-//! Invariant: the number of connections never exceeds the two caps (all, and per address), nor the
-//! clients' share of the descriptors; one that would is closed at once and counted. Beyond the
-//! rate of new connections, they wait in the listeners' backlogs.
+//! Invariant: the number of client connections never exceeds the two caps (in total, and per
+//! address), nor the share of the file descriptors that is set aside for clients. A connection that
+//! would is closed at once and counted. Connections that arrive faster than the allowed rate wait
+//! in the listeners' backlogs.
 
 use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
@@ -91,7 +92,8 @@ struct CountedConnection {
 }
 
 impl ConnectionCounts {
-    /// Counts one more connection, unless a cap is reached.
+    /// Counts one more connection, unless a cap is reached. `descriptors` is the number of file
+    /// descriptors that client connections may use.
     fn admit(
         self: &Arc<Self>,
         peer: SocketAddr,
@@ -207,7 +209,8 @@ fn poll_accept(
 fn configure(socket: &TcpStream) -> io::Result<()> {
     // Responses are written whole; waiting for more to fill a segment only adds delay.
     socket.set_nodelay(true)?;
-    // A client whose machine vanished would hold its descriptor until the idle timeout.
+    // Keepalive is on, because a client whose machine vanished would otherwise hold its descriptor
+    // until the idle timeout.
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(KEEPALIVE_IDLE_S))
         .with_interval(Duration::from_secs(KEEPALIVE_INTERVAL_S));

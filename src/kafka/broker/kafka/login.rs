@@ -1,7 +1,7 @@
 //! From an accepted socket to an authenticated connection: the TLS handshake, then SASL.
 //!
-//! Until a connection has a principal, its time and its frames are small, and it is charged to no
-//! budget that authenticated clients need.
+//! Until a connection has a principal, it gets little time and only small frames, and it is charged
+//! to no budget that authenticated clients need.
 
 use super::broker::Broker;
 use super::connection::{self, ConnectionOptions};
@@ -23,8 +23,8 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
-/// Connections of one node that have not authenticated yet. One more closes the oldest connection
-/// of the address that has the most.
+/// The most connections of one node that may be unauthenticated at once. One more closes (*evicts*)
+/// the oldest such connection of the address that has the most.
 const LOGINS_PENDING_MAX: usize = 4_096;
 /// Password hashes and token signatures that a node checks at once.
 const LOGIN_CHECKS_MAX: usize = 2;
@@ -49,7 +49,8 @@ pub struct Sasl {
     pub tokens: Option<Arc<TokenValidator>>,
 }
 
-/// What the connections of all listeners share.
+/// What the connections of all listeners share. `guesses` throttles failed logins, and `deletions`
+/// signals that a user may have been deleted.
 #[derive(Debug)]
 pub(super) struct PortState {
     pub(super) guesses: GuessLimiter,
@@ -109,7 +110,8 @@ impl PortState {
                 };
                 match accepted {
                     Ok(accepted) => accepted,
-                    // Probes of load balancers end like this.
+                    // A peer that just closes the connection is not logged, because the health
+                    // probes of load balancers do that.
                     Err(failure) if failure.reason == Failure::CLOSED => return,
                     Err(Failure { reason, message }) => {
                         metrics::tls_failed("kafka", reason);
@@ -133,7 +135,8 @@ impl PortState {
         let gate = LoginGate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);
         let expiry = async {
             let why = login_deadline.await;
-            // A delayed refusal may take longer than a login, but can still be evicted.
+            // The refusal of a failed login is delayed to slow down guessing. That delay may
+            // outlast the login deadline, but the connection can still be evicted.
             match late_eviction.filter(|_| !gate.penalty().is_zero()) {
                 Some(eviction) => {
                     _ = Box::pin(tokio::time::timeout(gate.penalty(), eviction)).await
@@ -147,8 +150,8 @@ impl PortState {
             // This is polled first, so that a waiting fetch gets no records after its user's
             // deletion.
             () = gate.revoked(), if listener.sasl.is_some() => {}
-            // The connection's reader wakes its writer, which `repolled` does without the
-            // scheduler.
+            // The connection's reader and writer share this future. When one wakes the other,
+            // `repolled` polls it again at once, without a trip through the scheduler.
             () = repolled(run) => {}
             () = expiry => {}
         }

@@ -4,8 +4,8 @@
 //!
 //! - `listener` accepts, and `login` and `sasl` authenticate. `frame` and `connection` carry
 //!   requests in and responses out, in order.
-//! - `dispatch` checks versions, and finds the request's row in `apis`. `rules` authorises the
-//!   request, and `cost` bounds the memory and CPU of its response.
+//! - `dispatch` checks versions, and finds the request's entry in the table of `apis`. `rules`
+//!   authorises the request, and `cost` bounds the memory and CPU of its response.
 //! - `handlers` holds one file per API.
 //! - Each handler gets the `broker`, which all connections share, and the `call`, which describes
 //!   one request. `errors` turns the errors of other crates into Kafka's codes.
@@ -97,7 +97,7 @@ use tokio::net::TcpListener;
 use purlin_base::env::descriptors::Shares;
 use purlin_base::env::shutdown::Shutdown;
 
-/// Milliseconds that a frame may stand still while it arrives.
+/// Milliseconds that a partly received frame may go without new bytes.
 const FRAME_STALL_MS_MAX: u64 = 30_000;
 /// Milliseconds that a client may read nothing of its responses before it is disconnected.
 const WRITE_STALL_MS_MAX: u64 = 60_000;

@@ -1,7 +1,12 @@
 //! Writes a connection's responses to its socket, from memory and from streams of records.
 //!
+//! A *stream* is a run of batches that is read from the log only as it is written to the socket.
+//! The *tail cache* holds recently appended batches in memory, and responses share those without a
+//! copy.
+//!
 //! Invariants:
-//! - A stream is read only when all before it is written, so one piece is in memory at a time.
+//! - A stream is read only when everything before it is written, so only one piece of one stream is
+//!   in memory at a time.
 //! - A slow reader keeps no batch of the tail cache for long. Such a batch can hold the memory of
 //!   the whole request that brought it, which the response has not reserved.
 
@@ -23,10 +28,11 @@ use purlin_storage::Part;
 /// Slices that one write takes at most (the kernel's own bound is 1,024).
 pub(super) const WRITE_SLICES_MAX: usize = 64;
 
-/// The time after which a response that is still being written copies the batches that it shares.
+/// The time after which a response that is still being written copies the batches that it shares
+/// with the tail cache.
 const SHARING_MAX: Duration = Duration::from_secs(1);
 
-/// Records that a response's lengths count, but that are not among its chunks.
+/// Records that are counted in a response's length fields, but are not among its encoded chunks.
 #[derive(Debug)]
 pub(super) struct DeferredRecords {
     /// The number of chunks that come before them.
@@ -53,6 +59,7 @@ pub(super) struct Output {
     ready: VecDeque<Bytes>,
     /// The parts that follow `ready`. The first of them is always a stream.
     later: VecDeque<Part>,
+    /// Whether the output may hold batches that it shares with the tail cache.
     has_shared: bool,
 }
 
@@ -89,7 +96,8 @@ impl Output {
         ready + self.later.iter().map(Part::bytes).sum::<usize>()
     }
 
-    /// Writes everything, and counts `left` down. Fails after `stall_max` without progress.
+    /// Writes everything, and subtracts the written bytes from `left`. Fails after `stall_max`
+    /// without progress.
     pub(super) async fn write(
         &mut self,
         socket: &mut (impl AsyncWrite + Unpin + Send),
@@ -157,6 +165,7 @@ impl Output {
         }
     }
 
+    /// Copies every chunk in memory, so that none keeps a buffer of the tail cache alive.
     fn unshare(&mut self) {
         let later = self.later.iter_mut().filter_map(|part| match part {
             Part::Memory(chunk) => Some(chunk),

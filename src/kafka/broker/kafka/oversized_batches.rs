@@ -11,7 +11,8 @@ use purlin_base::protocol::records::BatchHeader;
 
 /// The smallest batch that can be dropped. A smaller one may have arrived whole before it is seen.
 const DROPPED_BYTES_MIN: usize = 2 * FRAME_STEP_BYTES;
-/// The most fields that one pass steps over. Each pass starts at the front of the request.
+/// The most fields that one search for the arriving batch steps over. Each search starts at the
+/// front of the request.
 const FIELDS_MAX: usize = 16 * 1024;
 const FLEXIBLE_SINCE: i16 = 9;
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -22,8 +23,9 @@ pub(super) fn original_bytes(batch: &[u8]) -> Option<usize> {
     Some(header.total_bytes()).filter(|bytes| *bytes >= DROPPED_BYTES_MIN)
 }
 
-/// If `frame` ends within a batch that does not fit, truncates that down to its header. Returns how
-/// many of the `missing` bytes belong to the batch, and have to be discarded.
+/// If `frame`, the received part of a request, ends within a batch that exceeds `sizes`, truncates
+/// that batch to its header. `missing` is the number of the request's bytes that have yet to
+/// arrive. Returns how many of them belong to the batch, and have to be discarded.
 pub(super) fn truncate_oversized(
     frame: &mut BytesMut,
     missing: usize,
@@ -57,10 +59,10 @@ struct PartialBatch {
     /// The distance from the start of its length field to the end of the received bytes.
     from_end: usize,
     bytes: usize,
-    /// The bytes of the large batches before it. Small ones do not count, or they could make it
-    /// fail on every retry.
+    /// The bytes of the earlier batches in the request that have at least `DROPPED_BYTES_MIN`.
+    /// Smaller ones do not count, or they could make this batch fail on every retry.
     earlier_bytes: usize,
-    /// Whether the producer reads the response.
+    /// Whether the producer reads the response (`acks` is not 0), and so can retry a dropped batch.
     can_retry: bool,
 }
 
@@ -68,6 +70,7 @@ struct PartialBatch {
 struct FieldCursor<'a> {
     rest: &'a [u8],
     is_flexible: bool,
+    /// How many more fields may be skipped before the search gives up.
     left: usize,
 }
 

@@ -1,5 +1,8 @@
 //! DescribeLogDirs: what the partitions take on disk here, and how much space is left (KIP-113,
 //! KIP-827).
+//!
+//! If the request has `TIER_USAGE_TAG`, a Purlin extension, the response also says what each
+//! partition with tiered storage holds in the object store.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,11 +83,12 @@ fn row(partition: &Partition) -> DescribeLogDirsPartition {
     }
 }
 
-/// The bytes that are not uploaded, of the tiered partitions that this node leads.
+/// The bytes that still await upload, for each tiered partition that this node leads.
 fn pending_bytes(broker: &Broker) -> BTreeMap<TopicPartition, u64> {
     broker.hooks.tiering.as_ref().map(|tiering| tiering.pending_bytes()).unwrap_or_default()
 }
 
+/// How much of the partition is in the object store. It is `None` if the topic is not tiered.
 fn tier_usage(
     image: &Image,
     name: &TopicPartition,

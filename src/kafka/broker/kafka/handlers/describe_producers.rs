@@ -55,7 +55,8 @@ fn producers(
     TopicName::new(name).map_err(|_| ErrorCode::InvalidTopicException)?;
     let partition = topics::local_replica_by_name(&broker.context, image, name, index)?;
     match partition.producers() {
-        // `kafka-transactions --broker-id` asks followers too, to find a replica that differs.
+        // A follower answers from its own log, because `kafka-transactions --broker-id` asks
+        // followers too, to find a replica that differs.
         Err(Error::NotLeader) => {
             partition.inspect_log(|log| Some(log.producers())).ok_or(ErrorCode::NotLeaderOrFollower)
         }

@@ -15,7 +15,7 @@ use purlin_metadata::{Image, Quorum, QuorumReplica};
 
 /// Name of the endpoint at which the members reach each other.
 const LISTENER: &str = "RPC";
-/// The one partition of the log.
+/// The only partition of the metadata log.
 const PARTITION: PartitionIndex = PartitionIndex(0);
 
 /// Handles the request.
@@ -89,6 +89,7 @@ fn describe(image: &Image, quorum: &Quorum) -> DescribeQuorumResponse {
     }
 }
 
+/// Converts a count of Raft log entries to a Kafka offset.
 fn offset(count: Option<u64>) -> Offset {
     count.map_or(Offset::NONE, |count| Offset(i64::try_from(count).unwrap_or(i64::MAX)))
 }
@@ -105,7 +106,7 @@ fn member(image: &Image, replica: &QuorumReplica) -> ReplicaState {
     }
 }
 
-/// Where the other members reach one of them.
+/// The RPC endpoint of the quorum member `node_id`, if the metadata has a valid address for it.
 fn node(image: &Image, node_id: NodeId) -> Option<Node> {
     let address = match (image.broker(node_id), image.state().node(node_id)) {
         (Some(broker), _) => &broker.rpc,

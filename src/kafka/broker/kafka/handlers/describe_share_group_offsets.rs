@@ -1,4 +1,7 @@
 //! DescribeShareGroupOffsets: start offsets and lag (KIP-932, KIP-1226).
+//!
+//! As a Purlin extension, a request can also ask for each partition's *finished ranges*: the
+//! offsets above the start offset that are accepted or archived, and so are never delivered again.
 
 use super::groups::{self, ResponseBudget};
 use crate::kafka::broker::Broker;
@@ -51,6 +54,7 @@ pub(in crate::kafka) async fn handle(
     response
 }
 
+/// Builds one group's part of the response. `progress` has each share partition's state and lag.
 fn topics(
     image: &Image,
     requested: DescribeShareOffsetsGroup,
@@ -116,7 +120,8 @@ fn topics(
     rows
 }
 
-/// Repeats a partition's row if its ranges exceed the length of one array.
+/// Splits a partition's response entry into several if its finished ranges exceed
+/// `ARRAY_ENTRIES_MAX`, the longest array that a message may have.
 fn split(mut row: DescribedSharePartition) -> impl Iterator<Item = DescribedSharePartition> {
     let mut finished = std::mem::take(&mut row.finished).into_iter();
     (0..finished.len().div_ceil(ARRAY_ENTRIES_MAX).max(1)).map(move |_| DescribedSharePartition {

@@ -74,7 +74,9 @@ fn refuse(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsRe
     DescribeTopicPartitionsResponse { topics: rows.collect(), ..Default::default() }
 }
 
-/// Topics in the order of their names from the cursor on, until `remaining` partitions are listed.
+/// Lists the `wanted` topics in the order of their names from the cursor on, until `remaining`
+/// partitions are listed. `all` means that the request named no topics, so an unknown one is
+/// skipped instead of reported.
 fn page(
     view: View<'_>,
     wanted: BTreeSet<&str>,

@@ -1,4 +1,4 @@
-//! DescribeTransactions: the state of ids that this node coordinates (KIP-664).
+//! DescribeTransactions: the state of transactional ids that this node coordinates (KIP-664).
 
 use super::groups::{self, ResponseBudget};
 use crate::kafka::broker::Broker;

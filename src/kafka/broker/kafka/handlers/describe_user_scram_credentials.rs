@@ -1,6 +1,8 @@
-//! DescribeUserScramCredentials: users and their mechanisms (KIP-554). With one tagged field, a
-//! backup also asks for the stored credentials. Another tagged field asks for group memberships
-//! instead.
+//! DescribeUserScramCredentials: users and their SCRAM mechanisms (KIP-554).
+//!
+//! Purlin extends the request with two tagged fields. With `CREDENTIAL_TAG`, which a backup sends,
+//! the response also carries the stored credentials. With `MEMBERSHIP_TAG`, it instead lists which
+//! users belong to which access-control groups.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -68,6 +70,8 @@ fn memberships(Broker { context, .. }: &Broker) -> DescribeUserScramCredentialsR
     response
 }
 
+/// One entry for each mechanism that `user` has. With `exports`, each entry also carries the stored
+/// credential.
 fn credentials(rules: &Rules, user: &str, exports: bool) -> Vec<CredentialInfo> {
     let info = |mechanism| {
         let stored = rules.credential(user, mechanism)?;

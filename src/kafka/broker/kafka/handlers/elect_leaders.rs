@@ -1,5 +1,5 @@
-//! ElectLeaders: gives partitions back to their preferred leaders, or to any replica that is left
-//! (KIP-183, KIP-460).
+//! ElectLeaders: gives partitions back to their preferred leaders or, in an unclean election, to
+//! any live replica (KIP-183, KIP-460).
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,8 @@ fn kind(number: i8, version: i16) -> Option<ElectionKind> {
     }
 }
 
-/// Sets the error at the top level and in every row, because version 0 has no top-level error.
+/// Sets the error at the top level and for every requested partition, because version 0 has no
+/// top-level error.
 fn failed(
     requested: RequestedPartitions,
     error_code: ErrorCode,

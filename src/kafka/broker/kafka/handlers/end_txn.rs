@@ -1,4 +1,5 @@
-//! EndTxn: answered once the decision is replicated. The markers follow.
+//! EndTxn: commits or aborts a transaction. The response is sent once the coordinator's decision is
+//! replicated, and the transaction markers are written afterwards.
 
 use super::transactions;
 use crate::kafka::broker::Broker;
@@ -6,7 +7,9 @@ use crate::kafka::call::Call;
 use purlin_base::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use purlin_coordinator::txn::{Operation, Producer};
 
+/// First version that knows the error PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 2;
+/// First version in which the end of a transaction raises the producer's epoch (KIP-890).
 const EPOCH_BUMP_SINCE: i16 = 5;
 
 /// Handles the request.

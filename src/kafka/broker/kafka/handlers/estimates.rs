@@ -1,9 +1,11 @@
-//! The memory of the responses that grow with the stored state: one function for each `estimated`
-//! row of the API table.
+//! Estimates the bytes of memory that a response will need, for the APIs whose responses grow with
+//! the stored state. The API table in `apis.rs` marks those as `estimated`, and each has a function
+//! of its name here. A *row* is one entry of an array in a response.
 //!
-//! An estimate runs before the request has a builder thread, so it builds nothing and copies no
-//! state. It first removes repeated names, which Kafka would answer again. A response that turns
-//! out larger than its estimate is charged as a `measured` one is.
+//! A request waits for the estimated memory, and only then is its response built, on a separate
+//! thread. So an estimate builds nothing and copies no state. It first removes repeated names from
+//! the request, which Kafka would answer again. A response that turns out larger than its estimate
+//! is charged once it is encoded, as the responses of the other APIs are.
 
 use super::describe_configs::{merge_repeats, resource_bytes};
 use super::repeats::{NamedPartitions, keep_first};
@@ -149,8 +151,9 @@ pub(in crate::kafka) fn describe_log_dirs(
     rows * NAMED_ROW_BYTES + hosted * VISIT_BYTES
 }
 
-/// Few partitions move at a time. A query of the rebalancer waits for the controller, so it
-/// reserves nothing.
+/// Charges only for examining the partitions, because few of them move at a time. A request with
+/// `REBALANCE_TAG` is a query to Purlin's rebalancer. It reserves nothing, because it waits for the
+/// controller.
 pub(in crate::kafka) fn list_partition_reassignments(
     broker: &Broker,
     _: &Call,
@@ -182,7 +185,8 @@ pub(in crate::kafka) fn describe_client_quotas(
     count * (NAMED_ROW_BYTES + ROW_BYTES)
 }
 
-/// Repeated names stay, because they get an error of their own.
+/// Unlike other estimates, this keeps repeated user names, because the handler answers them with an
+/// error.
 pub(in crate::kafka) fn describe_user_scram_credentials(
     broker: &Broker,
     _: &Call,
@@ -246,7 +250,7 @@ fn offsets_bytes(broker: &Broker, group: &str, topic: &str, indexes: &[Partition
     bytes_of(Size { rows: 1 + indexes.len(), bytes })
 }
 
-/// The state may be on another node, so this assumes one group that reads every partition.
+/// The groups' state may be on another node, so this assumes one group that reads every partition.
 pub(in crate::kafka) fn describe_share_group_offsets(
     broker: &Broker,
     _: &Call,

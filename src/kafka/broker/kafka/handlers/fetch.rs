@@ -4,9 +4,12 @@
 //! A fetch that finds too little watches its partitions and is woken by them. Only partitions that
 //! changed are read again, also by the next request of a session.
 //!
+//! A *copier* is a mirror or a backup, which copies the log and marks its fetches with
+//! `COPIER_TAG`.
+//!
 //! Invariants:
-//! - A waiting fetch holds no records, so long polls take none of the response budget.
-//! - No fetch here counts towards a commit. Followers replicate over the node port.
+//! - A waiting fetch holds no records, so long polls take none of the node's memory for responses.
+//! - No fetch here moves the high watermark. Followers replicate over the internal RPC port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,8 +104,8 @@ pub(in crate::kafka) async fn handle(
     ))
 }
 
-/// Tells a copier each topic's partition count. This must follow the read, so that no returned
-/// record was written under a higher count.
+/// Tells a copier each topic's partition count. This must run after the records are read, so that
+/// no returned record was written while its topic had more partitions than reported.
 fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
     let image = broker.context.metadata.image();
     for ((topic, _), row) in rows.iter_mut().filter(|(_, row)| row.record_bytes() > 0) {
@@ -129,7 +132,8 @@ fn record_topic_names(broker: &Broker, request: &FetchRequest, plan: &FetchPlan)
             );
         }
     }
-    // An incremental request may add and forget the same partition. A full one forgets nothing.
+    // Forgotten partitions are dropped last, because an incremental request may add and forget the
+    // same partition. A full request (session epoch 0 or -1) forgets nothing.
     for topic in request.forgotten_topics_data.iter().filter(|_| request.session_epoch > 0) {
         for index in &topic.partitions {
             plan.watch.forget(&(TopicRef::Id(topic.topic_id), *index));
@@ -144,11 +148,12 @@ struct Row {
     rest: Vec<Part>,
     /// The total size of the records in `data` and `rest`.
     record_bytes: usize,
-    /// Where the client should go instead.
+    /// The address of the current leader, if the row's error names one (KIP-951).
     endpoint: Option<NodeAddress>,
-    /// The partition's byte limit, if it has more readable records than were returned.
+    /// Set if the partition has more readable records than were returned. The value is the
+    /// request's byte limit for the partition, which stands in for the size of that backlog.
     backlog: Option<usize>,
-    /// Whether its records have yet to come from the bucket.
+    /// Whether the partition's records are still being downloaded from tiered storage.
     is_loading: bool,
     /// The replica that was read, and its change count before the read. Both are needed to watch it
     /// for changes.
@@ -157,7 +162,8 @@ struct Row {
 
 impl Row {
     fn failed(key: &PartitionKey, error_code: ErrorCode) -> Self {
-        // Kafka's list of aborted transactions is null only after an attempt to read.
+        // As in Kafka, the list of aborted transactions is empty for these errors, which precede
+        // any attempt to read, and null for all others.
         let is_unread = matches!(
             error_code,
             ErrorCode::TopicAuthorizationFailed
@@ -200,6 +206,7 @@ impl Row {
         self.record_bytes
     }
 
+    /// Whether the row tells the client that its log has diverged from this replica's.
     fn diverges(&self) -> bool {
         self.data.diverging_epoch != EpochEndOffset::default()
     }
@@ -331,7 +338,8 @@ async fn fetch(
     let ends_without_quorum = is_long && !read_only::is_without_quorum(broker);
     let load_deadline = Instant::now() + Duration::from_millis(tiered_storage::FETCH_WAIT_MS);
     loop {
-        // A client that asks for no wait would otherwise spin until the download ends.
+        // While records are being downloaded, the wait is extended. A client that asks for no wait
+        // would otherwise spin until the download ends.
         let is_loading = !limits.is_over_quota && pass.has_only_downloads();
         let deadline = if is_loading { deadline.max(load_deadline) } else { deadline };
         if pass.is_enough(bytes_min.max(is_loading.into())) || Instant::now() >= deadline {
@@ -350,14 +358,16 @@ async fn fetch(
         pass.read(&reader, &limits).await;
     }
     let (rows, lease) = pass.finish();
-    // A row may be read several times, so a redirect counts only once it is in the response.
+    // Each redirect is recorded, so that this client is not offered a follower again too soon. That
+    // happens only here, because a partition may be read several times for one response.
     for (key, _) in rows.iter().filter(|(_, row)| row.is_redirect()) {
         call.referrals.offers.note(key, Instant::now());
     }
     (rows, lease)
 }
 
-/// The response, and what follows the records of each of its partitions if any has more.
+/// Builds the response. If any partition has records in `Row::rest`, this also returns the `rest`
+/// of every partition, in the response's order.
 fn respond(
     broker: &Broker,
     call: &Call,

@@ -80,8 +80,9 @@ async fn ensure_topic(broker: &Broker) {
     }
 }
 
-/// Waits until the coordinators have applied this node's metadata, which may be ahead of theirs. A
-/// node holds a request for its new role only once its own metadata names it.
+/// Waits briefly until the nodes that the response will name have applied this node's metadata,
+/// which may be ahead of theirs. A new coordinator makes a request wait, instead of refusing it,
+/// only once its own metadata says that it is the coordinator.
 async fn wait_for_coordinator_metadata(
     broker: &Broker,
     call: &Call,
@@ -139,8 +140,9 @@ fn row(
     }
 }
 
-/// The address of the coordinator of `key`. `rotation` is set without a quorum: any other replica
-/// may be the coordinator then, so each is named in turn.
+/// The address of the coordinator of `key`. `rotation` counts the connection's requests, and is set
+/// only while this node has no metadata quorum. Any other replica may be the coordinator then, so
+/// successive requests get each of them in turn.
 fn find(
     broker: &Broker,
     call: &Call,

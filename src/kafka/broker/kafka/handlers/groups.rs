@@ -42,8 +42,8 @@ fn uuid_text(bytes: [u8; 16]) -> String {
     [hex(&[a, b, c, d]), hex(&[e, f]), hex(&[g, h]), hex(&[i, j]), hex(&tail)].join("-")
 }
 
-/// Refuses to store more if the coordinator's memory is short and the caller has already added
-/// much.
+/// Refuses a request that would add `addition` to the group's state, if the coordinator's memory is
+/// short and the caller has already added much state.
 pub(super) fn admit(
     broker: &Broker,
     call: &Call,
@@ -128,8 +128,8 @@ pub(super) async fn with_quorum<T>(
     }
 }
 
-/// Sends a request for each group in `names`, in turn. `error_row` builds the row of one that
-/// fails.
+/// Sends a request for each group in `names`, in turn. `error_row` builds the response entry of a
+/// group whose request fails.
 pub(super) async fn request_each<T: Wire>(
     broker: &Broker,
     call: &Call,
@@ -165,7 +165,7 @@ impl ResponseBudget {
         if self.left > 0 { Ok(()) } else { Err(ErrorCode::CoordinatorLoadInProgress) }
     }
 
-    /// Counts one group's part.
+    /// Subtracts the size of one group's response entry from the budget.
     pub(super) fn take(&mut self, row: &impl Wire, version: i16) {
         let mut writer = Writer::new();
         row.write(&mut writer, Layout { version, flexible: true, nullable: false });
@@ -173,7 +173,7 @@ impl ResponseBudget {
     }
 }
 
-/// Bytes of memory that a row takes beside what is in it.
+/// The bytes of memory that a group's response entry takes in addition to its encoded size.
 const ROW_BYTES: usize = 128;
 
 /// Gives other tasks a turn every now and then in a loop over many groups.

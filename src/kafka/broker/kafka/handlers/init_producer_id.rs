@@ -11,6 +11,7 @@ use purlin_base::protocol::messages::init_producer_id::{
 use purlin_base::types::{ProducerEpoch, ProducerId};
 use purlin_coordinator::txn::{Operation, Producer};
 
+/// First version that knows the error PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 4;
 
 /// Handles the request.

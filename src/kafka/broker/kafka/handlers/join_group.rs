@@ -1,4 +1,5 @@
-//! JoinGroup: answered once the others have joined, too.
+//! JoinGroup: a member joins a classic group. The response is sent once the group's other members
+//! have joined, too.
 
 use super::groups;
 use crate::kafka::broker::Broker;

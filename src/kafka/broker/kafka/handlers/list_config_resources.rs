@@ -1,4 +1,5 @@
-//! ListConfigResources: what has configs (KIP-1142; version 0, KIP-714, asks for client metrics).
+//! ListConfigResources: lists the resources that have configs (KIP-1142). Version 0 lists only the
+//! subscriptions to client metrics (KIP-714).
 
 use super::resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::kafka::broker::Broker;
@@ -9,8 +10,9 @@ use purlin_base::protocol::messages::list_config_resources::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_metadata::state::configs::named::NamedResource;
 
+/// The resource types that can be listed.
 const KINDS: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
-/// First version that asks for kinds.
+/// First version whose request names resource types.
 const KINDS_SINCE: i16 = 1;
 
 /// Handles the request.

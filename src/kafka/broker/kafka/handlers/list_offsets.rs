@@ -66,7 +66,8 @@ pub(in crate::kafka) async fn handle(
         }
         timeout_at(deadline, listing).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     });
-    // Only requests to the bucket gain from running side by side.
+    // Lookups run concurrently only if a partition has tiered storage, because only requests to the
+    // object store gain from that.
     let has_tiers = (request.topics.iter())
         .any(|topic| topic.partitions.iter().any(|entry| is_tiered(image, &topic.name, entry)));
     let mut look_ups = look_ups.buffered(if has_tiers { LOOKUPS_MAX } else { 1 }).boxed();
@@ -93,8 +94,9 @@ fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> boo
         .is_some_and(|topic| topic.bounds(requested.partition_index).pointer().is_some())
 }
 
-/// Adds the compaction horizon and tombstones as tagged fields. Backups and keyed sinks use them to
-/// learn whether compaction has overtaken them.
+/// Adds two tagged fields: the compaction horizon, below which compaction may have removed
+/// tombstones and markers, and which tombstones the leader has removed. A reader that keeps its own
+/// copy of the partition, such as a backup, learns from them whether it may have missed deletions.
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
     let hosted =
         topics::local_replica_by_name(&broker.context, image, name, row.partition_index).ok();
@@ -125,7 +127,8 @@ fn row(
     }
 }
 
-/// Without an isolation level, the request is for this replica's own log.
+/// Finds the requested offset in one partition. `isolation` is `None` for `DEBUGGING_REPLICA`,
+/// which is answered from this replica's whole log.
 async fn look_up(
     broker: &Broker,
     call: &Call,
@@ -165,7 +168,8 @@ async fn look_up(
         });
     }
     if broker.context.metadata.may_be_fenced() {
-        // Another node may lead by now, and be ahead: positions must never go back.
+        // The request is refused, because another node may lead by now and be ahead. An old offset
+        // from this node would move the client's position back.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     partition

@@ -1,5 +1,5 @@
-//! ListPartitionReassignments: the moves that are under way, as the metadata here has them
-//! (KIP-455).
+//! ListPartitionReassignments: the reassignments that are under way, according to this node's
+//! metadata (KIP-455).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! ListTransactions: the ids that this node coordinates (KIP-664).
+//! ListTransactions: the transactional ids that this node coordinates (KIP-664).
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;

@@ -1,5 +1,8 @@
 //! Metadata: lists brokers, topics and the leaders of their partitions. It also creates unknown
 //! topics that a request names, if automatic creation is allowed.
+//!
+//! A node without a metadata quorum is in *read-only mode*. It may then name another replica, or
+//! itself, as a stand-in for a partition's leader, so that clients can still read.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_settings::broker::{AUTO_CREATE_TOPICS_ENABLE, NUM_PARTITIONS};
@@ -24,17 +27,18 @@ use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicName};
 use purlin_metadata::state::{Command, CreateTopics, NewTopic, Partition, Response, Topic};
 use purlin_security::access::{Operation, Resource, Session, audit};
 
-/// Topics that are being created on behalf of Metadata requests at one time.
+/// The most topics that may be in creation on behalf of Metadata requests at one time.
 const AUTO_CREATIONS_IN_FLIGHT_MAX: usize = 100;
 
 /// First version in which an empty list means "no topics" rather than "all".
 pub(super) const EMPTY_IS_NONE_SINCE: i16 = 1;
 /// First version that may name topics by id.
 const TOPIC_IDS_SINCE: i16 = 12;
-/// First version with an error for a leader that has no such listener.
+/// First version that knows LISTENER_NOT_FOUND, for a leader that lacks the client's listener.
 const LISTENER_ERROR_SINCE: i16 = 6;
 
-/// How long a response waits for news of a leader whose connections just broke.
+/// How long a response waits for newer metadata if it would name a suspected leader, which is one
+/// whose connections just broke.
 const SUSPICION_WAIT: Duration =
     Duration::from_millis(purlin_metadata::limits::METADATA_SUSPICION_MS.unsigned_abs());
 
@@ -58,7 +62,8 @@ pub(in crate::kafka) async fn handle(
         let topics =
             Lookup { broker, call, view, mode: mode.as_ref(), rotation, version: call.version };
         let topics = topics.topics(&request);
-        // A leader may be gone, and a slightly later response is better than a wrong one.
+        // If the response names a leader that is suspected to be down, it is built again from newer
+        // metadata, because a slightly later response is better than a wrong one.
         let suspected_nodes = context.metadata.suspected_nodes();
         let left = deadline.saturating_duration_since(Instant::now());
         if !names_leader(&topics, &suspected_nodes)
@@ -128,7 +133,8 @@ struct Lookup<'a> {
     call: &'a Call,
     view: View<'a>,
     mode: Option<&'a ReadOnlyMode<'a>>,
-    /// See [`ReadOnlyMode::next_rotation`].
+    /// Counts this connection's requests in read-only mode, so that successive responses name
+    /// different replicas as stand-in leaders.
     rotation: usize,
     version: i16,
 }
@@ -174,7 +180,7 @@ impl Lookup<'_> {
         rows
     }
 
-    /// Whether the topic is named in a way that the version does not know.
+    /// Whether the entry has neither a name nor an id, or has an id in a version without topic ids.
     fn is_malformed(&self, topic: &MetadataRequestTopic) -> bool {
         if self.version < TOPIC_IDS_SINCE {
             topic.name.is_none() || !topic.topic_id.is_zero()
@@ -215,7 +221,8 @@ impl Lookup<'_> {
         if let Some(existing) = self.view.image.topic_by_name(name) {
             return self.topic_row(existing);
         }
-        // Internal topics are made by their coordinators, with configs of their own.
+        // Internal topics are never created here, because their coordinators create them with
+        // configs of their own.
         let creates =
             may_create && !topics::is_internal(name) && name != topics::CLUSTER_METADATA_TOPIC;
         if creates && !access.may_create_topic(name) {

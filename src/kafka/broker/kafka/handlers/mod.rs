@@ -1,7 +1,7 @@
 //! What each API does: one file per API, requests in, responses out.
 //!
-//! Invariant: an error of one topic or partition is an error of its own row, and leaves the other
-//! rows alone.
+//! Invariant: an error of one topic or partition is reported in its own entry (*row*) of the
+//! response, and leaves the other rows alone.
 
 mod access_changes;
 pub(super) mod add_offsets_to_txn;

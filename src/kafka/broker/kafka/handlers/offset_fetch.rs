@@ -56,7 +56,8 @@ pub(in crate::kafka) async fn handle(
     OffsetFetchResponse { groups: results, ..Default::default() }
 }
 
-/// Adds the age of the next record to the position details, which only Purlin's tools ask for.
+/// Adds the age of the group's next unread record to each partition that has `POSITION_TAG`. That
+/// tagged field holds details of the group's lag, and only Purlin's tools ask for it.
 async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
     let mut offsets = Vec::new();
     let mut rows = Vec::new();
@@ -99,8 +100,8 @@ async fn fetch(
             _ => None,
         });
     group_result.await.unwrap_or_else(|error_code| {
-        // Clients before 3.9 give up on codes that they don't know here; on this one they look for
-        // the coordinator again.
+        // COORDINATOR_NOT_AVAILABLE becomes NOT_COORDINATOR, on which clients look for the
+        // coordinator again. Clients before Kafka 3.9 give up on codes that they don't know here.
         let error_code = match error_code {
             ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
             other => other,
@@ -111,9 +112,10 @@ async fn fetch(
 
 /// The result for a group whose coordinator did not respond.
 ///
-/// On NOT_COORDINATOR alone, librdkafka finds the new coordinator but never asks it, and so never
-/// reads its partitions. It does ask again if a partition is unstable, so each is reported as such.
-/// Other clients act on the group's error, and ignore the partitions.
+/// After a transient error, each partition is also reported as UNSTABLE_OFFSET_COMMIT, which makes
+/// librdkafka ask again. On NOT_COORDINATOR alone, it finds the new coordinator but never asks it,
+/// and so never reads its partitions. Other clients act on the group's error, and ignore the
+/// partitions.
 fn failed_group(
     version: i16,
     group: OffsetFetchGroup,
@@ -129,8 +131,8 @@ fn failed_group(
         .filter(|_| is_transient && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
     let row = |partition_index| OffsetFetchPartitionResult {
         partition_index,
-        // If its assignment has changed meanwhile, librdkafka starts from this. With -1 it would
-        // apply `auto.offset.reset`.
+        // If its assignment has changed meanwhile, librdkafka starts from this value, which makes
+        // it fetch the committed offset. With -1 it would apply `auto.offset.reset`.
         committed_offset: OFFSET_TO_BE_FETCHED,
         committed_leader_epoch: LeaderEpoch::NONE,
         metadata: Some(Str::EMPTY),
@@ -170,7 +172,7 @@ async fn fetch_single_group(
     let result = fetch(broker, call, group, request.require_stable).await;
     let failed = result.error_code != ErrorCode::None;
     let topics = if failed && call.version < GROUP_ERROR_SINCE {
-        // That version has error fields in the rows alone.
+        // These versions have no error field for the group, so each partition gets the error.
         requested
             .into_iter()
             .flatten()

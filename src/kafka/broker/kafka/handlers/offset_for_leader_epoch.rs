@@ -77,8 +77,10 @@ async fn look_up(
         PartitionId::new(partition.topic_id(), requested.partition),
         requested.leader_epoch,
     ) {
-        // The epoch is one of the upstream topic. Until the cut-over fixes its end, the response
-        // holds only in the leader epoch that the client knows.
+        // This topic is a mirror, and inherited the epoch from the upstream topic that it copies.
+        // The epoch has no fixed end until the cut-over, when mirroring stops. So the request is
+        // refused if the client knows a newer leader epoch than this node, whose answer may then be
+        // out of date.
         let is_behind = image
             .partition(partition.topic_partition())
             .is_some_and(|state| state.leader_epoch < requested.current_leader_epoch);
@@ -91,8 +93,9 @@ async fn look_up(
     if let Some(mode) = ReadOnlyMode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
         let end = partition.lookups().known_epoch_end(requested.leader_epoch);
-        // The local end would make a client that is further ahead rewind, and an error would keep
-        // every client from reading. Clients validate again when the leader changes.
+        // If this read-only node does not know where the epoch ends, it reports it as still open.
+        // The local log end would make a client that is further ahead rewind, and an error would
+        // keep every client from reading. Clients validate again when the leader changes.
         let still_open = (requested.leader_epoch, Offset(i64::MAX));
         return Ok(end.map_err(|error| errors::partition_code(&error))?.unwrap_or(still_open));
     }

@@ -3,6 +3,9 @@
 //! A batch is authorised (`targets`), checked against its transaction (`verify`) and its schema
 //! (`schemas`), and then appended to its partition.
 //!
+//! An *idempotency key* is a Purlin extension by which writes through the HTTP port are
+//! deduplicated.
+//!
 //! Invariant: [`handle`] appends before it returns, so that the appends of a connection happen in
 //! the order of its requests. Only the wait for the commit is left for later.
 
@@ -61,7 +64,10 @@ const LEADER_HINTS_SINCE: i16 = 10;
 
 /// What became of one partition's batch.
 enum Row {
+    /// The batch is appended, and its response needs no further wait.
     Done(Appended),
+    /// The batch is appended, and waits for its commit. `sent` identifies it if its producer is
+    /// idempotent.
     Waiting { appended: Appended, sent: Option<ProducerBatch> },
     Failed(ProduceFailure),
 }
@@ -70,6 +76,8 @@ enum Row {
 struct TopicRows {
     name: Str,
     topic_id: TopicId,
+    /// The topic and its rules for writes, or `None` if it is unknown or the client may not write
+    /// to it.
     target: Option<Arc<Target>>,
     rows: Vec<(PartitionIndex, Row)>,
     /// Whether a batch has an idempotency key, which means that the sender is the HTTP port.
@@ -108,7 +116,8 @@ pub(in crate::kafka) async fn handle(
         (Ok(_), Some(_)) => Box::pin(TxnVerification::of(broker, call, &image, &request)).await,
         _ => TxnVerification::default(),
     };
-    // The id refers to the frame's buffer, and while that is shared every batch must be copied.
+    // The transactional id is dropped early because it refers to the frame's buffer, and while that
+    // buffer is shared every batch must be copied.
     drop(request.transactional_id);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut group = Group::default();
@@ -188,6 +197,7 @@ fn first_failure(topics: &[TopicRows]) -> Option<String> {
 struct Appends<'a> {
     verified: &'a TxnVerification,
     parts: Parts,
+    /// The request's writes, whose commits are awaited together.
     group: &'a mut Group,
 }
 
@@ -245,6 +255,7 @@ struct Write<'a> {
     index: PartitionIndex,
     batch: IncomingBatch,
     acks: Acks,
+    /// Identifies the batch, if its producer is idempotent.
     sent: Option<&'a ProducerBatch>,
     /// The topic's partition count, as the sender of an idempotency key knows it.
     known_count: Option<usize>,
@@ -278,8 +289,9 @@ async fn append(
     if image.state().metadata_version().supports(Feature::DelaysByDefault) {
         batch = batch.with_checked_delays();
     }
-    // The log decompresses such a batch, on this worker if it is small. A request may have many, so
-    // each yields to other tasks and waits for its turn at the decoder.
+    // The log decompresses a slow batch to validate it, on this async worker if the batch is small.
+    // A request may have many such batches, so each yields to other tasks and waits for its turn at
+    // the decoder.
     let _turn = match batch.is_slow() {
         true => {
             yield_for(batch.bytes().len() * USUAL_COMPRESSION_RATIO).await;
@@ -316,8 +328,9 @@ async fn append(
 
 /// Checks that the sender of an idempotency key knows the topic's current partition count.
 ///
-/// Once a leader has told a sender with the new count that a key is unknown, it must not take that
-/// key from a sender with the old one. So this reads the metadata under the partition's lock.
+/// After partitions are added, a leader may tell a sender that knows the new count that it has not
+/// seen a key. From then on it must not accept that key from a sender with the old count. So this
+/// reads the metadata under the partition's lock.
 fn check_count(
     broker: &Broker,
     name: &TopicPartition,
@@ -369,7 +382,8 @@ fn check_single_batch(
     }
 }
 
-/// Turns every waiting row into a done or a failed one, by the `outcomes` of their group.
+/// Turns every `Row::Waiting` into `Row::Done` or `Row::Failed`. `outcomes` has the result of each
+/// waiting row's commit, in order.
 fn finish_rows(
     broker: &Broker,
     topics: &mut [TopicRows],

@@ -15,6 +15,7 @@ pub(super) fn keep_first<T, K: Hash + Eq>(items: &mut Vec<T>, key: impl Fn(&T) -
 /// The partitions that a request has named so far. `K` identifies a topic.
 pub(super) struct NamedPartitions<K> {
     by_topic: HashMap<K, HashSet<PartitionIndex>>,
+    /// Whether the request has already asked for all topics.
     has_all: bool,
 }
 
@@ -26,6 +27,7 @@ impl<K> Default for NamedPartitions<K> {
 
 impl<K: Hash + Eq> NamedPartitions<K> {
     /// Removes the partitions that were named before, and the topics that this leaves empty.
+    /// `parts` returns a topic's key and its list of partitions.
     pub(super) fn remove_repeats<T>(
         &mut self,
         topics: &mut Vec<T>,
@@ -40,8 +42,8 @@ impl<K: Hash + Eq> NamedPartitions<K> {
         });
     }
 
-    /// As [`Self::remove_repeats`], where `None` means all topics. False if only repeats were
-    /// named.
+    /// Does the same as `remove_repeats` for a list in which `None` means all topics. Returns false
+    /// if the list held only repeats, so that the caller can drop it.
     pub(super) fn retain_new_partitions<T>(
         &mut self,
         topics: &mut Option<Vec<T>>,

@@ -31,7 +31,9 @@ pub(in crate::kafka) const GROUP: i8 = 32;
 /// A resource of any type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
+    /// A topic, a broker, or the defaults of all brokers.
     Standard(ConfigResource),
+    /// A group, or a subscription to client metrics.
     Named(NamedResource),
     /// The loggers of this node.
     Loggers,
@@ -74,7 +76,8 @@ pub(super) struct ResourceRequest {
     pub(super) change: Result<ConfigChange, ResourceError>,
 }
 
-/// What became of one resource, with the fields that both kinds of responses have.
+/// What became of one resource, with the fields that the responses of AlterConfigs and
+/// IncrementalAlterConfigs share.
 pub(super) struct AlterResult {
     /// Kafka's error code.
     pub(super) error_code: ErrorCode,
@@ -86,7 +89,8 @@ pub(super) struct AlterResult {
     pub(super) resource_name: Str,
 }
 
-/// Reads a resource of any type; `standard` reads topics and brokers.
+/// Parses a request's resource type and name. Topics, brokers and unknown types are left to
+/// `standard`.
 pub(super) fn target(
     kind: i8,
     name: &str,
@@ -107,7 +111,7 @@ pub(super) fn target(
     }
 }
 
-/// Reads a topic or broker resource.
+/// Parses a request's resource type and name as a topic or a broker.
 fn resource(kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
     let refuse = |code, message| Err(ResourceError { code, message });
     match kind {

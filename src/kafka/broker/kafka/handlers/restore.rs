@@ -1,5 +1,8 @@
 //! Produce requests of `purlin cluster restore`, whose batches keep their offsets.
 //!
+//! A request carries either batches or an *attachment*. An attachment asks the leader to take over
+//! the tiered storage that another cluster wrote for the partition, so no records are sent.
+//!
 //! Invariant: a topic with `purlin.restore` set accepts only the restore that the config names, and
 //! no other topic accepts a restore.
 
@@ -32,6 +35,7 @@ use purlin_security::access::{Operation, Resource, audit};
 /// which appends nothing.
 type PendingCommit = BoxFuture<'static, Result<Option<Appended>, ProduceFailure>>;
 
+/// The id of the restore that sent the request, which must equal the topic's `purlin.restore`.
 fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
     request.unknown_tagged_fields.get(RESTORE_TAG).map(|id| &id[..])
 }
@@ -170,8 +174,8 @@ fn attach(
         let image = metadata.image();
         let name = partition.topic_partition();
         let topic = image.topic_by_id(partition.topic_id()).ok_or(ErrorCode::UnknownTopicId)?;
-        // The caller adjusts group offsets to the end that it asked for, so the attached end must
-        // match.
+        // The restore tool adjusts group offsets to the end offset that it asked for, so the
+        // request fails if the attached records end elsewhere.
         if topic.bounds(name.partition).pointer().map(|pointer| pointer.end) != Some(attachment.end)
         {
             let message = "another run has attached the partition; run the restore again";

@@ -1,5 +1,5 @@
-//! What DeleteTopics and DeleteRecords wait for: the current metadata, and the upload of what they
-//! remove.
+//! What DeleteTopics and DeleteRecords wait for: the current metadata, and the upload of the
+//! records that they remove to the *bucket*, the object store from which a deletion can be undone.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::errors;
@@ -29,9 +29,11 @@ pub(super) async fn image_for_deletion(broker: &Broker) -> Arc<Image> {
 /// What a request would remove that did not reach the bucket.
 #[derive(Default)]
 pub(super) struct UnsavedRecords {
+    /// For each topic, the report of its upload, which says what the bucket lacks.
     receipts: Receipts,
+    /// Whether a topic that is not fully uploaded is kept, by refusing its deletion.
     keeps_unsaved: bool,
-    /// Why the receipts were not stored.
+    /// The error, if `receipts` could not be stored in the metadata.
     failure: Option<ErrorCode>,
 }
 
@@ -45,7 +47,8 @@ impl UnsavedRecords {
         keeps_unsaved: bool,
     ) -> Self {
         let Some(saver) = broker.hooks.saver.clone() else { return Self::default() };
-        // Half of the time is left for the deletion. A timeout of 0 is no limit on the response.
+        // The upload gets at most half of the request's timeout, which leaves the rest for the
+        // deletion. A timeout of 0 sets no limit, so only `WAIT_MS_MAX` applies.
         let half_ms = u64::try_from(timeout_ms / 2).ok().filter(|ms| *ms > 0);
         let wait = Duration::from_millis(half_ms.map_or(WAIT_MS_MAX, |ms| ms.min(WAIT_MS_MAX)));
         let receipts = saver.save(removals, wait).await;
@@ -69,7 +72,7 @@ impl UnsavedRecords {
         is_kept.then_some(ErrorCode::OperationNotAttempted).or(self.failure)
     }
 
-    /// What the bucket lacks of the topic.
+    /// A warning that says which of the topic's records the bucket lacks, if it lacks any.
     pub(super) fn text(&self, topic: TopicId) -> Option<String> {
         self.receipts.get(&topic)?.unsaved_warning()
     }

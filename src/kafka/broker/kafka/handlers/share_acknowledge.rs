@@ -1,4 +1,7 @@
 //! ShareAcknowledge: accepts, releases, rejects or renews acquired records (KIP-932, KIP-1222).
+//!
+//! A request for an HTTP worker has no share session. It identifies its record locks by *receipts*,
+//! the tokens that the worker got with the records.
 
 use super::share_fetch::receipts;
 use super::share_fetch::request::{Acks, Refusal, ShareRequest, admit};

@@ -1,5 +1,8 @@
 //! ShareFetch: applies a member's acknowledgements, and then acquires records for it (KIP-932,
 //! KIP-1206, KIP-1222).
+//!
+//! A request for an HTTP worker has no share session. Its record locks belong to *receipts*, the
+//! tokens that the worker gets with the records.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -46,6 +49,7 @@ pub(in crate::kafka) async fn handle(
     Outcome::ResponseFrame(call.response_with_lease::<ShareFetchRequest>(&response, lease))
 }
 
+/// Refuses a request whose fields are out of range or contradict each other.
 fn check(request: &ShareFetchRequest, acks: &Acks) -> Result<(), Refusal> {
     let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
     if request.is_renew_ack && limits != [0; 4] {
@@ -136,6 +140,7 @@ async fn fetch(
     Ok((respond(&scope, rows), lease))
 }
 
+/// Puts a partition's acquired records, or its error, into its response entry.
 fn fill(row: &mut ShareFetchedPartition, outcome: Result<FetchedRecords, Refusal>) {
     let range = |Acquired { offsets, deliveries }| AcquiredRecords {
         first_offset: offsets.start,

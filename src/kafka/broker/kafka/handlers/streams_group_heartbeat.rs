@@ -18,6 +18,7 @@ use purlin_metadata::state::configs::streams::StreamsSettings;
 
 /// The most topics that one heartbeat creates. Later heartbeats create the rest.
 const TOPICS_PER_HEARTBEAT_MAX: usize = 50;
+/// The timeout of the CreateTopics request that a heartbeat makes.
 const CREATION_WAIT_MS: i32 = 1_000;
 
 pub(in crate::kafka) async fn handle(

@@ -1,4 +1,5 @@
-//! SyncGroup: answered once the leader has assigned.
+//! SyncGroup: gives a member of a classic group its assignment, once the group's leader has sent
+//! the assignments.
 
 use super::groups;
 use crate::kafka::broker::Broker;

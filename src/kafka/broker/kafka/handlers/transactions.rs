@@ -14,8 +14,8 @@ use tokio::time::Instant;
 /// The first version of FindCoordinator that librdkafka does not send.
 const FIND_BATCHED_SINCE: i16 = 4;
 
-/// This node's coordinator. It fails without a quorum, because the majority may have moved its ids
-/// to another node.
+/// This node's transaction coordinator. It fails without a metadata quorum, because the majority
+/// may have moved this node's transactional ids to another node.
 pub(super) fn coordinator(broker: &Broker) -> Result<&Transactions, ErrorCode> {
     if read_only::is_without_quorum(broker) {
         return Err(ErrorCode::NotCoordinator);
@@ -23,7 +23,8 @@ pub(super) fn coordinator(broker: &Broker) -> Result<&Transactions, ErrorCode> {
     Ok(broker.context.coordinators.transactions())
 }
 
-/// Runs an operation on an id that this node coordinates, and returns the producer to go on with.
+/// Runs an operation on a transactional id that this node coordinates, and returns the producer id
+/// and epoch that the client uses from then on.
 pub(super) async fn run_operation(
     broker: &Broker,
     call: &Call,
@@ -59,12 +60,14 @@ pub(super) fn abortable_error_for_client(error: ErrorCode, knows_abortable: bool
     }
 }
 
-/// Why FindCoordinator of this version can never succeed for `id`, in a form that stops the client.
+/// The FindCoordinator error for a transactional id that is too long, or `None` if `id` fits. The
+/// code is one on which clients of this request version stop retrying.
 pub(super) fn refusal(version: i16, id: &str) -> Option<(ErrorCode, String)> {
     if id.len() <= ID_BYTES_MAX {
         return None;
     }
-    // librdkafka retries every other code until it times out. It prints the message with this one.
+    // The versions that librdkafka sends get an authorisation error, with which it prints the
+    // message. It retries every other code until it times out.
     let code = if version < FIND_BATCHED_SINCE {
         ErrorCode::TransactionalIdAuthorizationFailed
     } else {

@@ -15,7 +15,9 @@ use purlin_coordinator::transactions::Writer;
 use purlin_coordinator::txn::Producer;
 use std::sync::Arc;
 
+/// First version that knows the error TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_SINCE: i16 = 4;
+/// First version in which the request itself adds the group's offsets partition to the transaction.
 const ADDS_PARTITION_SINCE: i16 = 5;
 
 /// Handles the request.
@@ -60,6 +62,7 @@ pub(in crate::kafka) async fn handle(
     TxnOffsetCommitResponse { topics, ..Default::default() }
 }
 
+/// Converts a topic's offsets to the form that they have in a plain OffsetCommit.
 fn plain_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitTopic {
     let rows = topic.partitions.into_iter().map(|row| OffsetCommitPartition {
         partition_index: row.partition_index,

@@ -1,4 +1,5 @@
-//! UpdateFeatures: raises or lowers levels that all brokers understand (KIP-584, KIP-778).
+//! UpdateFeatures: changes the finalised level of a cluster feature (KIP-584, KIP-778). Only
+//! Purlin's metadata version can be set.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 use purlin_metadata::Image;
 use purlin_metadata::state::{Command, Response, UpdateFeatures};
 
-/// First version with kinds of changes in place of a flag.
+/// First version with `upgrade_type` in place of the flag `allow_downgrade`.
 const KINDS_SINCE: i16 = 1;
 /// First version without a result per feature.
 const NO_RESULTS_SINCE: i16 = 2;
@@ -63,7 +64,9 @@ fn failed(error_code: ErrorCode, message: String) -> UpdateFeaturesResponse {
     }
 }
 
-/// Whether the change goes in the direction that its kind says, and blocks no dead letters.
+/// Checks that the feature can be set, and that the change goes in the direction that its upgrade
+/// type says. It also refuses a metadata version under which a share group could no longer write to
+/// its dead-letter topic.
 fn check(broker: &Broker, image: &Image, requested: &FeatureUpdateKey, version: i16) -> Outcome {
     let refuse = |code, message| Err((code, message));
     let kind = match (version >= KINDS_SINCE, requested.allow_downgrade) {

@@ -1,5 +1,5 @@
-//! Broker configs whose value in force can differ from the configured one. The configured value
-//! stays visible among the synonyms.
+//! Makes DescribeConfigs report the value that is in force, for the broker configs where that can
+//! differ from the configured one. The configured value stays visible among the synonyms.
 
 use crate::kafka::context::Context;
 use purlin_base::env::descriptors::Shares;
@@ -18,6 +18,7 @@ pub(super) fn correct(context: &Context, image: &Image, entry: &mut ConfigEntry)
     }
 }
 
+/// The value that the node uses for the entry's config, or `None` if the entry needs no correction.
 fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<String> {
     let statics = context.statics();
     let layers = |topic| image.config_layers(topic, context.node_id, &statics);
@@ -60,7 +61,8 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
         names::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR | names::TRANSACTION_STATE_LOG_MIN_ISR => {
             layers(Some(internal()?)).topic_text(MIN_INSYNC_REPLICAS.row)
         }
-        // Until the upgrade is finalised, a default can differ from the table's.
+        // A cluster keeps an older release's default until its upgrade is finalised, so that
+        // default is reported in place of this release's.
         name if entry.source == ConfigSource::Default => {
             image.state().old_default(name)?.to_owned()
         }

@@ -1,7 +1,8 @@
-//! Keeps the per-partition results of one fetch across its waits.
+//! Keeps the per-partition results (*rows*) of one Fetch request across its waits for records.
 //!
-//! Only the rows of idle partitions survive a wait, so a waiting fetch holds no records. The others
-//! are read again when it wakes.
+//! A row is *idle* if it has no records, backlog, error or redirect, and so stays the same until
+//! its partition changes. Only idle rows survive a wait, so a waiting fetch holds no records. The
+//! other partitions are read again when the fetch wakes.
 
 use ahash::HashMap;
 
@@ -16,7 +17,8 @@ pub(super) struct FetchPass<'a> {
     plan: &'a mut FetchPlan,
     /// One row for each of `plan.wanted`; `None` until it is read.
     rows: Vec<Option<Row>>,
-    /// Positions in `rows`. The map is filled only after a wait, since a first read needs none.
+    /// Each partition's position in `rows`. The map is filled only after a wait, since a first read
+    /// does not need it.
     row_indexes: HashMap<PartitionKey, usize>,
     /// The memory that is reserved for the rows' records.
     lease: Option<Lease>,
@@ -52,16 +54,20 @@ impl<'a> FetchPass<'a> {
         self.lease = reader.read(limits, &self.plan.wanted, &mut self.rows).await;
     }
 
+    /// In read-only mode (without a metadata quorum), sends the client to another replica for the
+    /// partitions at whose end it has waited for a while.
     pub(super) fn refer_idle_partitions(&mut self, reader: &Reader<'_>) {
         reader.refer_idle_partitions(&self.plan.wanted, &mut self.rows);
     }
 
-    /// Whether the response must go now, because it has enough records or an urgent row.
+    /// Whether the response must go now, because it has enough records, or a row with an error, a
+    /// divergence or a redirect.
     pub(super) fn is_enough(&self, bytes_min: usize) -> bool {
         let rows = || self.rows.iter().flatten();
         let bytes: usize = rows().map(Row::record_bytes).sum();
-        // Whole batches seldom fill a limit exactly, and a read ends with its segment. So the
-        // backlog counts too: waiting would not add it to the response.
+        // Records that were readable but not returned (the backlog) count towards `bytes_min`,
+        // because waiting would not add them to the response. A backlog is common, since whole
+        // batches seldom fill a limit exactly, and a read stops at the end of its segment.
         let available = |row: &Row| row.backlog.unwrap_or(0).max(row.record_bytes());
         let available = rows().map(available).fold(0, usize::saturating_add);
         let count = self.plan.partition_count;
@@ -70,7 +76,7 @@ impl<'a> FetchPass<'a> {
         count == 0 || has_enough || rows().any(Row::is_urgent)
     }
 
-    /// Whether there are no records yet, but some are on their way from the bucket.
+    /// Whether there are no records yet, but some are being downloaded from tiered storage.
     pub(super) fn has_only_downloads(&self) -> bool {
         let rows = || self.rows.iter().flatten();
         rows().any(|row| row.is_loading) && rows().all(|row| row.record_bytes() == 0)
@@ -95,14 +101,16 @@ impl<'a> FetchPass<'a> {
         self.plan.watch.changed().await;
     }
 
-    /// The rows of the response. Leaves each partition of a session watched, or due.
+    /// Returns the rows of the response. In a fetch session, each partition is then either watched
+    /// for changes, or marked to be read again by the next request.
     pub(super) fn finish(self) -> (Vec<(PartitionKey, Row)>, Option<Lease>) {
         let plan = &*self.plan;
         let rows = plan.wanted.iter().zip(self.rows).filter_map(|((key, _), row)| {
             let mut row = row?;
             match row.source.take() {
                 _ if !plan.has_session() => {}
-                // A client may discard records and ask for the same offset again.
+                // This partition is read again next time even if it does not change, because a
+                // client may discard records and ask for the same offset again.
                 _ if !row.is_idle() => plan.watch.mark(key),
                 Some((partition, seen_changes)) => {
                     _ = plan.watch.watch(key, &partition, seen_changes)

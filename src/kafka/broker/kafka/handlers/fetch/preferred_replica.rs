@@ -1,7 +1,7 @@
 //! Which followers serve consumers, and how a consumer gets back to the leader (KIP-392).
 //!
-//! A client stays with a follower for minutes, and cannot tell a stalled one from an idle
-//! partition. So the follower has to send it away.
+//! A client stays with a follower for minutes, and cannot tell a stalled follower from an idle
+//! partition. So a stalled follower has to send the client away.
 //!
 //! Invariants:
 //! - A leader offers a follower, and that follower keeps its consumers, by one rule:
@@ -16,7 +16,8 @@ use crate::kafka::view::View;
 use purlin_base::types::{LeaderEpoch, NodeId};
 use purlin_metadata::state::Partition;
 
-/// Whether a replica is in sync, and neither it nor its node is about to go.
+/// Whether the replica on `node` is in sync and not being removed, and its node is alive, is not
+/// stopping or drained, and has no slow or failed storage.
 pub(super) fn is_eligible(view: View<'_>, partition: &Partition, node: NodeId) -> bool {
     let state = view.image.state();
     partition.isr.contains(&node)
@@ -26,8 +27,9 @@ pub(super) fn is_eligible(view: View<'_>, partition: &Partition, node: NodeId) -
         && !state.is_avoided(node)
 }
 
-/// Whether this node, which does not lead, serves a consumer. A consumer that cannot be redirected
-/// to the leader, as one without a rack, may stay for as long as it misses nothing.
+/// Whether this node, which does not lead, serves a consumer. `can_return` says that the consumer
+/// can be redirected to the leader. One that cannot, for example because it names no rack, is
+/// served for as long as this follower is in the ISR and in contact with its leader.
 pub(super) fn serves(
     view: View<'_>,
     partition: &Partition,
@@ -38,8 +40,8 @@ pub(super) fn serves(
     keeps_up && (!can_return || is_eligible(view, partition, view.local_node))
 }
 
-/// The leader to send a consumer back to. `None` if the consumer knows another leader epoch, since
-/// one of the two then needs newer metadata.
+/// The leader to send a consumer back to. It is `None` if the consumer knows another leader epoch
+/// than this node, since either the consumer or this node then needs newer metadata.
 pub(super) fn redirect_target(
     view: View<'_>,
     partition: &Partition,

@@ -1,7 +1,12 @@
-//! Reads the partitions of a fetch, within its byte limits and the node's response budget.
+//! Reads the partitions of a Fetch request, within its byte limits and the node's memory budget for
+//! responses. A *row* is the result for one partition, and a *lease* is a reservation of that
+//! memory.
 //!
 //! Memory is reserved before records are read, except for a small response. A partition that this
 //! replica cannot serve gets an error, or a redirect to one that can.
+//!
+//! In *read-only mode* the node has no metadata quorum, and serves only the records that it knows
+//! to be committed.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_storage::compact::empty_batches::ReaderKind;
@@ -35,7 +40,8 @@ use purlin_security::access::{Operation, Resource};
 
 /// Records that a fetch may return without waiting for memory. They fit a socket's buffer.
 const SMALL_RESPONSE_BYTES: usize = 16 * 1024;
-/// Bytes that a fetch may have downloaded at once, however small its own limit.
+/// A fetch may have at least this many bytes being downloaded from tiered storage, however small
+/// its own byte limit is.
 const FETCH_LOADING_BYTES_MIN: usize = 8 << 20;
 
 /// First version that may be sent zstd (KIP-110).
@@ -52,7 +58,7 @@ const NEARLY_FULL_RATIO: usize = 16;
 pub(super) struct Limits {
     /// Bytes of records.
     pub(super) bytes_max: usize,
-    /// Whether not even one batch may be returned.
+    /// Whether the client has used up its fetch quota, so that not even one batch may be returned.
     pub(super) is_over_quota: bool,
     /// The time at which to stop waiting for memory, and respond without records.
     pub(super) memory_deadline: Instant,
@@ -60,12 +66,15 @@ pub(super) struct Limits {
 
 /// What the remaining partitions may add to a response.
 struct FetchBudget {
+    /// The bytes of records that still fit.
     left: usize,
-    /// Bytes on their way from the bucket. Downloads are limited to about one response's worth.
+    /// The bytes being downloaded from tiered storage. Downloads are limited to about one
+    /// response's worth.
     loading: usize,
+    /// Whether the next batch is returned even if it exceeds the limits. Only the first may be.
     at_least_one: bool,
     used_bytes: usize,
-    /// Whether a nearly full response may leave records that would fit.
+    /// Whether a nearly full response may skip reads from disk, and so omit records that would fit.
     may_end_early: bool,
 }
 
@@ -80,9 +89,9 @@ impl FetchBudget {
         self.used_bytes += bytes;
     }
 
-    /// Whether a partition with this byte limit is worth a read from its files. Whole batches
-    /// seldom fill a response exactly, and every further partition would be searched for one that
-    /// fits.
+    /// Whether a partition with this byte limit is worth a read from its files. It is not once the
+    /// response is nearly full: whole batches seldom fill a response exactly, so the files of every
+    /// further partition would be searched for a batch that fits.
     fn allows_disk(&self, limit: usize) -> bool {
         !self.may_end_early || self.left >= limit.min(self.used_bytes / NEARLY_FULL_RATIO)
     }
@@ -91,7 +100,7 @@ impl FetchBudget {
 /// One partition's row, and the offset after its records if it has any.
 type RowAndNextOffset = (Row, Option<Offset>);
 
-/// Reads for one fetch.
+/// Reads the partitions of one Fetch request, with that request's settings.
 pub(super) struct Reader<'a> {
     pub(super) broker: &'a Broker,
     pub(super) call: &'a Call,
@@ -103,12 +112,15 @@ pub(super) struct Reader<'a> {
     /// Whether the client wants this particular replica, even if it is behind.
     pub(super) is_debugging: bool,
     pub(super) watch: &'a Watch,
+    /// Keeps a read from loading a batch that is larger than the reserved memory, and remembers the
+    /// size of a batch that it refused.
     pub(super) batch_limit: std::sync::Arc<BatchLimit>,
 }
 
 impl Reader<'_> {
-    /// What an idle row depends on besides its partition. It is `None` in read-only mode, where
-    /// responses also depend on time and on other nodes.
+    /// What a row without records or errors depends on besides its partition. While these inputs
+    /// and the partition stay the same, it need not be read again. This is `None` in read-only
+    /// mode, where responses also depend on time and on other nodes.
     pub(super) fn inputs(&self) -> Option<FetchInputs> {
         ReadOnlyMode::of(self.broker, self.call).is_none().then(|| FetchInputs {
             applied_count: self.broker.context.metadata.image().applied_count(),
@@ -118,8 +130,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Without a quorum, fails the partitions at whose end the client has waited for a while, so
-    /// that it looks for a replica with more. Called once per request.
+    /// In read-only mode, fails or redirects the partitions at whose end the client has waited for
+    /// a while, so that it looks for a replica with more records. It is called once per request.
     pub(super) fn refer_idle_partitions(
         &self,
         wanted: &[(PartitionKey, PartitionRequest)],
@@ -168,13 +180,15 @@ impl Reader<'_> {
             .filter(|(_, row)| row.is_none())
             .map(|((_, wanted), _)| usize::try_from(wanted.bytes_max).unwrap_or(0))
             .reduce(usize::saturating_add)?;
-        // A batch that is larger than all limits is returned alone, so at least one is reserved.
+        // Memory for at least one batch of the default maximum size is reserved, because a batch
+        // that is larger than all limits is still returned, alone.
         let mut batch_bytes_min = purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize;
         let budget = &self.broker.hooks.pools.responses;
         let mut lease = budget
             .try_take_some(requested.min(limits.bytes_max).max(batch_bytes_min), batch_bytes_min);
         if lease.is_none() {
-            // A reader that is nearly caught up does not queue behind those with a backlog.
+            // No memory is free, so a small read without a lease is tried first. A reader that is
+            // nearly caught up then does not queue behind the readers with a backlog.
             let left = limits.bytes_max.min(SMALL_RESPONSE_BYTES);
             let fetch_budget =
                 FetchBudget { may_end_early: false, ..FetchBudget::new(left, false) };
@@ -199,7 +213,8 @@ impl Reader<'_> {
             if lease.is_some() {
                 batch_bytes_min = larger;
             } else {
-                // The other partitions need not wait for that batch.
+                // No memory came in time for the oversized batch, so the other partitions are read
+                // without it.
                 (allows_oversized_batch, lease) =
                     (false, budget.try_take_some(requested.min(limits.bytes_max), 0));
             }
@@ -301,8 +316,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The error for a denied name that no topic can have, or for a topic that was deleted after
-    /// the session added it.
+    /// A more specific error for a topic that `resolve` rejected. This covers an invalid topic name
+    /// that the client may not read, and a topic that was deleted after the fetch session added it.
     fn unresolved_topic_error(&self, image: &Image, key: &PartitionKey) -> Option<ErrorCode> {
         if let TopicRef::Name(name) = &key.0 {
             let is_denied = !self.call.access.may(Operation::Read, Resource::topic(name));
@@ -343,6 +358,9 @@ impl Reader<'_> {
         self.load(partition, response).await
     }
 
+    /// Reads from this node's replica by the normal rules, not those of read-only mode. It returns
+    /// no records if the client has diverged or is sent to `preferred_follower`, or if they are
+    /// only on disk and `allows_disk` is false.
     async fn read_hosted(
         &self,
         partition: &Partition,
@@ -379,7 +397,8 @@ impl Reader<'_> {
                 row.data.diverging_epoch = diverging.unwrap_or_default();
                 return Ok((row, None));
             }
-            // A follower learns of a commit just after the leader's consumers, so they wait for it.
+            // A follower learns of a commit slightly later than the leader's consumers do. If it
+            // has the offset in its log, it returns an empty row, so that the fetch waits.
             Err(Error::OffsetNotAvailable) if !self.rack.is_empty() => {
                 let offsets = partition.offsets().map_err(code)?;
                 if request.offset > offsets.log_end {
@@ -387,7 +406,8 @@ impl Reader<'_> {
                 }
                 return Ok((only_offsets(key, offsets), None));
             }
-            // A consumer that moves over from the upstream cluster may be ahead of this copy.
+            // This topic mirrors one in another (upstream) cluster. A consumer that moves over from
+            // there may be ahead of the mirror, so it gets an error that it retries.
             Err(Error::OffsetOutOfRange { requested, end, .. })
                 if requested > end
                     && self
@@ -415,8 +435,10 @@ impl Reader<'_> {
         Ok((row, next))
     }
 
-    /// Chooses how to read. Records are sent in parts, unless they must all be searched for zstd
-    /// first, or go to a copier, which also needs the batches at which a stream stops.
+    /// Chooses how to read. Records are normally sent in parts, without being loaded into one
+    /// buffer. They are loaded whole for a version that must not get zstd, so that they can be
+    /// searched for it, and for a copier (a mirror or backup), which also needs empty batches that
+    /// reading in parts would stop at.
     fn reads<'a>(&'a self, partition: &'a Partition) -> Reads<'a> {
         let may_send_in_parts = self.version >= ZSTD_SINCE && self.audience == ReaderKind::Consumer;
         let cursors = self.call.cursors.as_deref().filter(|_| may_send_in_parts);
@@ -435,7 +457,8 @@ impl Reader<'_> {
         if self.version < ZSTD_SINCE && has_zstd(&first) {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
-        // The aborted transactions reach to the last stable offset, maybe far beyond these records.
+        // Aborted transactions that start after the returned records are dropped. The list reaches
+        // to the last stable offset, which may be far beyond these records.
         let aborted = response.aborted.map(|aborted| {
             let row = |(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
@@ -487,8 +510,8 @@ impl Reader<'_> {
         if self.is_debugging || state.leader.is_none_or(|leader| leader == context.node_id) {
             return false;
         }
-        // A leader of an older release would offer this follower again at once, and starve the
-        // client.
+        // The client is sent back only once all nodes have `FitFollowers`. A leader of an older
+        // release would offer this follower again at once, and starve the client.
         let can_return = !self.rack.is_empty()
             && image.state().metadata_version().supports(Feature::FitFollowers);
         let view = View::of(context, self.call, image);
@@ -500,7 +523,8 @@ impl Reader<'_> {
         )
     }
 
-    /// The leader to name as the preferred replica. A client without a rack may ignore that field.
+    /// The leader to name as the preferred replica. It is `None` for a client without a rack, which
+    /// may ignore that field.
     fn redirect_target(
         &self,
         image: &Image,

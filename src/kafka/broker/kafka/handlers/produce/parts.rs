@@ -1,4 +1,8 @@
-//! Divides a large request's buffer among its batches, so that they are appended without a copy.
+//! Divides a large Produce request's buffer among its batches, so that they are appended without a
+//! copy. A batch that shares the buffer in this way is a *part*.
+//!
+//! An appended batch stays in memory in two places: in the *write stage* until it is written to its
+//! segment file, and in the *tail cache*, which serves recent batches to readers.
 //!
 //! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the
 //! rest of the buffer too.
@@ -15,7 +19,8 @@ const PRODUCE_PART_BYTES_MIN: usize = 8 * 1024;
 /// A batch is also copied if its request is this many times larger, because it would keep the whole
 /// request in memory while it is in the write stage.
 const PRODUCE_PARTS_MAX: usize = 50;
-/// The most memory that a batch which is not copied can hold, unless it is most of its request.
+/// In a request larger than this, only a batch that makes up at least half of it becomes a part.
+/// This bounds the memory that a smaller part can keep alive.
 const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A request's batches. A *part* is a batch that shares the request's buffer.
@@ -25,6 +30,7 @@ pub(super) struct Parts {
     batches: VecDeque<IncomingBatch>,
     /// The size from which a batch is a part. Smaller ones are copied. It is zero if undivided.
     part_bytes_min: usize,
+    /// The bytes of the buffer that belong to no stored part. The tail cache is charged for them.
     unstored_bytes: usize,
     /// Any partition that has stored a part, through which the tail cache is charged on drop.
     holder: Option<Arc<Partition>>,
@@ -44,8 +50,8 @@ impl Parts {
         // Only a batch that is most of a huge buffer may keep it in memory.
         let is_huge = unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX;
         let parts_max = if is_huge { 2 } else { PRODUCE_PARTS_MAX };
-        // A batch that stays in the write stage must not keep larger ones in memory, which skip the
-        // stage.
+        // Batches above `staged_max` skip the write stage. If there is one, the smaller batches are
+        // copied, so that they do not keep it in memory while they are in the stage.
         let staged_max = WalBounds::ENTRY_BYTES_MAX as usize;
         let has_unstaged = sizes.clone().any(|size| size > staged_max);
         let part_bytes_floor = if has_unstaged { staged_max + 1 } else { PRODUCE_PART_BYTES_MIN };
@@ -76,7 +82,8 @@ impl Parts {
         Self { batches, part_bytes_min, unstored_bytes, holder: None }
     }
 
-    /// The batch of the next partition, whose row has these `records` left.
+    /// The batch of the request's next partition. `records` is that partition's field in the
+    /// request, which is used only if the request is not divided.
     pub(super) fn next(&mut self, records: Option<Bytes>) -> IncomingBatch {
         self.batches.pop_front().unwrap_or_else(|| records.unwrap_or_default().into())
     }
@@ -86,6 +93,7 @@ impl Parts {
         batch.is_part() || batch.bytes().len() < self.part_bytes_min
     }
 
+    /// Records that `partition` has appended a part of this many bytes.
     pub(super) fn stored(&mut self, partition: &Arc<Partition>, bytes: usize) {
         self.unstored_bytes -= bytes;
         self.holder = Some(Arc::clone(partition));

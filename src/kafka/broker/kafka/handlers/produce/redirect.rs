@@ -1,7 +1,8 @@
 //! Delays the refusal of a write during a planned change of leader, until the successor leads.
 //!
-//! The response then names that leader (KIP-951), so the client retries once and without a backoff.
-//! The delay ends with the leader's pause of writes or the request's timeout, at the latest.
+//! The Produce response then names that leader (KIP-951), so the client retries once and without a
+//! backoff. The old leader pauses its writes for a limited time during such a handover. The delay
+//! ends with that pause or the request's timeout, at the latest.
 
 use super::{Row, TopicRows};
 use crate::kafka::broker::Broker;
@@ -13,7 +14,9 @@ use tokio::time::{Instant, timeout_at};
 /// A refused write to a partition that is being handed over.
 pub(super) struct Redirect {
     name: TopicPartition,
+    /// The leader epoch that is being handed over. The successor leads in a later one.
     sealed_epoch: LeaderEpoch,
+    /// When the old leader's pause of writes ends.
     until: Instant,
 }
 

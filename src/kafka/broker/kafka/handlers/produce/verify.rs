@@ -23,15 +23,20 @@ use purlin_replication::partition::{Partition, TxnGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// First Produce version that knows the error TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 11;
+/// First Produce version in which a write itself adds its partition to the transaction.
 const ADDS_PARTITIONS_SINCE: i16 = 12;
 
 /// The result of verification for each partition with a transactional batch.
 #[derive(Debug, Default)]
 pub(super) struct TxnVerification {
     results: BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>,
+    /// The request's transactional producer, if it has a transactional batch for a writable
+    /// partition.
     writer: Option<Writer>,
-    /// Whether the client's retries repeat their timestamps.
+    /// Whether the client keeps a batch's timestamps when it sends the batch again. If so,
+    /// timestamps count in deciding whether a batch is a retry of a stored one.
     keeps_times: bool,
 }
 
@@ -108,7 +113,8 @@ impl TxnVerification {
         self.results.get(&TopicPartition::new(topic.clone(), index)).cloned().transpose().map(drop)
     }
 
-    /// The guard under which a batch is appended; `None` outside of a transaction.
+    /// The guard that lets the partition check, as it appends the batch, that the verified
+    /// transaction has not ended since. It is `None` for a batch that is not transactional.
     pub(super) fn guard(
         &self,
         partition: &Partition,
@@ -143,7 +149,7 @@ fn transactional_batches(
 ) -> Vec<(Arc<Target>, PartitionIndex, BatchHeader)> {
     let mut batches = Vec::new();
     for topic in &request.topic_data {
-        // Only coordinators write transactions to internal topics.
+        // Internal topics are skipped, because only coordinators write transactions to them.
         let target = call.targets.resolve(broker, call, image, topic).ok();
         let Some(target) = target.filter(|topic| !topics::is_internal(topic.name.as_str())) else {
             continue;
@@ -157,6 +163,8 @@ fn transactional_batches(
     batches
 }
 
+/// The error for a batch that may belong to the producer's previous, aborted transaction, or whose
+/// transaction such a delayed batch has joined.
 fn late_batch_failure(why: LateRequest) -> ProduceFailure {
     match why {
         LateRequest::Contradicted => failure(

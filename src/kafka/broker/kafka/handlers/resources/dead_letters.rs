@@ -1,4 +1,8 @@
 //! Authorises a change of a group's dead-letter configs.
+//!
+//! A share group writes a *dead letter* to a configured topic for each record that it gives up on,
+//! optionally with a copy of that record. The *author* is the principal with whose rights the dead
+//! letters are written.
 
 use super::ResourceError;
 use crate::delivery::author::Author;
@@ -9,9 +13,9 @@ use purlin_metadata::state::ConfigChange;
 use purlin_metadata::state::configs::share::DeadLetters;
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 
-/// The author to store for the group's dead letters. A change that sends letters or copies to a new
-/// destination needs the rights for that. Setting the same topic again makes the caller the author,
-/// if the caller has those rights.
+/// The author to store for the group's dead letters. A change that sets a new topic, or turns on
+/// copies of the records, is refused unless the caller has the rights for that. Setting the same
+/// topic again makes the caller the author if it has those rights, and otherwise keeps the author.
 pub(super) async fn author(
     broker: &Broker,
     call: &Call,
@@ -36,6 +40,8 @@ pub(super) async fn author(
     }
 }
 
+/// Checks that the caller may write the dead letters and, if they copy records, read the group's
+/// topics. Returns the caller as the encoded author, or `None` if access control is off.
 async fn check(
     broker: &Broker,
     call: &Call,

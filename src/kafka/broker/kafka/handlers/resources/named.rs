@@ -18,8 +18,8 @@ use purlin_settings::Setting;
 const SOURCE_CLIENT_METRICS: i8 = 7;
 const SOURCE_GROUP: i8 = 8;
 
-/// Attempts at one change. It is validated against this node's image, which may be stale, so a
-/// conflict is retried with the newer image.
+/// The most attempts at one change. A change is validated against this node's metadata, which may
+/// be stale, so a conflict is retried with newer metadata.
 const ATTEMPTS: usize = 5;
 
 /// Every config of the resource, with its synonyms and documentation.
@@ -68,8 +68,8 @@ pub(in super::super) fn describe(
     resource.definitions(set).map(row).collect()
 }
 
-/// Once three quarters of the capacity for such resources are used, refuses users who have added
-/// many.
+/// Decides whether the caller may configure one more group or subscription, given that `count` have
+/// configs. Above three quarters of `RESOURCES_MAX`, it refuses users who have added many.
 fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), ResourceError> {
     let is_nearly_full = count > named::RESOURCES_MAX / 4 * 3;
     if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_nearly_full) {

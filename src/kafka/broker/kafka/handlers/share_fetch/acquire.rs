@@ -1,4 +1,8 @@
-//! Acquires records from the partitions of a session, at once or as soon as there are some.
+//! Acquires records for a ShareFetch from its partitions, at once or as soon as there are some.
+//!
+//! A *queue* is a share partition: one group's delivery state for one partition. A Kafka client
+//! fetches in a share session. A fetch for an HTTP worker has none. The worker's records are called
+//! *jobs*, and the lock of each belongs to a *receipt*, a token that the worker gets with it.
 
 use purlin_storage::BatchLimit;
 use std::sync::Arc;
@@ -19,8 +23,8 @@ use purlin_base::types::PartitionId;
 
 /// How long a fetch waits for memory, if it asked for no longer wait itself.
 const MEMORY_WAIT_MS: u64 = 1_000;
-/// How long a `FetchKind::Watch` fetch that found jobs delays waking the next fetch, so that its
-/// sender's following fetch is not always behind other members.
+/// How long a `FetchKind::Watch` fetch that found records delays waking the next waiting fetch.
+/// This gives its sender time to acquire them, so that it is not always behind other members.
 const WATCH_TURN_MS: u64 = 20;
 
 /// How a fetch relates to the records that it finds.
@@ -57,12 +61,14 @@ impl FetchKind {
 /// What a fetch asks for.
 pub(super) struct AcquireParams {
     pub(super) records_max: i64,
+    /// Whether `records_max` is a strict limit, instead of one that may be exceeded to finish a
+    /// batch.
     pub(super) is_exact: bool,
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
     pub(super) deadline: Instant,
-    /// Whether the worker has no records from another fetch yet, so that a last attempt may be
-    /// sent.
+    /// Whether the worker has no records from another fetch yet. Only then may it get a record that
+    /// is on its last delivery attempt.
     pub(super) is_first: bool,
     pub(super) kind: FetchKind,
 }
@@ -72,9 +78,11 @@ pub(super) struct PartitionFetch {
     pub(super) id: PartitionId,
     pub(super) outcome: Option<Result<FetchedRecords, Refusal>>,
     kind: FetchKind,
-    /// Whether the partition is new to the session. The group may have been reset while the member
-    /// was away, so the queue must then be confirmed even if it has no records.
+    /// Whether the partition is new to the session. The group's offsets may have been reset while
+    /// the member was away, so the fetch must check that the queue is still current, even if it has
+    /// no records.
     is_new: bool,
+    /// The partition's queue once it is loaded, and this fetch's place among its waiters.
     queue: Option<(Arc<Queue>, Waiting)>,
     has_records: bool,
     /// Whether the fetch must poll, because nothing will wake it for this partition.
@@ -97,7 +105,8 @@ impl PartitionFetch {
         let wait = Duration::from_millis(STORE_WAIT_MS);
         let attempt = async {
             match self.check_for_records(scope, wake).await {
-                // After a reset or a new leader epoch, this node may still lead.
+                // The queue is out of date after an offset reset or a new leader epoch. This node
+                // may still lead, so the queue is loaded once more.
                 Err(Error::Fenced | Error::NotLeader | Error::NoState)
                     if self.queue.take().is_some() =>
                 {
@@ -147,6 +156,7 @@ impl PartitionFetch {
         }
     }
 
+    /// The partition's queue, if it has records to acquire.
     fn ready(&self) -> Option<Arc<Queue>> {
         self.queue.as_ref().filter(|_| self.has_records).map(|(queue, _)| Arc::clone(queue))
     }
@@ -176,7 +186,8 @@ pub(super) async fn acquire(
             preparations.push(slot.prepare(scope, &wake));
         }
         join_all(preparations).await;
-        // Records for a replaced session would stay locked, unseen, until they expire.
+        // The fetch ends if its session was replaced, because records acquired now would stay
+        // locked, unseen, until their locks expire.
         if !scope.delivery.is_current(&scope.member) {
             break;
         }
@@ -217,7 +228,8 @@ pub(super) async fn acquire(
     (slots, lease)
 }
 
-/// Lists the partitions that have records, and wakes their next fetches only a moment later.
+/// Gives each partition that has records an empty outcome, so that the response lists it. The next
+/// fetches that wait on those partitions are woken only after `WATCH_TURN_MS`.
 fn report_ready_partitions(slots: &mut [PartitionFetch]) {
     let mut turns = Vec::new();
     for slot in slots.iter_mut().filter(|slot| slot.has_records) {
@@ -243,8 +255,8 @@ fn has_enough(slots: &[PartitionFetch], params: &AcquireParams) -> bool {
         })
 }
 
-/// Reserves memory and acquires records from the ready slots. Fails with the size of the first
-/// batch, if that exceeds both `batch_bytes_min` and the reservation.
+/// Reserves memory and acquires records from the partitions that have some. Fails with the size of
+/// the first batch, if that exceeds both `batch_bytes_min` and the reservation.
 async fn reserve_and_acquire(
     scope: &ShareRequest<'_>,
     params: &AcquireParams,

@@ -1,4 +1,7 @@
 //! The parts of ShareFetch and ShareAcknowledge that only requests with receipts have.
+//!
+//! Such requests are made for HTTP workers, and use no share session. Each record lock belongs to a
+//! *receipt*, a token that the worker gets with the record and presents to acknowledge it.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -18,8 +21,8 @@ use purlin_base::protocol::TaggedFields;
 use purlin_base::protocol::messages::share_fetch::AcknowledgementBatch;
 use purlin_base::types::PartitionId;
 
-/// The receipt mode of a request, or `None` in a share session. A ShareAcknowledge has an empty
-/// tag.
+/// What the request's `RECEIPT_TAG` asks for, or `None` if it lacks the tag and so uses a share
+/// session. In a ShareAcknowledge the tag is present but empty.
 pub(in crate::kafka::handlers) fn mode(tags: &TaggedFields) -> Result<Option<FetchMode>, Refusal> {
     let Some(tag) = tags.get(RECEIPT_TAG) else { return Ok(None) };
     FetchMode::decode(tag).map(Some).ok_or_else(|| Refusal::invalid("the receipt tag is malformed"))
@@ -38,7 +41,8 @@ fn parse(batch: &AcknowledgementBatch) -> Option<ReceiptAck> {
     })
 }
 
-/// Applies and stores all acknowledgements. Returns a byte for each, which is 1 if it is lost.
+/// Applies and stores all acknowledgements. Returns, per partition, a byte for each of them, which
+/// is 1 if its receipt no longer holds the lock.
 pub(in crate::kafka::handlers) async fn acknowledge_receipts(
     scope: &ShareRequest<'_>,
     acks: &Acks,
@@ -67,7 +71,7 @@ async fn acknowledge_partition(
             .iter()
             .map(|ack_result| u8::from(*ack_result == ReceiptAckResult::Lost))
             .collect()),
-        // The group was deleted, and its locks with it.
+        // The group was deleted, and its locks with it, so every receipt is reported as lost.
         Err(Error::NoState) => Ok(vec![1; acks.len()].into()),
         Err(error) => Err(scope.refusal(id, error)),
     }

@@ -25,7 +25,7 @@ use purlin_coordinator::share::Key;
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_security::access::{Operation, Resource};
 
-/// Ranges that one request acknowledges in one partition.
+/// The most offset ranges that one request may acknowledge in one partition.
 const ACK_RANGES_MAX: usize = 2 * ACTIVE_RECORDS_MAX as usize;
 
 /// The acknowledgements of a request. Every partition that it names has an entry.
@@ -83,7 +83,8 @@ impl From<delivery::Error> for Refusal {
     }
 }
 
-/// Checks what does not depend on the session. Returns the group and the member.
+/// Makes the checks that do not depend on the share session. Returns the node's share group
+/// service, the group id and the member id.
 pub(in crate::kafka::handlers) fn admit<'a>(
     broker: &'a Broker,
     call: &Call,
@@ -155,7 +156,7 @@ fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, 
     Ok(acks)
 }
 
-/// An admitted request.
+/// A ShareFetch or ShareAcknowledge that has passed `admit`, and the member that sent it.
 pub(in crate::kafka::handlers) struct ShareRequest<'a> {
     pub(in crate::kafka::handlers) broker: &'a Broker,
     pub(in crate::kafka::handlers) call: &'a Call,
@@ -175,6 +176,7 @@ impl ShareRequest<'_> {
         Ok(TopicPartition::new(topic.name.clone(), id.partition))
     }
 
+    /// The share partition, which is the delivery state of the member's group for partition `id`.
     pub(super) async fn queue(&self, id: PartitionId) -> Result<Arc<Queue>, delivery::Error> {
         let key = Key {
             group: Arc::clone(&self.member.group),
@@ -184,7 +186,8 @@ impl ShareRequest<'_> {
         self.delivery.queue(&key, self.call.owner(&self.call.client_host)).await
     }
 
-    /// The error for a client. A deleted topic also shows as lost leadership or state.
+    /// Converts `error` for the client. If the topic is gone or may not be read, that is reported
+    /// instead, because a deleted topic also shows as lost leadership or state.
     pub(super) fn refusal(&self, id: PartitionId, error: delivery::Error) -> Refusal {
         self.resolve(id).err().unwrap_or_else(|| error.into())
     }
