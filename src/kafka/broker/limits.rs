@@ -19,7 +19,8 @@ pub const CONTROL_REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// structures are larger than their encoding.
 pub const CONTROL_REQUEST_WEIGHT: usize = 8;
 
-/// Bytes of a frame that are read before the frame needs a reservation from the budgets below.
+/// The bytes of a request frame that are read before it needs a reservation from the memory budget
+/// for requests.
 pub const FRAME_BYTES_FREE: usize = 16 * 1024;
 
 /// Bytes of requests that are being read or answered, over all connections of a node.
@@ -55,5 +56,6 @@ const _: () = assert!(
 const _: () = assert!(FETCH_BYTES_MAX <= RESPONSE_BYTES_IN_FLIGHT_MAX);
 const _: () = assert!(CONTROL_REQUEST_BYTES_MAX <= METADATA_ENTRY_BYTES_MAX / 4);
 
-/// Entries of an emptied list whose memory a connection or session keeps for its next request.
+/// The capacity, in entries, that a connection or session keeps when it empties one of its lists,
+/// so that its next request need not allocate.
 pub(crate) const CONNECTION_ROWS_KEPT: usize = 64;

@@ -71,7 +71,8 @@ impl Address {
 
     /// Reads a list, separated by commas; empty parts are skipped.
     ///
-    /// # Errors Fails on the first part that is not an address, or if the list is empty.
+    /// # Errors
+    /// Fails on the first part that is not an address, or if the list is empty.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, AddressError> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let list = parts.map(Self::parse).collect::<Result<Vec<_>, _>>()?;

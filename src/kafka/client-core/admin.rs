@@ -1,8 +1,9 @@
 //! Administration: topics, partitions, settings, groups, transactions, the cluster.
 //!
-//! [`Admin`] has the client's promised API. What only Purlin's own crates need is in small helper
-//! types, such as [`Users`], which an accessor returns: `admin.users().list()`. Each borrows its
-//! client and is `Copy`, so the future of a call may outlive the expression that made it.
+//! [`Admin`] has the client's stable public API. What only Purlin's own crates need is in small
+//! helper types, such as [`Users`], which an accessor returns: `admin.users().list()`. Each helper
+//! borrows its client and is `Copy`, so the future of a call may outlive the expression that made
+//! it.
 
 mod access;
 pub mod assessment;
@@ -159,7 +160,7 @@ impl Admin {
     /// Creates a topic, or only checks whether that would work.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn create_topic(
         &self,
         topic: &NewTopic,
@@ -200,7 +201,7 @@ impl Admin {
     /// Deletes a topic.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         self.deletions().delete_saved_topic(name, false).await.0
     }
@@ -208,7 +209,7 @@ impl Admin {
     /// Raises the number of partitions of a topic to `count`.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn add_partitions(&self, name: &str, count: i32) -> Result<(), Error> {
         let request = CreatePartitionsRequest {
             topics: vec![CreatePartitionsTopic {
@@ -229,10 +230,11 @@ impl Admin {
         check(what, result.error_code, result.error_message.as_deref())
     }
 
-    /// The settings of a topic or broker, by name.
+    /// The settings of a topic or broker, sorted by name. With `documentation`, each entry includes
+    /// its description.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn describe_configs(
         &self,
         resource: &Resource,
@@ -244,7 +246,7 @@ impl Admin {
     /// The configs of a group, which need not exist yet. Those that are set have the source `group`.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn describe_group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>, Error> {
         self.read_configs(ConfigResource::group(group), false).await
     }
@@ -258,7 +260,7 @@ impl Admin {
         let mut request = requests::describe_configs(resource_type, &[&name], None);
         request.include_documentation = documentation;
         let response = match broker {
-            // A broker answers for itself alone.
+            // A broker describes only its own configs, so the request must go to that broker.
             Some(node) => self.cluster.broker(node).await?.call(&request).await?,
             _ => self.cluster.call_any(&request).await?,
         };
@@ -283,7 +285,7 @@ impl Admin {
     /// Changes settings of a topic or broker, all or none.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn alter_configs(
         &self,
         resource: &Resource,
@@ -296,7 +298,7 @@ impl Admin {
     /// Changes configs of a group, all or none. The group need not exist yet.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn alter_group_configs(
         &self,
         group: &str,
@@ -324,7 +326,8 @@ impl Admin {
             ..IncrementalAlterConfigsRequest::default()
         };
         let response = match broker {
-            // A broker takes the changes of its own settings; while it is down, any other does.
+            // A change of one broker's settings goes to that broker, or to any other while it is
+            // down.
             Some(node) => match self.cluster.broker(node).await {
                 Ok(connection) => connection.call(&request).await?,
                 Err(_) => self.cluster.call_any(&request).await?,
@@ -344,7 +347,7 @@ impl Admin {
     /// The cluster's id, controller and brokers.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn describe_cluster(&self) -> Result<ClusterInfo, Error> {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
         let response = self.cluster.call_any(&request).await?;
@@ -389,7 +392,8 @@ impl Admin {
         self.cluster.require_topic(name).await
     }
 
-    /// The offsets in a topic's partitions that `start` means now.
+    /// Resolves `start`, such as the beginning or a timestamp, to an offset in each of
+    /// `partitions`.
     ///
     /// # Errors
     /// [`Error::OffsetOutOfRange`] for an offset that a partition does not have, and those of
@@ -401,7 +405,7 @@ impl Admin {
         start: StartAt,
     ) -> Result<BTreeMap<i32, Offset>, Error> {
         let isolation = match start {
-            // Aborted records are not among the last ones.
+            // A start at the last N records counts only committed records, not aborted ones.
             StartAt::Tail(1..) => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         };
@@ -456,12 +460,13 @@ impl Admin {
         Rebalancer::new(&self.cluster)
     }
 
-    /// Compares the replicas of partitions, and acknowledges losses.
+    /// Compares the replicas of partitions, and acknowledges that records were lost.
     pub fn audits(&self) -> Audits<'_> {
         Audits::new(&self.cluster)
     }
 
-    /// Changes the metadata quorum, the certificate authority and the bucket.
+    /// Changes the metadata quorum and the certificate authority, and resolves a conflict with the
+    /// cluster's object store.
     pub fn operations(&self) -> Operations<'_> {
         Operations::new(&self.cluster)
     }
@@ -491,13 +496,14 @@ impl Admin {
         Deletions::new(&self.cluster)
     }
 
-    /// Reads and sets a share group's start offsets and finished ranges.
+    /// Reads and sets a share group's start offsets, and the ranges above them that are never
+    /// delivered again.
     pub fn share_state(&self) -> ShareState<'_> {
         ShareState::new(&self.cluster)
     }
 
-    /// The values that would be in force for a new topic. Creates none, and is empty if the user may
-    /// not read them.
+    /// The config values that a new topic of this name would have. It creates no topic, and the
+    /// result is empty if the user may not read the configs.
     pub async fn configs_if_created(&self, name: &str) -> Result<BTreeMap<String, String>, Error> {
         let topic = NewTopic {
             name: name.to_owned(),
@@ -565,6 +571,7 @@ struct ConfigResource {
     name: String,
     /// The broker, if the configs are its own.
     broker: Option<NodeId>,
+    /// How error messages name the resource.
     label: String,
 }
 

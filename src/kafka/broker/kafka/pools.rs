@@ -1,4 +1,4 @@
-//! The memory that all clients of a node share.
+//! The memory budgets and concurrency limits that all clients of a node share.
 
 use super::batch_size::BatchSizeLimits;
 use super::builders::ResponseBuilders;
@@ -12,18 +12,19 @@ use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A request may name one item for each this many bytes of the budget. The rows of its response
-/// then take at most a quarter of the budget.
+/// A request may name one topic, partition or other item for every this many bytes of the node's
+/// memory budget. The entries of its response then take at most a quarter of that budget.
 const BUDGET_BYTES_PER_ITEM: u64 = 1024;
 
 #[derive(Debug)]
 pub struct Pools {
     /// The memory that a request holds until its response is written.
     pub(super) requests: Budget,
-    /// The part of it that incomplete requests may take.
+    /// Limits the part of `requests` that incompletely received requests may take.
     pub(super) request_admission: RequestAdmission,
     /// The memory for responses on their way out.
     pub(super) responses: Responses,
+    /// Limits the threads that build responses which grow with the stored state.
     pub(super) builders: ResponseBuilders,
     /// The most topics, partitions and other small items that one request may name.
     pub(super) items_max: usize,
@@ -31,7 +32,7 @@ pub struct Pools {
     pub(super) decoders: Decoders,
     /// Limits searches by timestamp in local partitions, which decompress on a blocking thread.
     pub(super) local_lookups: FairSemaphore,
-    /// Limits searches by timestamp in tiered partitions, which mostly wait for the bucket.
+    /// Limits searches by timestamp in tiered partitions, which mostly wait for the object store.
     pub(super) tiered_lookups: FairSemaphore,
     pub(super) evictions: AtomicU64,
 }
@@ -43,8 +44,8 @@ impl Default for Pools {
 }
 
 impl Pools {
-    /// The handle through which `owner` runs work that takes much memory or time, such as
-    /// validation.
+    /// The handle for running work that takes much memory or time, such as validation. `owner`
+    /// names whom the work counts against when turns are shared out fairly.
     pub fn decoder<'a>(&'a self, owner: &'a str) -> super::Decoder<'a> {
         self.decoders.of(owner)
     }
@@ -65,7 +66,7 @@ impl Pools {
         }
     }
 
-    /// The bytes in each pool.
+    /// The bytes that are in use in each pool.
     pub fn memory(&self) -> [(Pool, usize); 3] {
         [
             (Pool::REQUESTS, self.requests.held()),
@@ -79,7 +80,8 @@ impl Pools {
         self.evictions.load(Ordering::Relaxed)
     }
 
-    /// Resolves once requests wait for memory that nobody gives back.
+    /// Resolves once requests wait for memory that nobody gives back. With `is_oversize`, a stalled
+    /// wait for the single permit of oversized requests counts too.
     pub(super) async fn wait_for_request_stall(&self, is_oversize: bool) {
         self.request_admission.wait_for_stall(&self.requests, is_oversize).await;
     }
@@ -91,7 +93,7 @@ impl Pools {
         format!("there is no memory for its response of {bytes} bytes")
     }
 
-    /// Notes that a connection is closed for its memory, and returns the reason.
+    /// Notes that a slow connection is closed to free its memory, and returns the reason.
     pub(super) fn evict(&self, peer: SocketAddr) -> String {
         self.evictions.fetch_add(1, Ordering::Relaxed);
         let why = "it made too little progress while others waited for its memory";

@@ -1,8 +1,10 @@
 //! Caches each connection's topic lookups and authorisation, so that a produce need not repeat
 //! them.
 //!
-//! Invariant: a target is used only with the metadata and the settings that it was resolved from.
-//! A refusal is never kept, so that each one is audited.
+//! A *target* is the result of one such lookup: a topic, with its rules for writes.
+//!
+//! Invariant: a target is used only with the metadata and the settings that it was resolved from. A
+//! denied authorisation is never cached, so that each denial is audited.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -26,11 +28,13 @@ pub(crate) const TOPIC_IDS_SINCE: i16 = 13;
 /// Topics that a producer's connection keeps resolved. Others are resolved once per request.
 const PRODUCE_TARGETS_MAX: usize = 32;
 
-/// A topic that the sender may write to, if it exists.
+/// A topic that the sender is authorised to write to. The topic need not exist.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) name: TopicName,
+    /// The schema validation that the topic requires, if any.
     pub(crate) validation: Option<Validation>,
+    /// The topic's codec and size limits for stored batches.
     pub(crate) storage_rules: StorageRules,
     /// The topic's id, or zero if there is no such topic.
     id: TopicId,

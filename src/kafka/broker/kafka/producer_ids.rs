@@ -1,4 +1,5 @@
-//! Ids for idempotent producers, taken from the metadata group in blocks (KIP-730).
+//! Ids for idempotent producers, which a node allocates in blocks through the metadata quorum
+//! (KIP-730).
 //!
 //! Invariant: an id is handed out once, by one node. A block that was taken and not used up when
 //! the process ends is lost, which costs nothing but numbers.

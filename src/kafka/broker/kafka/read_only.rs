@@ -4,6 +4,9 @@
 //! nothing more to gain here is referred to another replica, through its next Metadata response. If
 //! that replica is up, the client learns the current leader from it; if not, the client returns.
 //!
+//! A *stand-in leader* is the replica that a Metadata response names as a partition's leader in
+//! this mode, although it may not be the elected one.
+//!
 //! Invariants:
 //! - No leader epoch is raised, so the majority's metadata always wins in a client.
 //! - No response makes a client reset or truncate its position.
@@ -51,7 +54,7 @@ pub enum Outage {
 #[derive(Debug, Default)]
 pub struct ReadOnly {
     outage: RwLock<Option<Arc<Outage>>>,
-    /// The controller is silent, but not yet for long enough to start read-only mode.
+    /// Whether the controller is silent, but not yet for long enough to start read-only mode.
     is_outage_pending: watch::Sender<bool>,
     /// Whether the outage is [`Outage::NoQuorum`].
     is_quorum_lost: watch::Sender<bool>,
@@ -83,8 +86,8 @@ pub(super) async fn wait_for_outage_decision(broker: &Broker, call: &Call) {
     }
 }
 
-/// Holds a request while this node may have been replaced, until its session is extended or lost.
-/// A late heartbeat then costs the client a delay instead of an error.
+/// Delays a request while this node may have been fenced, until its session with the controller is
+/// extended or lost. A late heartbeat then costs the client a delay instead of an error.
 pub(super) async fn wait_for_session_outcome(broker: &Broker) {
     let metadata = &broker.context.metadata;
     let settled = async {
@@ -120,14 +123,16 @@ pub(super) async fn quorum_lost(broker: &Broker) {
     }
 }
 
+/// The outage, if it has put this node into read-only mode.
 fn current(broker: &Broker) -> Option<Arc<Outage>> {
     let outage = broker.hooks.read_only.get()?;
-    // The controller cannot have replaced this node before its session is over.
+    // A lost quorum counts only once this node's session with the controller has expired, because
+    // the controller cannot have replaced this node before then.
     (*outage == Outage::PeerDown || broker.context.metadata.is_isolated()).then_some(outage)
 }
 
-/// Refuses a write without a quorum. An established producer may continue while the whole ISR is
-/// reachable, so that a slow controller election does not interrupt it.
+/// Refuses a write without a quorum. A producer that connected before the outage may continue while
+/// the whole ISR is reachable, so that a slow controller election does not interrupt it.
 pub(super) fn check_write(
     broker: &Broker,
     call: &Call,
@@ -138,7 +143,8 @@ pub(super) fn check_write(
         return Ok(());
     };
     let can_commit = image.partition(name).is_some_and(|state| {
-        // Clients retry NOT_ENOUGH_REPLICAS here, without looking for another leader.
+        // The ISR's size is checked too, because clients would retry NOT_ENOUGH_REPLICAS on this
+        // node, without looking for another leader.
         state.leader == Some(broker.context.node_id)
             && state.isr.len() >= image.state().insync_replicas_min(&name.topic, state)
             && state.isr.iter().all(|id| mode.reaches(*id))
@@ -161,7 +167,7 @@ impl<'a> ReadOnlyMode<'a> {
         *self.outage != Outage::PeerDown
     }
 
-    /// Whether the node restarted without a quorum, so that its metadata may have gone back.
+    /// Whether the node restarted without a quorum, so that its metadata may be older than before.
     pub(super) fn has_outdated_metadata(&self) -> bool {
         self.is_without_quorum() && !self.context.metadata.has_caught_up()
     }
@@ -201,7 +207,8 @@ impl<'a> ReadOnlyMode<'a> {
         }
     }
 
-    /// Every known broker, because any of them may be up.
+    /// The brokers to list without a quorum: all known ones, because any of them may be up. It is
+    /// `None` while the node has a quorum.
     pub(super) fn brokers(&self, view: View<'_>) -> Option<Vec<NodeAddress>> {
         let Outage::NoQuorum { endpoints, .. } = &*self.outage else { return None };
         let address = |broker: &'_ Arc<state::Broker>| {
@@ -233,14 +240,14 @@ impl<'a> ReadOnlyMode<'a> {
         let reachable = |id: &NodeId| *id != local_node && self.reaches(*id);
         referral
             .and_then(|rotation| other_replica(state, local_node, rotation))
-            // The last leader knows the highest high watermark.
+            // The last known leader comes next, because it knows the highest high watermark.
             .or_else(|| state.leader.filter(reachable))
             .or_else(|| replica.map(|_| local_node))
             .or_else(|| state.replicas.iter().copied().find(reachable))
             .or_else(|| other_replica(state, local_node, rotation))
     }
 
-    /// The unreachable replicas, and the stand-in.
+    /// The replicas to list as offline: the unreachable or failed ones, and the stand-in leader.
     pub(super) fn offline(&self, state: &state::Partition, stand_in: NodeId) -> Vec<NodeId> {
         let is_offline =
             |id: &NodeId| *id == stand_in || !self.reaches(*id) || state.offline.contains(id);
@@ -285,7 +292,8 @@ impl<'a> ReadOnlyMode<'a> {
     }
 }
 
-/// The replicas other than `local_node` in rotation, starting with the last known leader.
+/// Picks a replica other than `local_node`. Successive values of `rotation` cycle through them,
+/// starting with the last known leader.
 pub(super) fn other_replica(
     state: &state::Partition,
     local_node: NodeId,
@@ -300,6 +308,7 @@ pub(super) fn other_replica(
 /// Where one client connection has been sent, and its state in read-only mode.
 #[derive(Debug, Default)]
 pub(super) struct Referrals {
+    /// Limits how often this connection is offered a follower to read from (KIP-392).
     pub(super) offers: FollowerOffers,
     opened_without_quorum: bool,
     /// Whether the connection opened while read-only mode was about to start. The first Metadata
@@ -326,6 +335,7 @@ enum Referral {
     /// The referral begins with the next Metadata request, whenever the client's backoff allows
     /// that.
     Pending,
+    /// Metadata responses name another replica until this time.
     Until(Instant),
 }
 

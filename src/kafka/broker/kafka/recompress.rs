@@ -1,8 +1,8 @@
 //! Applies a topic's `compression.type` and `max.decompressed.message.bytes` to a produced batch.
 //!
-//! With the defaults, a batch passes through without a copy or a wait. Otherwise the work takes a
-//! [`Decoder`]'s turn. Invalid batches pass through too: the log rejects
-//! them with the same errors on every topic.
+//! With the defaults, a batch passes through without a copy or a wait. Otherwise the work waits for
+//! its turn at a [`Decoder`], which bounds the memory for decompression. Invalid batches pass
+//! through unchanged, so that the log rejects them with the same errors on every topic.
 
 use crate::kafka::Decoder;
 use crate::limits::BATCH_CPU_MS_MAX;
@@ -24,7 +24,7 @@ use std::io;
 /// The largest decompressed size of a batch.
 const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes that are compressed between two looks at the time.
+/// The bytes that are compressed between two checks of the batch's CPU time.
 const STEP_BYTES: usize = 128 * 1024;
 
 /// The work that a topic's configs require for one batch.
@@ -58,7 +58,7 @@ impl StorageRules {
         Self(Job { target, record_bytes_max, batch_bytes_max })
     }
 
-    /// `None` if the batch is stored as it is.
+    /// The work that `batch` needs, or `None` if it is stored as it is.
     pub(crate) fn job(self, batch: &IncomingBatch) -> Option<Job> {
         let source = batch.header().ok()?.compression().ok()?;
         let target = self.0.target.filter(|(codec, _)| *codec != source);
@@ -84,7 +84,8 @@ impl Job {
         batch: &Bytes,
         decoder: Decoder<'_>,
     ) -> Result<Bytes, ProduceFailure> {
-        // Half of the budget is for the result.
+        // The decompressed records may take half of the memory that the decoder grants. The other
+        // half is for the recompressed batch.
         let work = |bytes: usize| self.run(batch.clone(), DECOMPRESSED_BYTES_MAX.min(bytes / 2));
         decoder
             .run(work, |done| {
@@ -94,7 +95,8 @@ impl Job {
     }
 
     fn run(self, batch: Bytes, bytes_max: usize) -> Result<Bytes, ProduceFailure> {
-        // A new checksum must not hide a wrong one, nor compression an oversized batch.
+        // A batch with a wrong checksum or above the size limit is returned unchanged, for the log
+        // to reject. Recompression would hide either fault.
         let header = match BatchHeader::parse_checked(&batch) {
             Ok(header) if batch.len() <= self.batch_bytes_max => header,
             _ => return Ok(batch),
@@ -122,7 +124,8 @@ impl Job {
     }
 }
 
-/// As in Kafka, a record's size excludes its length prefix.
+/// Refuses the batch if a record has more than `max` bytes. As in Kafka, a record's size excludes
+/// its length prefix.
 fn check_sizes(records: RawRecords<'_>, max: usize) -> Result<(), ProduceFailure> {
     for (index, record) in records.map_while(Result::ok).enumerate() {
         let prefix = record.bytes.iter().take_while(|byte| **byte >= 0x80).count() + 1;
@@ -142,7 +145,8 @@ fn compress(target: Compression, level: i32, records: &[u8]) -> io::Result<Vec<u
         (Compression::Zstd, _) => {
             let mut zstd = zstd::Encoder::new(Vec::new(), level)?;
             zstd.set_pledged_src_size(Some(records.len() as u64))?;
-            // The tables of the highest levels take about 17 times the window.
+            // The window is limited to 1 MiB, because the tables of the highest levels take about
+            // 17 times as much memory.
             zstd.window_log(20)?;
             feed(&mut zstd, records)?;
             zstd.finish()
@@ -158,7 +162,8 @@ fn compress(target: Compression, level: i32, records: &[u8]) -> io::Result<Vec<u
     }
 }
 
-/// Fails once the batch has used up its time.
+/// Writes `records` to the encoder in steps, and fails once that has taken `BATCH_CPU_MS_MAX` of
+/// CPU time.
 fn feed(encoder: &mut impl io::Write, records: &[u8]) -> io::Result<()> {
     let until = usage::thread_time() + Duration::from_millis(BATCH_CPU_MS_MAX);
     records.chunks(STEP_BYTES).try_for_each(|step| {

@@ -12,7 +12,7 @@ pub trait Registry: Debug + Send + Sync {
     /// Serves a request of the REST API.
     fn call<'a>(&'a self, session: &'a Session, request: Request) -> BoxFuture<'a, Reply>;
 
-    /// Checks a produced batch.
+    /// Checks that a produced batch's records have the registered schemas that `rules` require.
     fn validate<'a>(
         &'a self,
         partition: &'a TopicPartition,
@@ -28,7 +28,7 @@ pub enum Rejection {
     /// Some records are invalid. Each entry has the record's index in the batch, and the reason.
     Records(Vec<(usize, String)>),
     Malformed(String),
-    /// It decompresses to more than this many bytes.
+    /// The batch decompresses to more than this many bytes.
     TooLarge(usize),
     /// The registry did not respond, so the producer should retry.
     Unavailable(String),

@@ -1,9 +1,12 @@
 //! Admission control for the memory of requests that are still arriving.
 //!
-//! A large request is budgeted step by step, so a stalled client holds only what it has sent.
+//! A large request reserves memory in *steps*, one piece of its frame at a time, so a stalled
+//! client holds only what it has sent. An *estimated* request is one that must also wait for the
+//! estimated memory of its response.
 //!
 //! Invariants: incomplete requests never take the whole request budget, so small requests do not
-//! wait for them. They cannot deadlock on each other, because one may always exceed their share.
+//! wait for them. They cannot deadlock on each other, because one request at a time may exceed the
+//! share of the budget that they have together.
 
 use super::fair_budget::FairBudget;
 use crate::limits::memory::FRAME_STEP_MS_MAX;
@@ -11,20 +14,21 @@ use purlin_base::env::budget::{Budget, Lease};
 
 use std::time::Duration;
 
-/// The share of a node's request budget that incomplete requests may take. Clones share it.
+/// The share of a node's request budget that incomplete requests may take. All clones use the same
+/// budgets.
 #[derive(Debug, Clone)]
 pub(super) struct RequestAdmission {
     share: Budget,
     /// A single permit, whose holder may exceed the share, so that one request can always finish.
     overdraft: Budget,
-    /// The most that one request takes of the budget.
+    /// The most bytes that one request takes of the node's budget. A larger request is *oversized*.
     largest: usize,
     /// A single permit, whose holder may grow beyond `largest`, outside the budget.
     oversize: Budget,
     /// Extra memory that lets small requests through while large ones queue for the budget.
     reserve: Budget,
-    /// Bounds the requests that may go on to queue for the memory of their responses, so that the
-    /// rest of the budget stays for writes.
+    /// Bounds the memory of estimated requests, which keep it while they wait for the memory of
+    /// their responses. The rest of the budget then stays free for writes.
     estimated: FairBudget,
 }
 
@@ -33,6 +37,7 @@ pub(super) struct RequestAdmission {
 pub(super) struct PartialRequest {
     steps: Vec<Lease>,
     overdraft: Option<Lease>,
+    /// The bytes that the request has been allowed to grow to so far.
     admitted: usize,
     /// The permit of an oversized request, which must be held until the response is written.
     pub(super) oversize: Option<Lease>,
@@ -63,7 +68,8 @@ impl RequestAdmission {
         self.estimated.take("", bytes).await
     }
 
-    /// Reserves the memory of a small request, which has arrived whole.
+    /// Reserves the memory of a small request, which has arrived whole. `node` is the node's whole
+    /// request budget.
     pub(super) async fn admit_small(&self, node: &Budget, bytes: usize) -> Lease {
         match node.try_take(bytes).or_else(|| self.reserve.try_take(bytes)) {
             Some(lease) => lease,
@@ -96,7 +102,8 @@ impl RequestAdmission {
         true
     }
 
-    /// Resolves once requests wait for memory that nobody gives back.
+    /// Resolves once requests wait for memory that nobody gives back. With `is_oversize`, a stalled
+    /// wait for the `oversize` permit counts too.
     pub(super) async fn wait_for_stall(&self, node: &Budget, is_oversize: bool) {
         let period = Duration::from_millis(FRAME_STEP_MS_MAX);
         tokio::select! {
@@ -105,7 +112,9 @@ impl RequestAdmission {
         }
     }
 
-    /// Resolves when a step that begins now is late, and other requests need its memory.
+    /// Resolves when a request should be evicted: the step that begins now has not arrived in time,
+    /// and other requests wait for memory that it holds. The flags say whether the request is
+    /// oversized or estimated, and so which further budgets it holds.
     pub(super) async fn eviction(&self, is_oversize: bool, is_estimated: bool) {
         loop {
             tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;

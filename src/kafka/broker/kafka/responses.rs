@@ -1,6 +1,9 @@
 //! Budgets the memory of responses that are being written, and decides which slow client is
 //! disconnected to free it.
 //!
+//! The *pool* is all of that memory, and a *lease* is a reserved part of it. A write's progress is
+//! checked once per *step*, an interval of `FRAME_STEP_MS_MAX`.
+//!
 //! Invariant: large batches queue among themselves for three quarters of the pool, however large
 //! they are. So other readers neither wait for them, nor cause their eviction. A batch that is
 //! cached, or fits the lease that its fetch got at once, does not count as large.
@@ -17,7 +20,8 @@ use purlin_base::env::budget::{Budget, Lease};
 /// many steps of [`FRAME_STEP_MS_MAX`].
 const WRITE_STEPS_MAX: usize = 4;
 
-/// Progress that a reader may save up, since a socket's buffer empties in bursts.
+/// The most bytes of extra progress that a reader may carry over to later steps, since a socket's
+/// buffer empties in bursts.
 const CREDIT_BYTES_MAX: usize = 3 * FRAME_STEP_BYTES;
 
 /// The largest estimate that may count as small.
@@ -65,13 +69,14 @@ impl Responses {
         self.pool.held() + self.overdraft.held()
     }
 
-    /// See [`Budget::try_take_some`].
+    /// Takes between `least` and `bytes` from the pool without waiting, if that much is free.
     pub(super) fn try_take_some(&self, bytes: usize, least: usize) -> Option<Lease> {
         self.pool.try_take_some(bytes, least)
     }
 
-    /// Waits for memory for one `batch`, and takes up to `bytes` if they are free. The lease of a
-    /// large batch is [joint](Lease::is_joint), and may be smaller than the batch.
+    /// Waits for `batch` bytes, the size of one batch, and takes up to `bytes` if they are free.
+    /// The lease of a large batch is [joint](Lease::is_joint), which means that it also holds part
+    /// of `large`. It may be smaller than the batch.
     pub(super) async fn take(&self, bytes: usize, batch: usize) -> Lease {
         if batch <= LARGE_RESPONSE_BYTES {
             return self.pool.take_some(bytes.max(batch), batch).await;
@@ -80,8 +85,8 @@ impl Responses {
         self.pool.take(permit.bytes()).await.join(permit)
     }
 
-    /// Waits for memory for a response of about `bytes`. One that exceeds its share of the pool
-    /// takes all of it.
+    /// Waits for memory for a response of about `bytes`. A response that exceeds its sub-pool
+    /// (`small` or `large`) takes all of that sub-pool.
     pub(super) async fn reserve(&self, owner: &str, bytes: usize) -> Reservation {
         let sub_pool = if self.is_small(bytes) { &self.small } else { &self.large };
         let sub_pool = sub_pool.take(owner, bytes).await;
@@ -109,7 +114,8 @@ impl Responses {
             reserved.sub_pool.shrink_to(charged_bytes);
             return Ok(Some(reserved.pool.join(reserved.sub_pool)));
         }
-        // Waiting would not free the response's memory. The last eighth stays for fetches.
+        // This does not wait, because the response is already in memory. It leaves the last eighth
+        // of the pool for fetches, and otherwise uses the overdraft.
         let has_capacity = self.pool.left() >= charged_bytes + self.pool.bytes() / 8;
         let lease = if has_capacity { self.pool.try_take(charged_bytes) } else { None };
         lease.or_else(|| self.overdraft.try_take(charged_bytes)).map(Some).ok_or(MemoryExhausted)
@@ -135,11 +141,14 @@ impl Responses {
 /// Checks the progress of one write, step by step.
 pub(super) struct Watch<'a> {
     responses: &'a Responses,
+    /// The bytes of the leases that the write holds.
     leased: usize,
+    /// Whether a lease also holds part of a sub-pool, as that of a large batch does.
     has_large: bool,
+    /// The bytes sent beyond the minimum rate in earlier steps, up to `CREDIT_BYTES_MAX`.
     credit: usize,
-    /// A lease for the unwritten bytes that have none, such as small responses and the rows around
-    /// records. It is taken once the write has lasted a step.
+    /// A lease for the unwritten bytes that have none, such as small responses and the fields
+    /// around records. It is taken once the write has lasted a step.
     unleased_bytes_lease: Option<Lease>,
 }
 
@@ -148,8 +157,8 @@ impl Watch<'_> {
         self.has_large
     }
 
-    /// Whether a reader is too slow while others need its memory. It took `sent` bytes in the last
-    /// step, has `left` to go, and its connection has `queued`.
+    /// Whether a reader is too slow while others need its memory. It read `sent` bytes in the last
+    /// step, `left` bytes of this write remain, and its connection has `queued` bytes of responses.
     pub(super) fn is_too_slow(&mut self, sent: usize, left: usize, queued: usize) -> bool {
         let Responses { pool, large, small, overdraft } = self.responses;
         let large = large.budget();

@@ -62,11 +62,12 @@ struct State {
     session: Option<Session>,
     /// The reason to close the connection, set after a response that must be the last.
     closing: Option<String>,
-    /// The rules in which the login in progress has looked up its user.
+    /// The users and passwords as they were when the login in progress looked up its user. They
+    /// show later whether that user has been deleted since.
     rules_at_login_start: Option<Arc<Rules>>,
     /// Whether the latest request may have deleted the session's own user.
     alters_users: bool,
-    /// How long the refusal of a wrong password waits.
+    /// How long the refusal of a wrong password is delayed, to slow down guessing.
     penalty: Duration,
 }
 
@@ -75,7 +76,7 @@ struct State {
 struct Attempt {
     mechanism: Mechanism,
     exchange: Exchange,
-    /// After SaslHandshake version 0, messages have a length but no header.
+    /// Whether SASL messages have a length but no Kafka header, as after SaslHandshake version 0.
     is_raw: bool,
 }
 
@@ -85,8 +86,10 @@ struct Session {
     mechanism: Mechanism,
     user: String,
     expires: Option<Instant>,
+    /// The earliest time at which a re-authentication is served.
     renewable: Instant,
-    /// The rules in which the user's password was found. A token's session has none.
+    /// The users and passwords as they were at the login, which show whether the user has been
+    /// deleted since. A session from an OAuth token has none.
     rules: Option<Arc<Rules>>,
 }
 
@@ -129,7 +132,8 @@ impl Service for LoginGate<'_> {
     }
 
     fn refused_login_frame(&self, bytes: usize, bytes_max: usize) {
-        // Before a handshake, the bytes are more likely another protocol than a long token.
+        // Nothing is reported before a handshake, because an oversized frame is then more likely
+        // another protocol than a long token.
         let Some(mechanism) = self.state.lock().attempt.as_ref().map(|attempt| attempt.mechanism)
         else {
             return;
@@ -192,7 +196,8 @@ impl<'a> LoginGate<'a> {
             state.closing = Some(message.to_owned());
             state.alters_users
         };
-        // A user who deletes itself learns the outcome, and is served nothing else.
+        // The close is delayed if the user may have deleted itself, so that it gets that response.
+        // It is served nothing else.
         if has_pending_response {
             sleep(Duration::from_millis(DRAIN_MS_MAX)).await;
         }
@@ -216,6 +221,8 @@ impl<'a> LoginGate<'a> {
         state.session.as_ref().is_some_and(is_valid)
     }
 
+    /// Handles a frame that `may_pass_through` held back: a SASL message, or a request without a
+    /// valid session.
     async fn intercept(&self, frame: Bytes) -> Outcome {
         let (has_session, is_raw, early_requests) = {
             let mut state = self.state.lock();
@@ -256,7 +263,8 @@ impl<'a> LoginGate<'a> {
         let (outcome, code) = if header.api_key == ApiKey::SaslHandshake {
             let request: SaslHandshakeRequest = decode_request(&mut reader, header.api_version)?;
             let error_code = self.handshake(&request.mechanism, header.api_version).await;
-            // kafkajs looks for its mechanism here even on success.
+            // The mechanisms are listed even on success, because KafkaJS looks for its own among
+            // them.
             let enabled = self.listener.sasl.iter().flat_map(|sasl| &sasl.settings.mechanisms);
             let mechanisms = enabled.map(|mechanism| Str::from_static(mechanism.name())).collect();
             let response = SaslHandshakeResponse { error_code, mechanisms, ..Default::default() };
@@ -339,7 +347,8 @@ impl<'a> LoginGate<'a> {
         };
         let rejection = match step {
             Step::Challenge(bytes, exchange) => {
-                // Some clients leave instead of acknowledging the error.
+                // The failure is reported now, because some clients disconnect instead of
+                // acknowledging the error.
                 if let Exchange::AwaitingErrorAck(rejection) = &exchange {
                     self.report(Some(mechanism), rejection);
                 }
@@ -363,7 +372,8 @@ impl<'a> LoginGate<'a> {
         Reply::Refusal(ErrorCode::SaslAuthenticationFailed, rejection.message)
     }
 
-    /// Takes one step when it is this address's turn, with the slow checks on a blocking thread.
+    /// Takes one step of the SASL exchange. A password check first waits until the throttle on
+    /// failed logins admits this address and user. Slow checks run on a blocking thread.
     async fn step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
         let port = Arc::clone(self.port);
         let peer = self.peer;
@@ -371,7 +381,8 @@ impl<'a> LoginGate<'a> {
         if matches!(exchange, Exchange::AwaitingFirstMessage(_)) {
             self.state.lock().rules_at_login_start = Some(Arc::clone(image.state().access()));
         }
-        // Without a key there are no users to hide.
+        // The decoy key gives unknown users fake SCRAM salts, which hides whether a user exists.
+        // The key is absent only while there are no users to hide.
         let decoy_key = image.state().access().decoy_key().unwrap_or_default();
         let credential =
             |user: &str, scram| image.state().access().credential(user, scram).cloned();
@@ -388,8 +399,8 @@ impl<'a> LoginGate<'a> {
             _ if is_proof => proving_user_name,
             _ => return Some(step),
         };
-        // A correct password waits as long as a wrong one. The permit keeps parallel guesses from
-        // all passing before the first is counted.
+        // The throttle applies before the check, so a correct password waits as long as a wrong
+        // one. The permit keeps parallel guesses from all passing before the first is counted.
         let permit = loop {
             let permit = Arc::clone(&port.checks).acquire_owned().await.ok()?;
             if throttled_user.as_ref().is_none_or(|user| port.guesses.admit(peer, user)) {
@@ -398,7 +409,9 @@ impl<'a> LoginGate<'a> {
             drop(permit);
             sleep(Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS / 2)).await;
         };
-        // The node's clock would follow a single peer that is ahead, and reject every token.
+        // Tokens are checked against the system clock unless the node's clock is trusted. The
+        // node's clock follows its peers, so a single peer that is ahead would make it reject every
+        // token.
         let clock = &*self.context.clock;
         let now = if clock.is_trusted() { clock.now() } else { SystemClock.now() };
         let tokens = sasl.tokens.clone();
@@ -471,6 +484,7 @@ impl<'a> LoginGate<'a> {
         self.end().await;
     }
 
+    /// Makes the next response the connection's last, and delays it as a failed login requires.
     async fn end(&self) {
         self.state.lock().closing = Some("login failed".to_owned());
         let delay_ms = self.listener.sasl.as_ref().map_or(0, |sasl| sasl.settings.failure_delay_ms);

@@ -1,7 +1,7 @@
-//! Lets `purlin dev --chaos` see the requests of clients, after TLS and the login, and lose
-//! responses.
+//! A *tap* lets `purlin dev --chaos` see the requests of clients, after TLS and the login, and drop
+//! responses to simulate their loss.
 //!
-//! Other nodes have no tap.
+//! A node that runs without `--chaos` has no tap.
 
 use super::outcome::{Outcome, ResponseFrame};
 use bytes::Bytes;
@@ -19,7 +19,8 @@ pub trait Tap: fmt::Debug + Send + Sync {
 
 /// Observes one connection.
 pub trait TappedConnection: fmt::Debug + Send + Sync {
-    /// Gets each request, without its length, before it is handled.
+    /// Receives each request, without its length prefix, before it is handled. Returns an
+    /// `Interest` if it wants to see the response.
     fn request(&self, frame: &Bytes) -> Option<Interest>;
 }
 
@@ -28,8 +29,8 @@ pub struct Interest {
     /// Whether the response may be dropped. If so, no later request is handled before `inspect`
     /// returns.
     pub may_lose: bool,
-    /// Gets the response without its length. With `may_lose`, true closes the connection instead of
-    /// sending it.
+    /// Receives the response without its length prefix. If it returns true and `may_lose` is set,
+    /// the connection closes instead of sending the response.
     pub inspect: Box<dyn FnOnce(Bytes) -> bool + Send>,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! The response goes out at once and names the delay. No request is read until that has passed, so
 //! a client that ignores `throttle_time_ms` is slowed down too (KIP-219).
+//!
+//! Each quota has a *meter* of its use. A sender's *debt* is the time that it must wait until that
+//! meter is back within the quota.
 
 use purlin_base::env::sync::Mutex;
 use std::net::IpAddr;
@@ -15,8 +18,8 @@ use purlin_security::access::{Limit, Meters, QuotaKind, Rules, Session};
 
 /// One fetch may return the bytes that its quota allows in this many milliseconds.
 const FETCH_SHARE_MS: u64 = 250;
-/// Debt in milliseconds beyond which a fetch gets no records. Below it, the connections of one
-/// owner take turns.
+/// The debt in milliseconds beyond which a fetch gets no records. A smaller debt still allows
+/// records, so that the connections that share a quota take turns.
 const FETCH_DEBT_MS_MAX: u64 = 2000;
 /// Longest wait of a new connection for its quota, in milliseconds. Beyond it, it is closed.
 const CONNECTION_DELAY_MS_MAX: u64 = 1000;
@@ -35,7 +38,8 @@ impl MuteDeadline {
     }
 
     fn extend(&self, kind: QuotaKind, delay: Duration) {
-        // A response cannot name a shorter delay; the debt stays on the meter.
+        // A delay below 1 ms mutes nothing, because a response cannot name it. The debt stays on
+        // the meter.
         if delay >= Duration::from_millis(1) {
             metrics::throttled(kind.key(), delay);
             let mut until = self.0.lock();
@@ -110,7 +114,8 @@ impl Quotas {
         (limit.rate * Duration::from_millis(FETCH_SHARE_MS).as_secs_f64()).ceil() as usize
     }
 
-    /// The value of a response's `throttle_time_ms`. Includes the debt of earlier requests' time.
+    /// The value of a response's `throttle_time_ms`. It includes the debt for the thread time that
+    /// earlier requests have used.
     pub(super) fn throttle_time_ms(&self) -> i32 {
         let Some(this) = &self.0 else { return 0 };
         self.charge(QuotaKind::Request, 0);

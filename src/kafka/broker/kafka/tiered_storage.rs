@@ -1,5 +1,8 @@
 //! What the handlers ask of tiered storage. Extensions implement these traits, so the broker knows
 //! no object store.
+//!
+//! The *bucket* is the cluster's object store. A *restore point* is a state of the cluster, as of
+//! one moment, that can be restored from the bucket.
 
 use futures::future::BoxFuture;
 use purlin_base::types::tier::{Attachment, Effects, Resolution};
@@ -13,10 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a fetch without any records waits for a download, if it asked for less.
+/// How long a fetch without any records waits for a download from the bucket, even if it asked for
+/// a shorter wait.
 pub(crate) const FETCH_WAIT_MS: u64 = 500;
 
-/// Partitions of one request that are looked up at once.
+/// The most tiered partitions of one ListOffsets request that are looked up at once.
 pub const LOOKUPS_MAX: usize = 32;
 
 /// The suffix of topics from which Kafka Streams deletes consumed records twice a minute. Nobody
@@ -36,14 +40,15 @@ pub trait TieredStorage: std::fmt::Debug + Send + Sync {
     /// Has the cluster take a restore point. Returns whether that succeeded in time.
     fn take_restore_point(&self) -> BoxFuture<'_, bool>;
 
-    /// Carries out an operator's choice about a bucket that is ahead, and returns its effects.
+    /// Carries out an operator's choice about a bucket that holds later uploads than the cluster's
+    /// metadata knows of, and returns its effects.
     fn resolve(
         &self,
         choice: Resolution,
         is_dry_run: bool,
     ) -> BoxFuture<'_, Result<Effects, TierError>>;
 
-    /// The bytes that are not uploaded, of the tiered partitions that this node leads.
+    /// The bytes that still await upload, for each tiered partition that this node leads.
     fn pending_bytes(&self) -> BTreeMap<TopicPartition, u64>;
 }
 
@@ -56,9 +61,11 @@ pub enum TierError {
     Refused(String),
 }
 
-/// Puts records into the bucket, whichever nodes lead them.
+/// Uploads records to the bucket before they are deleted, whichever nodes lead their partitions.
 pub trait Saver: std::fmt::Debug + Send + Sync {
-    /// Returns the receipts to store before the deletion.
+    /// Uploads what `removals` would delete, for at most `within`. Returns a receipt per topic,
+    /// which says what the bucket lacks, and which the caller stores in the metadata before the
+    /// deletion.
     fn save(
         self: Arc<Self>,
         removals: Vec<Removal>,
@@ -66,8 +73,8 @@ pub trait Saver: std::fmt::Debug + Send + Sync {
     ) -> BoxFuture<'static, Receipts>;
 }
 
-/// What a deletion takes from one partition. It travels between nodes, so the order of its fields
-/// is a format.
+/// What a deletion takes from one partition. It is serialised between nodes, so the order of its
+/// fields must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Removal {
     pub topic: TopicId,
@@ -81,7 +88,7 @@ impl Removal {
         topic.partitions().map(|(index, _)| Self { topic: topic.id, index, upto: None }).collect()
     }
 
-    /// Whether the bucket should be able to undo it.
+    /// Whether the records should be uploaded first, so that this deletion can be undone.
     pub fn is_undoable(&self, image: &Image) -> bool {
         image.topic_by_id(self.topic).is_some_and(|topic| {
             let is_purge = self.upto.is_some() && topic.name.as_str().ends_with(PURGED_SUFFIX);

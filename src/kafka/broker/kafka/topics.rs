@@ -51,8 +51,8 @@ pub(crate) fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
-/// Whether only its coordinator may create a topic, and nobody may delete it: schema ids and share
-/// tokens would be issued again.
+/// Whether this is a topic that only its coordinator may create, and that nobody may delete. After
+/// a deletion, schema ids and the tokens of share groups would be issued a second time.
 pub(crate) fn is_protected(name: &str) -> bool {
     [SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&name)
 }
@@ -132,7 +132,8 @@ pub(crate) fn local_replica_by_name(
     hosted(context, image, &partition)
 }
 
-/// When a request that waits for an effect gives up, whatever its client asks for.
+/// The deadline of an administrative request that waits for its effect: the client's timeout,
+/// capped at `ADMIN_WAIT_MS_MAX`.
 pub(crate) fn admin_deadline(timeout_ms: i32) -> Instant {
     let wait_ms = timeout_ms.clamp(0, ADMIN_WAIT_MS_MAX).unsigned_abs();
     Instant::now() + Duration::from_millis(u64::from(wait_ms))
@@ -178,8 +179,8 @@ pub(crate) async fn wait_until_served(context: &Context, names: &[String], deadl
             }
         }
     };
-    // Once this node has applied the change, waiting cannot help a partition that did not open, or
-    // was moved or deleted.
+    // The wait also ends once this node has tried to open all its new partitions, because waiting
+    // cannot help one that did not open, or was moved or deleted.
     let all_attempted = async {
         while !context
             .metadata

@@ -1,4 +1,5 @@
-//! Passes the requests of `node token` and `node ca` to the node.
+//! Serves `purlin node token` and `purlin node ca`, which issue tokens for joining the cluster and
+//! rotate its certificate authority. The node's trust handler does the work.
 
 use super::commands::{Input, Outcome, reply};
 use purlin_base::protocol::ErrorCode;
@@ -12,8 +13,8 @@ pub(super) async fn serve(Input { broker, call, json, .. }: Input<'_>) -> Outcom
                     --secure in docs/securing/SECURITY.md";
         return refuse(ErrorCode::SecurityDisabled, text);
     };
-    // During a migration, anonymous clients may do everything else. But a token gives lasting
-    // access.
+    // Anonymous clients are refused, because a join token gives lasting access. While a cluster
+    // migrates to access control, they may still be allowed everything else.
     if call.session.principal == Principal::anonymous() {
         let text = "this needs a login; pass --command-config with admin.properties";
         return refuse(ErrorCode::ClusterAuthorizationFailed, text);

@@ -20,7 +20,7 @@ use purlin_metadata::Image;
 use purlin_metadata::state::configs::advertised;
 use purlin_metadata::state::{Broker, Endpoint, Partition};
 
-/// One image, as this node reports it on one listener.
+/// One metadata snapshot (*image*), as this node reports it on one listener.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct View<'a> {
     pub(super) image: &'a Image,
@@ -85,8 +85,8 @@ impl<'a> View<'a> {
         self.image.is_alive(id) && !(self.isolated && id == self.local_node)
     }
 
-    /// The live brokers in order of id. If there is none, this is the local node, which does
-    /// respond.
+    /// The live brokers in order of id. If there is none, the list holds only the local node, which
+    /// is evidently able to respond.
     pub(super) fn brokers(&self) -> Vec<&'a Broker> {
         let alive: Vec<&Broker> =
             self.image.brokers().map(|broker| &**broker).filter(|b| self.is_alive(b.id)).collect();
@@ -101,9 +101,9 @@ impl<'a> View<'a> {
         alive
     }
 
-    /// The live brokers and those that have just left, in order of id. Listing a departed broker
-    /// does no harm, but omitting it while its partitions move does. See
-    /// [`crate::limits::METADATA_DEPARTED_LISTED_MS`].
+    /// The live brokers and those that have just been fenced, in order of id. Listing a departed
+    /// broker does no harm, but if a response both omits it and moves its partitions, librdkafka
+    /// stalls them until its next refresh.
     pub(super) fn brokers_and_departed(&self) -> Vec<&'a Broker> {
         let mut named = self.brokers();
         let others = self.image.brokers().map(|broker| &**broker);
@@ -115,8 +115,9 @@ impl<'a> View<'a> {
         named
     }
 
-    /// A broker of [`Self::brokers`] for clients to send administrative requests to: the
-    /// controller where it is one of them. Java's admin client waits for ever on -1.
+    /// The broker that clients should send administrative requests to: the controller if it is
+    /// among [`Self::brokers`], or else the first of those. Java's admin client waits for ever on
+    /// -1.
     pub(super) fn controller(&self) -> NodeId {
         let brokers = self.brokers();
         let controller = self.image.controller();
@@ -125,7 +126,8 @@ impl<'a> View<'a> {
         controller.filter(known).or_else(first).unwrap_or(NodeId::NONE)
     }
 
-    /// Whether the client reaches brokers by their ids, and not at an advertised address.
+    /// Whether the client reaches brokers by their ids, and not at an advertised address. That
+    /// holds for the connections that a node opens on behalf of its HTTP callers.
     pub(super) fn is_by_id(&self) -> bool {
         self.listener == Delegated::LISTENER
     }

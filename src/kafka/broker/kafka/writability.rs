@@ -1,5 +1,5 @@
-//! Read-only topics: those whose records only a writer that keeps offsets may append, such as a
-//! restore.
+//! Refuses ordinary writes to a topic that a mirror or a restore is filling. Those copy records at
+//! their original offsets, so nobody else may append.
 
 use super::errors::ProduceFailure;
 use purlin_base::protocol::ErrorCode;

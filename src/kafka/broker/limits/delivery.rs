@@ -1,15 +1,21 @@
 //! Bounds of share sessions, record locks and dead letters.
+//!
+//! A *share-partition* is one share group's delivery state for one partition, and the *store* is
+//! where that state is persisted. A *dead letter* is written to another topic for a record that the
+//! group gives up on.
 
-/// Records of one share-partition that are locked, about to be, or being stored.
+/// The most records of one share-partition that are locked, are about to be locked, or have a
+/// change that is being stored.
 pub(crate) const ACTIVE_RECORDS_MAX: i64 = 16_000;
 
-/// Records whose keys and times one read extracts.
+/// The most records whose keys and delivery times one scan of the log extracts.
 pub(crate) const SCAN_RECORDS_MAX: usize = 32_768;
 
-/// Jobs without a delay that a leader reads past, in search of delayed ones, before a fetch asks.
+/// The most records without a delivery delay that a leader reads past while it looks ahead for
+/// delayed ones, before any fetch asks for them.
 pub(crate) const AHEAD_RECORDS_MAX: usize = 2_000;
 
-/// Deliverable records that are further apart are read separately.
+/// Deliverable records that are more than this many offsets apart are read from the log separately.
 pub(crate) const READ_GAP_RECORDS_MAX: i64 = 500;
 
 /// Share-partitions that one node leads.
@@ -48,7 +54,7 @@ pub(crate) const STORE_WAIT_MS: u64 = 12_000;
 /// Bytes of one dead letter, whatever its topic allows.
 pub(crate) const DEAD_LETTER_BYTES_MAX: usize = 8 << 20;
 
-/// Calls with dead letters that a node has in flight to others.
+/// The most RPCs with dead letters that a node has in flight to other nodes.
 pub(crate) const PEER_CALLS_MAX: usize = 16;
 
 /// Longest wait for dead letters to be replicated.

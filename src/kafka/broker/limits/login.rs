@@ -5,14 +5,14 @@ use purlin_security::limits::login::{LOGIN_FAILURE_INTERVAL_MS, OAUTH_REQUEST_MS
 /// Time from accepting a connection until it has authenticated, the TLS handshake included.
 pub(crate) const LOGIN_MS_MAX: u64 = 10_000;
 
-/// Refusals that a listener delays for one address, until the allowed rate of failed logins has
-/// capacity for them. This many clients can retry an outdated password without delaying a valid
-/// login.
+/// The most failed logins of one address whose refusals are being delayed at once. Each is delayed
+/// until the allowed rate of failed logins has capacity for it. So this many clients can retry an
+/// outdated password without delaying a valid login.
 pub(crate) const LOGIN_REFUSALS_DELAYED_MAX: u32 = 80;
 
-/// Time that a login of a throttled address waits for its turn.
+/// The longest time that a login waits for its turn, if its address is throttled for failed logins.
 pub(crate) const LOGIN_THROTTLE_MS_MAX: u64 = 5_000;
 
 const _: () = assert!(LOGIN_THROTTLE_MS_MAX < LOGIN_MS_MAX && OAUTH_REQUEST_MS_MAX < LOGIN_MS_MAX);
-// Clients wait 30 s for a login.
+// The longest delay of a refusal must stay well below the 30 s that clients wait for a login.
 const _: () = assert!(LOGIN_REFUSALS_DELAYED_MAX as u64 * LOGIN_FAILURE_INTERVAL_MS < 20_000);

@@ -1,14 +1,16 @@
 //! Bounds of the memory of requests that are arriving, and of responses that are being written.
 
-/// Bytes of a request that are budgeted ahead of their arrival.
+/// The size of one *step*: the bytes of a request for which memory is reserved ahead of their
+/// arrival.
 pub(crate) const FRAME_STEP_BYTES: usize = 256 * 1024;
 
 /// The time in which a client must send or read one step while others wait for memory.
 pub(crate) const FRAME_STEP_MS_MAX: u64 = 1_000;
 
-/// A response or batch above this size counts as large. Under memory pressure, a reader with more
-/// than this left must finish within `WRITE_STEPS_MAX` steps.
+/// A response or batch above this size counts as large. Under memory pressure, a client with more
+/// than this left to read must be on course to finish within `WRITE_STEPS_MAX` intervals of
+/// `FRAME_STEP_MS_MAX`.
 pub(crate) const LARGE_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
-/// A response without records that is at most this large takes no lease, and never waits.
+/// A response without records that is at most this large reserves no memory, and never waits.
 pub(crate) const RESPONSE_BYTES_FREE: usize = 64 * 1024;

@@ -1,4 +1,4 @@
-//! Bounds of reads without a quorum.
+//! Bounds of read-only mode, in which a node without a metadata quorum still serves reads.
 
 /// Milliseconds between two checks for a silent controller.
 pub const CHECK_MS: u64 = 100;
@@ -6,5 +6,6 @@ pub const CHECK_MS: u64 = 100;
 /// Milliseconds for which a request waits to learn whether the quorum is lost.
 pub(crate) const SETTLE_MS_MAX: u64 = 2_500;
 
-/// Milliseconds that a consumer may wait at a read-only node's end before it is referred elsewhere.
+/// Milliseconds that a consumer may wait at the end of a read-only node's log before it is sent to
+/// another replica.
 pub(crate) const END_LINGER_MS: u64 = 2_000;

@@ -1,6 +1,8 @@
-//! ACLs, users and quotas. Listings also go to the controller, which has the latest changes.
+//! Lists and changes ACLs, users and quotas. Listings go to the controller, as changes do, because
+//! it has the latest state.
 //!
-//! Memberships travel in tagged fields of the SCRAM credential APIs.
+//! A *membership* puts a user into a group that ACLs can name. Memberships are a Purlin extension,
+//! and travel in tagged fields of the SCRAM credential APIs.
 
 use super::controller::{self, is_not_controller};
 use super::errors::{check, omitted_error};
@@ -33,10 +35,10 @@ use purlin_security::access::{
 };
 use std::sync::Arc;
 
-/// Items per request: few enough for one quick Raft entry.
+/// The most changes in one request. They become one Raft entry, which should be quick to commit.
 const ITEMS_PER_REQUEST: usize = CHANGES_PER_REQUEST_MAX / 5;
 
-/// One mechanism of one user.
+/// A user's credential for one SCRAM mechanism.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserCredential {
     pub user: String,
@@ -49,11 +51,12 @@ pub struct UserCredential {
 /// Quotas to set for one entity, or to remove where the value is `None`.
 pub type QuotaChange = (Entity, Vec<(QuotaKind, Option<f64>)>);
 
+/// Makes the error for a response to `what` that holds a value which this client cannot parse.
 fn unreadable_error(what: &str) -> impl Fn(String) -> Error {
     move |why| Error::refused(what, ErrorCode::UnknownServerError, Some(&why))
 }
 
-/// Fails unless there is a row for each of `count` items.
+/// Fails unless the response has as many results (`rows`) as the request had items (`count`).
 fn check_len(what: &str, rows: usize, count: usize) -> Result<(), Error> {
     if rows == count { Ok(()) } else { Err(omitted_error(what.to_owned())) }
 }
@@ -210,7 +213,7 @@ impl<'a> Users<'a> {
         Ok(all)
     }
 
-    /// Sets the password for every mechanism, so that no earlier one keeps working.
+    /// Sets the password for every mechanism, so that no earlier password keeps working.
     pub async fn set_password(
         self,
         user: &str,
@@ -262,8 +265,8 @@ impl<'a> Users<'a> {
         self.alter_users(Vec::new(), deletions.collect()).await
     }
 
-    /// Changes all mechanisms at once where it can. Kafka with KRaft refuses a request that names a
-    /// user twice, so it gets a separate request for each mechanism.
+    /// Sends all changes in one request if the broker accepts that. Kafka with KRaft refuses a
+    /// request that names a user twice, so it then gets a separate request for each mechanism.
     async fn alter_users(
         self,
         upsertions: Vec<ScramCredentialUpsertion>,

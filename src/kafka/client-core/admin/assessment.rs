@@ -1,5 +1,8 @@
-//! What a deletion or a change of configs would destroy, and how to undo it. The commands and the
-//! console both show it before they act.
+//! What a deletion or a change of configs would destroy, and how to undo it. The CLI and the web
+//! console both show this before they act.
+//!
+//! The *bucket* is the cluster's object store. It keeps deleted records of the topics that are
+//! uploaded to it for a *grace period*, during which they can be restored.
 
 mod configs;
 mod records;
@@ -38,7 +41,7 @@ const CONCURRENT_TOPICS: usize = 8;
 pub struct Assessment {
     /// The effects, as sentences. The list is empty if the change is harmless.
     pub effects: Vec<String>,
-    /// Absent if the change destroys no records.
+    /// How to bring back the destroyed records. It is absent if the change destroys none.
     pub undo: Option<Undo>,
     /// Why the cluster will refuse the change.
     pub refusal: Option<String>,
@@ -64,7 +67,7 @@ pub struct Assessor<'a> {
     pub may_describe_cluster: bool,
 }
 
-/// Where deleted records stay, as far as the user may know.
+/// The bucket's URL and grace period, as far as the user may read them.
 #[derive(Default)]
 struct BucketSettings {
     url: Option<String>,
@@ -99,7 +102,8 @@ impl<'a> Assessor<'a> {
         if offsets.values().all(Range::is_empty) {
             return Assessment::default();
         }
-        // The broker refuses to delete records of a compacted topic, and says why.
+        // A topic that is only compacted needs no warning, because the broker refuses to delete its
+        // records, and says why.
         if self
             .configs(&[topic])
             .await
@@ -116,6 +120,7 @@ impl<'a> Assessor<'a> {
         refusal(&self.configs(&[topic]).await.ok()?)
     }
 
+    /// Assesses a deletion from `topic`. `records` says in words how many records it removes.
     async fn deletion(self, risk: Risk, topic: &str, records: &str) -> Assessment {
         let configs = self.configs(&[topic]).await.unwrap_or_default();
         Assessment {
@@ -225,13 +230,14 @@ impl<'a> Assessor<'a> {
         let entries =
             self.admin.describe_configs(&Resource::Broker(Some(node)), false).await.ok()?;
         let value = |name| entries.iter().find(|entry| entry.name == name)?.value.as_deref();
-        // A bucket can hold several clusters.
+        // The URL includes this cluster's prefix, because a bucket can hold several clusters.
         let prefix = report.and_then(|report| report.bucket_prefix).unwrap_or_default();
         let url = value(URL_CONFIG).map(|url| format!("{}/{prefix}", url.trim_end_matches('/')));
         Some(BucketSettings { url, grace_ms: value(GRACE_CONFIG).and_then(|ms| ms.parse().ok()) })
     }
 }
 
+/// The risk of a change that turns the user groups of ACLs on or off.
 fn risk_to_groups(change: &ConfigChange) -> Option<Risk> {
     let is_on =
         matches!(change, ConfigChange::Set(_, value) if value.trim().eq_ignore_ascii_case("true"));
@@ -242,6 +248,7 @@ fn risk_to_groups(change: &ConfigChange) -> Option<Risk> {
     })
 }
 
+/// The message with which the cluster refuses a deletion, if one of `topics` is protected.
 fn refusal(topics: &[TopicConfigs]) -> Option<String> {
     let protected = topics.iter().find(|topic| topic.is_protected())?;
     Some(protection_refusal(&protected.name))

@@ -13,8 +13,8 @@ pub(super) fn timeout_ms(cluster: &Cluster) -> i32 {
     i32::try_from(cluster.options().request_timeout_ms).unwrap_or(i32::MAX)
 }
 
-/// Sends a request to the controller, and repeats it while the controller moves. A request whose
-/// outcome is unknown is not repeated.
+/// Sends a request to the controller, and repeats it while `should_retry` finds in the response
+/// that the controller has moved. A request whose outcome is unknown is not repeated.
 pub(super) async fn call<R: Request>(
     cluster: &Arc<Cluster>,
     request: &R,
@@ -32,7 +32,8 @@ pub(super) async fn call<R: Request>(
     }
 }
 
-/// The controller, or any broker when that one cannot be reached: brokers pass requests on.
+/// Connects to the controller or, if it cannot be reached, to any broker, since brokers pass
+/// requests on.
 async fn connect(cluster: &Arc<Cluster>) -> Result<Connection, Error> {
     match cluster.controller().await {
         Err(error) if error.is_retriable() => cluster.any_connection().await,

@@ -1,4 +1,7 @@
 //! Deletes topics and records, and reports which of those records the bucket lacks.
+//!
+//! The *bucket* is the cluster's object store. For a topic that uses it, a broker uploads (*saves*)
+//! the records before it deletes them, so that the deletion can be undone.
 
 use super::controller::{self, is_not_controller};
 use super::errors::{check, omitted_error};

@@ -3,6 +3,8 @@
 use crate::Error;
 use purlin_base::protocol::ErrorCode;
 
+/// Fails if `code` is an error. `what` names the request in the error, and `message` is the
+/// broker's explanation.
 pub(super) fn check(what: String, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
     crate::error::check(code, message, || what)
 }

@@ -19,7 +19,8 @@ impl<'a> Features<'a> {
         Self { cluster }
     }
 
-    /// Whether the cluster has Purlin's metadata version, as every release but the first does.
+    /// Whether the cluster is Purlin, judged by its support for Purlin's metadata version feature.
+    /// The first release lacks that feature, and so counts as Kafka.
     pub async fn is_purlin(self) -> Result<bool, Error> {
         let response = self.cluster.call_any(&requests::api_versions()).await?;
         check("the cluster's features".to_owned(), response.error_code, None)?;

@@ -79,8 +79,9 @@ pub struct GroupMember {
 impl Admin {
     /// The groups of the cluster, by name: each broker is asked for those that it coordinates.
     ///
-    /// # Errors [`Error::Refused`] with a broker's reason, and those of reaching them: a partial
-    /// list would be mistaken for a complete one.
+    /// # Errors
+    /// [`Error::Refused`] with a broker's reason, or an error in reaching a broker. One failure
+    /// fails the call, because a partial list would be mistaken for a complete one.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let mut retry = self.cluster.retry();
         loop {
@@ -95,12 +96,14 @@ impl Admin {
                         listed.map(|listing| (listing.group.clone(), listing)).collect_tree();
                     return Ok(by_name.into_values().collect());
                 }
-                // A coordinator may be loading, or a broker gone, which fresh metadata will show.
+                // The listing is retried with fresh metadata, because a coordinator may be loading,
+                // or a broker may be gone.
                 Err(error) => retry.after(error).await?,
             }
         }
     }
 
+    /// The groups that one broker coordinates.
     #[doc(hidden)]
     pub async fn groups_of(&self, node: NodeId) -> Result<Vec<GroupListing>, Error> {
         let connection = self.cluster.connection(node, Purpose::Control).await?;
@@ -120,8 +123,8 @@ impl Admin {
     /// A group with its members, whichever protocol they speak.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `GROUP_ID_NOT_FOUND` for a group that does not exist, or with another
-    /// reason of the broker, and those of reaching it.
+    /// [`Error::Refused`] with `GROUP_ID_NOT_FOUND` for a group that does not exist, or with
+    /// another reason of the broker, or an error in reaching it.
     pub async fn describe_group(&self, group: &str) -> Result<GroupInfo, Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
         let is_other_type = |error: &Error| {
@@ -152,7 +155,7 @@ impl Admin {
     /// Returns all committed offsets of a group.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn committed(
         &self,
         group: &str,
@@ -168,8 +171,8 @@ impl Admin {
     /// Commits offsets for a group, which must have no members.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason for the first partition that was refused, and those
-    /// of reaching it.
+    /// [`Error::Refused`] with the broker's reason for the first partition that was refused, or an
+    /// error in reaching it.
     pub async fn commit(
         &self,
         group: &str,
@@ -196,7 +199,7 @@ impl Admin {
     /// Deletes a group without members, with its offsets.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
         let request = DeleteGroupsRequest {
@@ -217,7 +220,7 @@ impl Admin {
     /// topics.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn delete_offsets(
         &self,
         group: &str,

@@ -1,5 +1,8 @@
 //! The cluster's health: what is degraded, and what still works. `purlin cluster health` and the
 //! console both show it.
+//!
+//! Each node sends a *report* about itself, in which each problem is a *finding*. A *reason* is one
+//! sentence of the result about something that is wrong with the cluster.
 
 use super::{Admin, ClusterBroker, ClusterInfo, Moves, QuorumInfo};
 use crate::Error;
@@ -25,7 +28,7 @@ mod tests;
 pub use advice::Advice;
 
 const TOPICS_PER_REQUEST: usize = 500;
-/// How many partitions a reason names.
+/// The most partitions that a reason lists by name.
 const NAMED_MAX: usize = 5;
 /// The replication factor that a warning suggests, given enough nodes.
 const REPLICAS_ADVISED: usize = 3;
@@ -49,19 +52,21 @@ pub struct Health {
     pub fenced: Vec<i32>,
     /// Nodes that do not respond to this client, whether fenced or not.
     pub unreachable: Vec<i32>,
-    /// Partitions with replicas that are not in sync, other than those that a move adds in place of others.
+    /// Partitions with replicas that are out of sync. A replica that a reassignment is adding in
+    /// place of another does not count.
     pub under_replicated: Vec<String>,
     /// Partitions with fewer living replicas in sync than `min.insync.replicas`: `acks=all` is not
     /// answered with success.
     pub below_min_isr: Vec<String>,
-    /// Partitions whose writes with `acks=all` wait: their leader says so, or a replica in sync is
-    /// down while nobody can take it out of the ISR.
+    /// Partitions whose writes with `acks=all` wait. Either their leader reports that, or an
+    /// in-sync replica is down while there is no controller to take it out of the ISR.
     pub(crate) stalled: Vec<String>,
     /// Partitions with a leader that cannot read some of their remote records.
     pub(crate) unreadable: Vec<String>,
     /// Partitions with an in-sync replica on a hung or full disk: `acks=all` fails.
     pub(crate) disk_blocked: Vec<String>,
-    /// Partitions that a replica serves in read-only mode.
+    /// Partitions that a replica serves in read-only mode, with only the records that it knows to
+    /// be committed.
     pub(crate) read_only: Vec<String>,
     /// Partitions without a leader: neither read nor written.
     pub(crate) offline: Vec<String>,
@@ -137,11 +142,11 @@ pub fn sentence(node: NodeId, finding: &Finding) -> String {
 #[derive(Serialize)]
 pub struct Quorum {
     pub(crate) voters: Vec<i32>,
-    /// Voters that answer.
+    /// The voters that respond and are not fenced.
     pub(crate) alive: Vec<i32>,
     /// How many voters must be alive.
     pub(crate) majority: usize,
-    /// How many more may fail before the metadata cannot change any more.
+    /// How many more voters may fail without losing the quorum.
     pub(crate) may_fail: usize,
 }
 
@@ -191,7 +196,8 @@ impl<'a> HealthCheck<'a> {
     }
 
     pub async fn facts(self) -> Result<Facts, Error> {
-        // This comes first, because it moves the client from a read-only node to the majority.
+        // Topics are listed first, because that metadata refresh moves the client from a node
+        // without a quorum to the majority.
         let (topics, moves) = self.admin.replicas().topics_and_moves().await?;
         let cluster = self.admin.describe_cluster().await?;
         let requested =
@@ -215,7 +221,7 @@ impl<'a> HealthCheck<'a> {
         status.ok().and_then(Result::ok).map(|status| status.healing).unwrap_or_default()
     }
 
-    /// `min.insync.replicas` of the topics where it may not be reached.
+    /// `min.insync.replicas` of the topics that have a replica which is out of sync or unreachable.
     async fn min_isr(
         self,
         topics: &Snapshot,
@@ -262,8 +268,8 @@ enum Access {
     Offline,
 }
 
-/// `down_nodes` are the nodes that are fenced or do not answer; `can_elect` is whether the metadata
-/// can change, so that the ISR can shrink.
+/// Decides which requests a partition can serve. `down_nodes` are the nodes that are fenced or do
+/// not answer. `can_elect` is whether the metadata can change, so that the ISR can shrink.
 fn access(
     partition: &PartitionInfo,
     insync_needed: usize,
@@ -362,8 +368,8 @@ pub fn evaluate(facts: &Facts) -> Health {
             }
         }
     }
-    // Diverged nodes get their own text. The usual advice for an absent node would make one that
-    // has the only copy look expendable.
+    // Nodes whose metadata history has diverged get their own text. Such a node may hold the only
+    // copy of some data, and the usual advice for an absent node would make it look expendable.
     let diverged =
         reports.values().flat_map(|report| report.diverged.iter().copied()).collect_tree();
     health.reasons = reasons(&health, facts, &diverged);
@@ -383,8 +389,8 @@ pub fn evaluate(facts: &Facts) -> Health {
     health
 }
 
-/// The listed partitions, each with its reporter. Only the current leader counts: a former one
-/// with stale metadata keeps reporting.
+/// Pairs each partition that `list` selects from a report with the node that reported it. Callers
+/// count only the current leader, because a former one with stale metadata keeps reporting.
 fn partitions_with_reporter(
     reports: &BTreeMap<NodeId, Report>,
     list: fn(&Report) -> &[String],
@@ -422,7 +428,8 @@ fn no_controller_reason(health: &Health) -> Option<String> {
     }
     let responding = health.brokers.saturating_sub(health.unreachable.len());
     let cause = match &health.quorum {
-        // Two silent nodes may be most of the voters, however many nodes there are.
+        // With at most one silent node, the text does not blame missing voters. Two silent nodes
+        // may be most of the voters, however many nodes there are.
         None if responding > 1 && health.unreachable.len() < 2 => format!(
             "the metadata quorum does not respond, although {responding} of {} nodes do",
             health.brokers
@@ -596,6 +603,7 @@ fn single_replica_warning(health: &Health) -> Option<Reason> {
     Some(Reason { text, cause: Cause::SingleReplica })
 }
 
+/// The sentence "N of `all` partitions `what`", followed by the first few names.
 fn count_partitions(names: &[String], all: usize, what: &str) -> String {
     // Users' own topics come before the internal ones.
     let mut names = names.to_vec();

@@ -32,7 +32,8 @@ impl<'a> Nodes<'a> {
         Self { cluster }
     }
 
-    /// An entry for each broker that responds. Kafka and the first release respond without a report.
+    /// Asks the brokers for their health reports, and returns an entry for each that responds. Its
+    /// value is `None` for Kafka and for Purlin's first release, which send no report.
     pub async fn reports(self, brokers: &[ClusterBroker]) -> BTreeMap<NodeId, Option<Report>> {
         let all = brokers.iter().map(|broker| async {
             let report = tokio::time::timeout(REPORT_TIMEOUT, self.report(broker)).await;
@@ -46,7 +47,7 @@ impl<'a> Nodes<'a> {
         request.unknown_tagged_fields.push(REPORT_TAG, Bytes::new());
         // The connection is pooled, since the console asks often and a new one costs a login.
         let connection = match self.cluster.connection(broker.id, Purpose::Report).await {
-            // Metadata omits fenced brokers.
+            // Metadata responses omit fenced brokers, so such a broker is reached by its address.
             Err(Error::Refused { code: ErrorCode::BrokerNotAvailable, .. }) => {
                 self.cluster.open(&broker.address).await?
             }
@@ -62,12 +63,14 @@ impl<'a> Nodes<'a> {
         Ok(serde_json::from_slice(json).inspect_err(warn_unreadable).ok())
     }
 
-    /// Sends a request as JSON, and returns the response. Kafka and older releases give none.
+    /// Asks whether nodes can be stopped safely. The query and the returned reply are JSON. Kafka
+    /// and older releases give no reply.
     pub async fn stop_check(
         self,
         query: &(impl serde::Serialize + Sync),
     ) -> Result<Option<Vec<u8>>, Error> {
-        // This moves the client from a node without a quorum to the majority, if there is one.
+        // The refresh moves the client from a node without a quorum to the majority, if there is
+        // one.
         self.cluster.refresh(Some(&[])).await?;
         let request = command(STOP_TAG, query);
         let response = self.cluster.call_any(&request).await?;

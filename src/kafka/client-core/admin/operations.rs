@@ -12,7 +12,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// Changes the metadata quorum, the certificate authority and the bucket.
+/// Changes the metadata quorum and the certificate authority, and resolves a conflict with the
+/// cluster's object store (its *bucket*).
 #[derive(Debug, Clone, Copy)]
 pub struct Operations<'a> {
     cluster: &'a Arc<Cluster>,
@@ -23,7 +24,7 @@ impl<'a> Operations<'a> {
         Self { cluster }
     }
 
-    /// Moves a vote to another node.
+    /// Makes another node a voter of the metadata quorum, in place of a current voter.
     pub async fn move_vote(
         self,
         command: VoteMove,
@@ -32,7 +33,7 @@ impl<'a> Operations<'a> {
         self.send("moving a vote", VOTE_TAG, command, validate_only).await
     }
 
-    /// Moves the controller's role.
+    /// Makes another node the controller.
     pub async fn move_controller(
         self,
         command: ControllerMove,
@@ -41,12 +42,14 @@ impl<'a> Operations<'a> {
         self.send("moving the controller", CONTROLLER_TAG, command, validate_only).await
     }
 
-    /// Sends a request about join tokens or the built-in certificate authority.
+    /// Sends a request about join tokens or the built-in certificate authority. `what` names the
+    /// request in an error.
     pub async fn trust(self, what: &str, request: Request) -> Result<Option<Response>, Error> {
         self.send(what, CONTROL_TAG, request, true).await
     }
 
-    /// Adopts or leaves a bucket that is ahead of the cluster's metadata, and returns the effects.
+    /// Resolves the case that the bucket holds later uploads than the cluster's metadata knows of,
+    /// by adopting or leaving that bucket. Returns the effects.
     pub async fn resolve_bucket(
         self,
         choice: Resolution,

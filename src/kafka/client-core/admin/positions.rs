@@ -1,5 +1,6 @@
-//! The positions of consumer groups, and the rules for resetting them. The commands, the console
-//! and the HTTP port share these.
+//! The positions of consumer groups, and the rules for resetting them. A *position* is a group's
+//! progress in a partition, such as its lag. The CLI, the web console and the HTTP port share this
+//! code.
 
 use super::{Admin, GroupMember, TopicPartition};
 use crate::Error;

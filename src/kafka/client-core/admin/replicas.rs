@@ -1,4 +1,5 @@
-//! Administration of nodes and replicas: the metadata group, reassignments, elections, removal.
+//! Administration of nodes and replicas: the metadata's Raft group, partition reassignments
+//! (*moves*), leader elections, and the removal of nodes.
 
 mod moves;
 mod rebalance;
@@ -36,7 +37,8 @@ use std::time::Duration;
 /// The most pages that the client requests for one listing.
 const CLIENT_PAGES_MAX: usize = 1_000;
 
-/// How long the other nodes get to confirm a removal whose response was lost.
+/// How long to wait for a node to disappear from the cluster's description, if the response to its
+/// removal was lost.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 
 /// How long a broker may take to list the moves.
@@ -125,7 +127,7 @@ impl Admin {
     /// The metadata group.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn describe_quorum(&self) -> Result<QuorumInfo, Error> {
         let partition = PartitionData { partition_index: PartitionIndex(0), ..Default::default() };
         let request = DescribeQuorumRequest {
@@ -159,7 +161,7 @@ impl Admin {
     /// The size and lag of each replica on one broker, by topic and partition.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn usage(
         &self,
         node: NodeId,
@@ -182,7 +184,7 @@ impl Admin {
     /// The partitions of a topic with ELR and offline replicas.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn partitions(&self, topic: &str) -> Result<Vec<PartitionState>, Error> {
         let mut cursor = None;
         let mut states = Vec::new();
@@ -207,7 +209,7 @@ impl Admin {
     /// partitions are pinned: a rebalance leaves them where they are put.
     ///
     /// # Errors
-    /// [`Error::Refused`] when all are refused, and those of reaching a broker.
+    /// [`Error::Refused`] when all are refused, or an error in reaching a broker.
     pub async fn reassign(&self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
         self.send_moves(moves, None).await
     }
@@ -264,7 +266,7 @@ impl Admin {
     /// The partitions that are moving, by topic and number.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn moving(&self) -> Result<BTreeMap<TopicPartition, Moving>, Error> {
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: controller::timeout_ms(&self.cluster),
@@ -289,8 +291,9 @@ impl Admin {
 
     /// Lets the preferred replicas lead again: of these partitions, or of all.
     ///
-    /// # Errors [`Error::Refused`] with the broker's reason, and those of reaching it. It is not an
-    /// error if a partition needs no election, or cannot have one now.
+    /// # Errors
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it. It is not an error
+    /// if a partition needs no election, or cannot have one now.
     pub async fn elect_preferred(&self, selected: Option<&[TopicPartition]>) -> Result<(), Error> {
         let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in selected.into_iter().flatten() {
@@ -305,7 +308,7 @@ impl Admin {
     /// Takes a node out of the cluster for good.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn unregister(&self, node: NodeId) -> Result<(), Error> {
         let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
         let response = match controller::call(&self.cluster, &request, |response| {
@@ -349,8 +352,9 @@ impl<'a> Replicas<'a> {
         Self { admin }
     }
 
-    /// All topics, and the moves that explain replicas which are out of sync. If the broker does not
-    /// list its moves, every such replica counts as missing.
+    /// All topics, and the moves that explain replicas which are out of sync. If the broker does
+    /// not list its moves in time, none are returned, so every such replica looks as if it fell
+    /// behind.
     pub async fn topics_and_moves(self) -> Result<(Snapshot, Moves), Error> {
         let mut topics = self.admin.all_topics().await?;
         let mut moves = Moves::default();
@@ -379,7 +383,8 @@ impl<'a> Replicas<'a> {
         tokio::time::timeout(LISTING_WAIT, Box::pin(self.admin.moving())).await.ok()?.ok()
     }
 
-    /// The local bytes of a topic's replicas on one broker, and their tiers if it reports any.
+    /// For each replica of a topic on one broker: its partition, its local bytes, and its usage of
+    /// tiered storage if the broker reports any.
     pub async fn topic_usage(
         self,
         node: NodeId,
@@ -404,7 +409,8 @@ impl<'a> Replicas<'a> {
         Ok(usage.collect())
     }
 
-    /// As [`Admin::reassign`], for replicas that Purlin chose. Pins stay as they are.
+    /// As [`Admin::reassign`], for replicas that Purlin chose. It does not pin the partitions, so a
+    /// later rebalance may move those that were not pinned before.
     pub async fn reassign_planned(self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
         self.admin.send_moves(moves, Some(PLANNED_TAG)).await
     }

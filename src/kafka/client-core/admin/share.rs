@@ -1,4 +1,7 @@
 //! Administration of share groups (KIP-932): members, start offsets and lag.
+//!
+//! A record is *finished* once it is accepted or archived, and is then never delivered again. A
+//! *finished range* is a run of such offsets above a partition's start offset.
 
 use super::errors::{check, omitted_error};
 use super::groups::host;
@@ -29,8 +32,9 @@ use std::sync::Arc;
 /// The type of a share group, in listings and descriptions.
 pub const SHARE: &str = "share";
 
-/// The most finished ranges in one request. A cluster that ignores [`KEEPS_FINISHED_TAG`] refuses
-/// this many, so a later request cannot replace the ranges of an earlier one there.
+/// The most finished ranges in one request. Further requests carry [`KEEPS_FINISHED_TAG`], so that
+/// they add to the earlier ranges. An older cluster that ignores the tag would replace those
+/// ranges, but it already refuses a first request with this many.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
 /// A share group's start offset and lag in one partition.
@@ -57,8 +61,8 @@ impl Admin {
     /// A share group with its members.
     ///
     /// # Errors
-    /// [`Error::Refused`], with `GROUP_ID_NOT_FOUND` if there is no share group of that name; and
-    /// those of reaching the coordinator.
+    /// [`Error::Refused`], with `GROUP_ID_NOT_FOUND` if there is no share group of that name, or an
+    /// error in reaching the coordinator.
     pub async fn describe_share_group(&self, group: &str) -> Result<GroupInfo, Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
         let request = ShareGroupDescribeRequest {
@@ -86,7 +90,7 @@ impl Admin {
     /// The start offset and lag of each partition that a share group has state for.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching the coordinator.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching the coordinator.
     pub async fn share_offsets(
         &self,
         group: &str,
@@ -106,7 +110,7 @@ impl Admin {
     /// beyond them. Creates the group if needed.
     ///
     /// # Errors
-    /// [`Error::Refused`], with `NON_EMPTY_GROUP` if it has members; and those of reaching the
+    /// [`Error::Refused`], with `NON_EMPTY_GROUP` if it has members, or an error in reaching the
     /// coordinator.
     pub async fn seek_share_group(
         &self,
@@ -125,7 +129,7 @@ impl Admin {
     /// Deletes the state of a share group without members in some topics.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching the coordinator.
+    /// [`Error::Refused`] with the broker's reason, or an error in reaching the coordinator.
     pub async fn delete_share_offsets(&self, group: &str, topics: &[String]) -> Result<(), Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
         let topic = |name| DeleteShareTopic { topic_name: Str::from(name), ..Default::default() };
@@ -157,7 +161,8 @@ impl<'a> ShareState<'a> {
         Self { cluster }
     }
 
-    /// A share group's state as the broker describes it, with all finished ranges in `finished`.
+    /// A share group's state in each partition, as the broker describes it. With
+    /// `include_finished`, each partition's `finished` field has all its finished ranges.
     pub async fn partitions(
         self,
         group: &str,
@@ -187,11 +192,13 @@ impl<'a> ShareState<'a> {
         let mut offsets = BTreeMap::new();
         for topic in described.topics {
             for mut row in topic.partitions {
-                // A partition whose leader is down must not hide the others.
+                // A retriable error is ignored unless finished ranges are wanted, so that a
+                // partition whose leader is down does not hide the others.
                 if include_finished || !row.error_code.is_retriable() {
                     check(what.clone(), row.error_code, row.error_message.as_deref())?;
                 }
-                // Further rows of a partition continue its ranges.
+                // A partition with many ranges appears several times in the response, so its
+                // entries are merged.
                 let topic_partition = (topic.topic_name.to_string(), row.partition_index.0);
                 let finished = std::mem::take(&mut row.finished);
                 offsets.entry(topic_partition).or_insert(row).finished.extend(finished);
@@ -200,7 +207,8 @@ impl<'a> ShareState<'a> {
         Ok(offsets)
     }
 
-    /// Sets the start offset in one partition, and the first and last offsets of finished ranges.
+    /// Sets the start offset and the finished ranges in one partition. Each range is its first and
+    /// last offset. With `keeps_finished`, what the group has already finished stays finished.
     pub async fn set_progress(
         self,
         group: &str,

@@ -14,11 +14,13 @@ use purlin_base::protocol::messages::streams_group_heartbeat::TaskIds;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// The type of a streams group, in listings and descriptions.
 pub const STREAMS: &str = "streams";
 
 /// A member's tasks, named as Kafka Streams logs them.
 #[derive(Debug, Clone, Serialize)]
 pub struct MemberTasks {
+    /// The id of the Kafka Streams process that the member runs in.
     pub process: String,
     pub active_tasks: Vec<String>,
     pub standby_tasks: Vec<String>,

@@ -94,7 +94,7 @@ impl Admin {
     /// The transactional ids of all coordinators, in order.
     ///
     /// # Errors
-    /// [`Error::Settings`] for an unknown state, and those of reaching every broker.
+    /// [`Error::Settings`] for an unknown state, or an error in reaching every broker.
     pub async fn list_transactions(
         &self,
         filter: &TransactionFilter,
@@ -124,7 +124,8 @@ impl Admin {
     /// The state of one transactional id.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `TRANSACTIONAL_ID_NOT_FOUND`, and those of reaching the coordinator.
+    /// [`Error::Refused`] with `TRANSACTIONAL_ID_NOT_FOUND`, or an error in reaching the
+    /// coordinator.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionInfo, Error> {
         let coordinator = Coordinator::of_transaction(self.cluster.clone(), id);
         let request = DescribeTransactionsRequest {
@@ -175,7 +176,7 @@ impl Admin {
     /// without a leader are left out.
     ///
     /// # Errors
-    /// [`Error::UnknownTopic`], and those of reaching the leaders.
+    /// [`Error::UnknownTopic`], or an error in reaching the leaders.
     pub async fn open_transactions(
         &self,
         topic: Option<&str>,
@@ -276,11 +277,12 @@ impl Admin {
         Ok(still_open)
     }
 
-    /// Writes an abort marker for a transaction from [`Self::hanging_transactions`]. For any other,
-    /// use [`Self::fence_producer`]: this would abort its records in one partition only.
+    /// Writes an abort marker for a transaction from [`Self::hanging_transactions`]. For any other
+    /// transaction, use [`Self::fence_producer`], because this method would abort its records in
+    /// one partition only.
     ///
     /// # Errors
-    /// [`Error::Refused`] by the leader, and those of reaching it.
+    /// [`Error::Refused`] by the leader, or an error in reaching it.
     pub async fn abort_hanging(&self, hanging: &OpenTransaction) -> Result<(), Error> {
         let OpenTransaction { topic, partition, .. } = hanging;
         let marker = WritableTxnMarker {
@@ -314,6 +316,7 @@ impl Admin {
 // Only Purlin's own crates call these methods, so they are no part of the client's API.
 #[doc(hidden)]
 impl Admin {
+    /// The transactional ids that one broker coordinates, and that match the request's filters.
     pub async fn transactions_of(
         &self,
         node: NodeId,

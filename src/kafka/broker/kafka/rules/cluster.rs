@@ -1,4 +1,5 @@
-//! Rules of cluster-wide APIs that need more than one check, or report a refusal per item.
+//! Authorisation rules of the cluster-wide APIs that need more than one check, or report a refusal
+//! per item. A rule runs before its API's handler.
 
 use super::{AuthDecision, message};
 use crate::kafka::call::Call;
@@ -57,7 +58,7 @@ fn require_on_cluster<T>(
     }
 }
 
-/// Everyone may list the brokers.
+/// Everyone may list the brokers. Only the authorised operations in the response are filtered.
 pub(in crate::kafka) fn describe_cluster(
     call: &Call,
     _: &mut DescribeClusterRequest,
@@ -89,7 +90,8 @@ pub(in crate::kafka) fn alter_replica_log_dirs(
     })
 }
 
-/// Version 0 has no top-level error, so the rows carry it too.
+/// Needs Alter on the cluster. Each partition carries the error too, because version 0 has no
+/// top-level error.
 pub(in crate::kafka) fn elect_leaders(
     call: &Call,
     request: &mut ElectLeadersRequest,
@@ -198,7 +200,8 @@ pub(in crate::kafka) fn alter_client_quotas(
     })
 }
 
-/// Stored credentials are exported only to principals that could replace them.
+/// Needs Describe on the cluster. A request for the stored credentials themselves
+/// (`CREDENTIAL_TAG`) needs Alter, so that only principals that could replace them can read them.
 pub(in crate::kafka) fn describe_credentials(
     call: &Call,
     request: &mut DescribeUserScramCredentialsRequest,

@@ -1,4 +1,5 @@
-//! Rules of the config APIs. Broker configs, which include `purlin.drain`, belong to the cluster.
+//! Authorisation rules of the config APIs. Broker configs, including `purlin.drain`, which drains a
+//! node, need rights on the cluster.
 
 use super::{AuthDecision, message, take_refused};
 use crate::kafka::call::Call;
@@ -10,6 +11,7 @@ use purlin_base::protocol::messages::describe_configs::{
 use purlin_base::protocol::messages::{alter_configs, incremental_alter_configs};
 use purlin_security::access::{Operation, Resource};
 
+/// The error if the caller may not do `operation` on the resource of type `kind`, or else `None`.
 fn denial(call: &Call, operation: Operation, kind: i8, name: &str) -> Option<ErrorCode> {
     let (resource, code) = match kind {
         TOPIC => (Resource::topic(name), ErrorCode::TopicAuthorizationFailed),
@@ -19,7 +21,8 @@ fn denial(call: &Call, operation: Operation, kind: i8, name: &str) -> Option<Err
     (!call.access.may(operation, resource)).then_some(code)
 }
 
-/// Removes the denied resources. The three APIs have distinct types with the same fields.
+/// Removes the denied resources from the request, and yields an error entry for each. It is a macro
+/// because the three APIs have distinct types with the same fields.
 macro_rules! refused {
     ($call:ident, $request:ident, $operation:ident, $row:ident) => {
         take_refused(&mut $request.resources, |requested| {

@@ -1,4 +1,5 @@
-//! Rules of the APIs that find, describe and delete groups, and of the consumer protocol.
+//! Authorisation rules of the APIs that find, describe and delete groups, and of the consumer
+//! protocol (KIP-848). A rule runs before its API's handler, and may filter the response.
 
 use super::{AuthDecision, message, take_refused};
 use crate::kafka::access::Access;
@@ -74,8 +75,9 @@ pub(in crate::kafka) fn find_coordinator(
     })
 }
 
-/// The coordinator matches a regular expression only against topics that one of its members may
-/// describe. Members can have different principals, so each assignment is filtered too.
+/// Needs Read on the group, and Describe on each topic that is subscribed by name. The assignment
+/// is then cut to the topics that this member may describe: the coordinator matches a regular
+/// expression against what some member may describe, and members can have different principals.
 pub(in crate::kafka) fn consumer_group_heartbeat(
     call: &Call,
     request: &mut ConsumerGroupHeartbeatRequest,
@@ -119,6 +121,8 @@ pub(in crate::kafka) fn consumer_group_describe(
     })
 }
 
+/// Replaces the description with an error if the group is assigned a topic that the caller may not
+/// describe. Otherwise it removes such topics from the members' subscriptions.
 fn hide_topics(access: &Access, group: &mut DescribedConsumerGroup) {
     let sees_all = (group.members.iter())
         .flat_map(|member| [&member.assignment, &member.target_assignment])
@@ -162,7 +166,7 @@ pub(in crate::kafka) fn describe_groups(
     })
 }
 
-/// Describe on the cluster shows every group.
+/// A caller with Describe on the cluster sees every group. Others see those that they may describe.
 pub(in crate::kafka) fn list_groups(
     call: &Call,
     _: &mut ListGroupsRequest,

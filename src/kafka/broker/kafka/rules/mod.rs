@@ -28,6 +28,7 @@ pub(super) enum AuthDecision<T> {
 }
 
 impl<T> AuthDecision<T> {
+    /// Lets the handler run, and then applies `amend` to its response.
     fn then(amend: impl FnOnce(&mut T) + Send + 'static) -> Self {
         Self::Amend(Box::new(amend))
     }
@@ -43,12 +44,13 @@ impl<T> AuthDecision<T> {
     }
 }
 
-/// For an API that reveals nothing.
+/// The rule that allows everyone, for an API that reveals nothing.
 pub(super) fn anyone<R: Request>(_: &Call, _: &mut R) -> AuthDecision<R::Response> {
     AuthDecision::Allow
 }
 
-/// For a listing whose handler checks Describe itself, because that affects paging or creation.
+/// The rule for an API that lists topics, and whose handler checks Describe on each topic itself,
+/// because the result affects paging or automatic creation. It allows every request.
 pub(super) fn per_topic_in_handler<R: Request>(_: &Call, _: &mut R) -> AuthDecision<R::Response> {
     AuthDecision::Allow
 }

@@ -1,4 +1,5 @@
-//! Rules of the APIs for committed offsets, which need rights on both group and topics.
+//! Authorisation rules of the APIs for committed offsets, which need rights on both the group and
+//! the topics. A rule runs before its API's handler, and may filter the response.
 
 use super::groups::denies;
 use super::{AuthDecision, take_refused};
@@ -78,7 +79,7 @@ pub(in crate::kafka) fn fetch(
         request.groups.iter_mut().map(|group| take_topics(call, group)).collect();
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut OffsetFetchResponse| {
-        // The handler responds in request order.
+        // The groups can be paired by position, because the handler responds in request order.
         for (group, refused) in response.groups.iter_mut().zip(refused_topics) {
             match refused {
                 Some(refused) if group.error_code.is_ok() => group.topics.extend(refused),
@@ -96,7 +97,8 @@ fn is_visible(access: &Access, topic: &OffsetFetchGroupTopicResult) -> bool {
     }
 }
 
-/// The rows of the denied topics; `None` if all topics are requested.
+/// Removes the denied topics from the group's request, and returns an error entry for each. It
+/// returns `None` if all topics are requested.
 fn take_topics(
     call: &Call,
     group: &mut OffsetFetchGroup,

@@ -1,4 +1,5 @@
-//! Rules of the APIs that a share group's coordinator serves, and their audit lines.
+//! Authorisation rules of the APIs that a share group's coordinator serves, and what the audit log
+//! says about their requests. A rule runs before its API's handler, and may filter the response.
 
 use super::groups::denies;
 use super::{AuthDecision, message, take_refused};
@@ -34,7 +35,8 @@ fn denies_topic(call: &Call, operation: Operation, topic: &str) -> bool {
     !call.access.may(operation, Resource::topic(topic))
 }
 
-/// Each assignment is filtered too, because an ACL may have been revoked since the subscription.
+/// Needs Read on the group, and Describe on each subscribed topic. The response's assignment is
+/// filtered too, because an ACL may have been revoked since the subscription.
 pub(in crate::kafka) fn heartbeat(
     call: &Call,
     request: &mut ShareGroupHeartbeatRequest,
@@ -78,6 +80,8 @@ pub(in crate::kafka) fn describe(
     })
 }
 
+/// Replaces the description with an error if the group is assigned a topic that the caller may not
+/// describe. Otherwise it removes such topics from the members' subscriptions.
 fn hide_topics(access: &Access, group: &mut DescribedShareGroup) {
     let sees_all = (group.members.iter())
         .flat_map(|member| &member.assignment.topic_partitions)
@@ -203,6 +207,7 @@ impl Audited for DeleteShareGroupOffsetsRequest {
     }
 }
 
+/// Describes a request for the audit log: one text per topic, up to `CHANGES_PER_REQUEST_MAX`.
 fn subjects<'a>(group: &str, mut topics: impl Iterator<Item = &'a Str>) -> Vec<String> {
     let first = topics.by_ref().take(CHANGES_PER_REQUEST_MAX);
     let mut listed: Vec<String> =

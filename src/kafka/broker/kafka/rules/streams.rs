@@ -1,4 +1,5 @@
-//! Rules of the APIs of streams groups. The heartbeat's handler checks the right to create topics.
+//! Authorisation rules of the APIs of streams groups (KIP-1071). The right to create internal
+//! topics is checked by the heartbeat's handler instead.
 
 use super::groups::denies;
 use super::{AuthDecision, message, take_refused};
@@ -64,6 +65,7 @@ pub(in crate::kafka) fn describe(
     })
 }
 
+/// Whether the caller may describe every topic that the group's topology uses.
 fn sees_topics(access: &Access, group: &DescribedStreamsGroup) -> bool {
     let topics = group.subtopologies().flat_map(|subtopology| {
         subtopology
@@ -71,7 +73,8 @@ fn sees_topics(access: &Access, group: &DescribedStreamsGroup) -> bool {
             .chain(&subtopology.repartition_sink_topics)
             .chain(subtopology.state_changelog_topics.iter().map(|topic| &topic.name))
     });
-    // The graph names repartition topics without the application's id.
+    // The topology description names repartition topics without the application id as a prefix.
+    // They are recognised by suffix and skipped, since `topics` has their full names.
     let is_internal = |name: &str| {
         group
             .subtopologies()

@@ -1,4 +1,5 @@
-//! Rules of the APIs that name topics.
+//! Authorisation rules of the APIs that name topics. A rule runs before its API's handler, removes
+//! the denied topics from the request, and adds their errors to the response.
 
 use super::{AuthDecision, message, take_refused};
 use crate::kafka::call::Call;
@@ -90,7 +91,8 @@ pub(in crate::kafka) fn describe_producers(
             error_message: message(DENIED),
             ..Default::default()
         });
-        // As in Kafka, this API rejects an illegal name for any user.
+        // An illegal name is left for the handler, which rejects it as invalid whatever the user's
+        // rights, as Kafka does.
         TopicName::new(&topic.name).ok()?;
         denies(call, Operation::Read, &topic.name).then(|| TopicResponse {
             name: topic.name.clone(),
@@ -169,7 +171,7 @@ pub(in crate::kafka) fn delete_topics(
         })
     };
     let mut refused = take_refused(&mut request.topics, |topic| {
-        // The handler rejects an entry that selects no topic, for any user.
+        // An entry that selects no topic is left for the handler, which rejects it for any user.
         selector(topic)?;
         refuse(topic.name.as_ref(), topic.topic_id)
     });

@@ -1,4 +1,5 @@
-//! Rules of the APIs for producer ids and transactions.
+//! Authorisation rules of the APIs for producer ids and transactions. A rule runs before its API's
+//! handler, and may filter the response.
 
 use super::{AuthDecision, groups, require, take_refused};
 use crate::kafka::call::Call;
@@ -38,7 +39,7 @@ fn may_write(call: &Call, id: &str) -> bool {
     call.access.may(Operation::Write, Resource::transactional_id(id))
 }
 
-/// The error of a transaction that may not commit this group's offsets.
+/// The error if the caller may not commit `group`'s offsets under the transactional id `id`.
 fn offsets_denial(call: &Call, id: &str, group: &str) -> Option<ErrorCode> {
     if !may_write(call, id) {
         return Some(DENIED);
@@ -46,7 +47,8 @@ fn offsets_denial(call: &Call, id: &str, group: &str) -> Option<ErrorCode> {
     groups::denies(call, Operation::Read, group).then_some(ErrorCode::GroupAuthorizationFailed)
 }
 
-/// Every producer is idempotent by default, so Write on any topic suffices (KIP-679).
+/// A transactional producer needs Write on its id. For any other, Write on any topic suffices,
+/// because every producer is idempotent by default (KIP-679).
 pub(in crate::kafka) fn init_producer_id(
     call: &Call,
     request: &mut InitProducerIdRequest,
@@ -69,7 +71,8 @@ pub(in crate::kafka) fn init_producer_id(
     })
 }
 
-/// Adds all partitions or none. The batched versions are for brokers.
+/// Refuses the whole request if any topic is denied. The versions that batch several transactions
+/// are for brokers, and need ClusterAction.
 pub(in crate::kafka) fn add_partitions(
     call: &Call,
     request: &mut AddPartitionsToTxnRequest,

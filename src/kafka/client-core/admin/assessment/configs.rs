@@ -1,4 +1,5 @@
-//! The configs that decide what a topic keeps, now and after a change.
+//! Reads the configs that decide which records a topic keeps, and predicts their values after a
+//! change, so that the user can be warned of what it would delete.
 
 use super::{Assessor, COPY_DISABLE_CONFIG, SNAPSHOT_CONFIG};
 use crate::Error;
@@ -63,8 +64,8 @@ fn in_ms(name: &str, value: &str) -> String {
     value.trim().parse().map_or(-1, |count| scale.saturating_mul(count)).to_string()
 }
 
-/// Finds the change that affects one row of [`losses::CONFIGS`]: the topic's own config, or its
-/// default if `resource` is a broker.
+/// Finds the change that affects one entry of [`losses::CONFIGS`], which pairs a topic config's
+/// name with that of its broker default. The default's name applies if `resource` is a broker.
 fn change_of<'c>(
     (topic_key, default): (&str, Option<&str>),
     resource: &Resource,
@@ -93,11 +94,13 @@ impl TopicConfigs {
         self.value("cleanup.policy").is_some_and(|policy| policy.trim() == "compact")
     }
 
-    /// The protection of a restored topic begins when its restore ends.
+    /// Whether the topic is protected against deletions. The protection of a restored topic begins
+    /// only when its restore ends.
     pub(super) fn is_protected(&self) -> bool {
         self.is_on(PROTECTION_CONFIG) && self.value(RESTORE_CONFIG).is_none_or(|id| id.is_empty())
     }
 
+    /// The ways in which the topic would keep less once `changes` are applied to `resource`.
     pub(super) fn losses(&self, resource: &Resource, changes: &[ConfigChange]) -> Vec<Loss> {
         let precedence = match resource {
             Resource::Topic(_) => SOURCE_TOPIC,
@@ -119,7 +122,7 @@ impl TopicConfigs {
 }
 
 impl Assessor<'_> {
-    /// The configs of the topics that may keep less after these changes.
+    /// The configs of the topics that may keep fewer records after these changes.
     pub(super) async fn affected_configs(
         self,
         resource: &Resource,

@@ -1,4 +1,5 @@
-//! How many records a change affects. Offsets have gaps, so only reading gives an exact number.
+//! Counts the records that a deletion or a config change would destroy. Offsets have gaps, so only
+//! reading the records gives an exact number.
 
 use super::Assessor;
 use crate::StartAt;
@@ -96,7 +97,7 @@ impl Assessor<'_> {
         Count::AtMost(offsets_in(&ranges))
     }
 
-    /// The offsets from which partitions certainly keep their records.
+    /// For each partition where it is known, the offset from which all records survive `loss`.
     async fn first_kept_offsets(
         self,
         topic: &str,
@@ -129,7 +130,8 @@ impl Assessor<'_> {
         Some(kept)
     }
 
-    /// What each partition's leader stores. That needs Describe on the cluster.
+    /// What each partition's leader stores, as (partition, local bytes, usage of tiered storage).
+    /// The request needs Describe on the cluster.
     async fn usage(self, topic: &str) -> Option<Vec<(i32, i64, Option<TierUsage>)>> {
         let info = self.admin.cluster.topic(topic)?;
         let mut all = Vec::new();

@@ -1,4 +1,5 @@
-//! What to do about each reason. A finding's remedy is in the table of findings.
+//! What to do about each problem (*reason*) in the cluster's health. A *finding* is a problem that
+//! a node reports about itself, and its remedy (*cure*) comes from the table in `findings`.
 
 use super::{Cause, Health};
 use purlin_admin_api::findings::{self, Code};
@@ -6,15 +7,15 @@ use purlin_admin_api::health::Impact;
 use purlin_base::types::NodeId;
 use serde::Serialize;
 
-/// The kind of a reason, with its remedy.
+/// The kind of a problem, with its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Advice {
     pub code: String,
     /// `warning`, `degraded` or `impaired`.
     pub severity: &'static str,
     pub node: Option<NodeId>,
-    /// What to do next. It is absent if the message already says so, or the finding is of a later
-    /// release.
+    /// What to do next. It is absent if the problem's own message already says so, or if the
+    /// finding comes from a later release and is unknown here.
     pub next: Option<String>,
     pub command: Option<&'static str>,
 }
@@ -95,7 +96,8 @@ impl Cause {
     }
 }
 
-/// The advice for the reasons, and then for the warnings.
+/// The advice for the reasons, then for the warnings, and then for findings that are only notices.
+/// Entries without a remedy are left out.
 pub(super) fn of(health: &Health) -> Vec<Advice> {
     let from_reasons =
         health.reasons.iter().chain(&health.warnings).map(|reason| reason.cause.advice());

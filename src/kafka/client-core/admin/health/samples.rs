@@ -1,4 +1,4 @@
-//! Facts and results for tests.
+//! Sample inputs (`Facts`) and results of the cluster health check, for tests.
 
 use super::*;
 use crate::Address;
@@ -9,6 +9,8 @@ use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{LeaderEpoch, TopicId};
 use std::sync::Arc;
 
+/// A cluster of three nodes with one partition, which the first of `isr` leads. The `fenced` nodes
+/// are also unreachable.
 pub(super) fn facts(fenced: &[i32], isr: &[i32], min_isr: usize) -> Facts {
     let nodes = [1, 2, 3];
     let broker = |id: i32| ClusterBroker {
@@ -78,7 +80,7 @@ pub(super) fn report() -> Report {
     }
 }
 
-/// Three nodes, of which node 2 reports one finding.
+/// The health of three nodes, of which node 2 reports one problem (*finding*) about itself.
 pub fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health {
     let findings = vec![Finding { code: "c".into(), impact, message: message.into() }];
     let report = Report { findings, ..report() };

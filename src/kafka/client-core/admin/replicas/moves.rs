@@ -1,5 +1,5 @@
-//! Distinguishes a replica that a move is adding from one that has fallen behind. Metadata shows
-//! both as out of sync.
+//! Distinguishes a replica that a partition reassignment (a *move*) is adding from one that has
+//! fallen behind. Metadata shows both as out of sync.
 
 use super::Moving;
 use crate::admin::TopicPartition;
@@ -15,8 +15,8 @@ pub struct Moves(BTreeMap<String, BTreeMap<i32, Moving>>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replication {
     pub replicas: usize,
-    /// The most in-sync replicas that a write can need: those before or after the move, whichever
-    /// are fewer.
+    /// The most in-sync replicas that a write can need: the number of replicas before or after the
+    /// move, whichever is smaller.
     pub insync_needed_max: usize,
     /// Whether one of the `replicas` is out of sync, or a move has yet to raise their number.
     pub is_under_replicated: bool,
@@ -41,7 +41,8 @@ impl Moves {
 }
 
 impl Replication {
-    /// `partition` may have been described just before the move began, or just after it ended.
+    /// Combines a partition's metadata with its move. The two are read separately, so `partition`
+    /// may have been described just before the move began, or just after it ended.
     fn of(partition: &PartitionInfo, reassignment: Option<&Moving>) -> Self {
         let adding: &[NodeId] =
             reassignment.map(|reassignment| reassignment.adding.as_slice()).unwrap_or_default();

@@ -1,4 +1,6 @@
-//! Rebalancing and pins: Purlin's own requests, in tagged fields of the reassignment APIs.
+//! Purlin's own requests to the controller's rebalancer, which spreads replicas over the nodes.
+//! They travel in tagged fields of the reassignment APIs. A *pinned* partition is one that a
+//! rebalance leaves alone.
 
 use crate::admin::controller::{self, is_not_controller};
 use crate::admin::errors::check;
@@ -11,6 +13,7 @@ use purlin_base::protocol::messages::list_partition_reassignments::ListPartition
 use purlin_base::protocol::{ErrorCode, TaggedFields};
 use std::sync::Arc;
 
+/// How errors name a request to the rebalancer.
 const SUBJECT: &str = "the request";
 
 /// Reads the state of the controller's rebalancer, and sends it commands.
@@ -31,6 +34,7 @@ impl<'a> Rebalancer<'a> {
         }
     }
 
+    /// What a rebalance would do now. Nothing is moved.
     pub async fn preview(self) -> Result<Preview, Error> {
         match self.query(&Query::Plan).await? {
             Reply::Plan(preview) => Ok(preview),
