@@ -1,6 +1,8 @@
-//! A new topic whose records expire only by a wrong clock or a changed default.
+//! The canary of a torture run: a new topic whose records can expire only if a node's clock is
+//! wrong or the default retention changes. Any expiry is therefore reported as a failure.
 //!
-//! The other topics cannot show that: retention stops at their first segment that is not due.
+//! The run's other topics cannot show such an expiry, because retention stops at their first
+//! segment that has not expired.
 
 use super::idempotent::send_request;
 use super::options::RETRY_BACKOFF;
@@ -68,7 +70,8 @@ impl Canary {
         if code == ErrorCode::None { Ok(()) } else { Err(Error::refused("a record", code, None)) }
     }
 
-    /// Reports a log start that has moved.
+    /// Records a failure if a partition's log start has moved. `fault` names the fault for the
+    /// message.
     pub(crate) async fn check(&self, world: &World, fault: &str) {
         let until = Instant::now() + RETRY_MAX;
         let (mark, what) = match retry_until(until, RETRY_BACKOFF, || self.has_expired(world)).await

@@ -1,5 +1,6 @@
-//! Overwrites a few record keys in a compacted topic. The written keys rotate, so that last values
-//! get compacted too. Each key is a register: in the end its last value must be there.
+//! The torture workload `compact`, which overwrites a few record keys in a compacted topic. The set
+//! of keys being written rotates, so that the last value of a key gets compacted too. The history
+//! models each key as a register, a variable that must hold its last written value in the end.
 
 use super::options::{RETRY_BACKOFF, producer_options};
 use super::{Workload, World};
@@ -51,6 +52,8 @@ pub(super) async fn run(world: Arc<World>) {
     }
 }
 
+/// Writes the next value to each of `keys`, and records the outcomes. `written` has the last value
+/// that was sent for each key.
 async fn write(
     world: &World,
     process: Process,

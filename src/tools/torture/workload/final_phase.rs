@@ -1,4 +1,6 @@
 //! The final phase of a run, which writes to every partition and reads every record back.
+//!
+//! A key is the number by which the torture run's history identifies a partition.
 
 use super::driver::Sender;
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
@@ -101,7 +103,8 @@ async fn consumer_to_current_end(world: &World, topics: &[String]) -> Result<Con
             |isolation| list_offsets(&cluster, topic, partitions, OffsetQuery::Latest, isolation);
         let high_watermarks = ends(Isolation::ReadUncommitted).await?;
         for (partition, end) in ends(Isolation::ReadCommitted).await? {
-            // Markers follow a commit after a while, and abandoned transactions have to time out.
+            // An open transaction fails this attempt, and the caller retries. A commit's markers
+            // are written only after a while, and an abandoned transaction has to time out.
             if high_watermarks.get(&partition).is_some_and(|mark| end < *mark) {
                 return Err(Error::Settings(format!(
                     "a transaction is still open at offset {end} of {topic}-{partition}"
@@ -131,8 +134,9 @@ async fn read_some(
     }
 }
 
-/// Reads the registers: the last value of each compacted key, and the setting and the topics as each node
-/// has them.
+/// Reads the final state of everything that workloads overwrite: the last value of each record key
+/// in the compacted topic, and each node's view of the test's topic setting and of which topics
+/// exist.
 ///
 /// # Errors
 /// When the reads still fail after `timeout`.

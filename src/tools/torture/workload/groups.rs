@@ -1,4 +1,6 @@
-//! Members of one group: they read, commit what they read, stall, leave, crash and come back.
+//! The torture workload `groups`. Members of one consumer group read, commit what they read, stall,
+//! leave, crash and come back. A key is the number of a partition in the run's history. A zombie is
+//! a crashed member that commits its old positions after its session has expired.
 
 use super::applications::Role;
 use super::options::RETRY_BACKOFF;
@@ -17,7 +19,7 @@ use tokio::time::timeout;
 /// The number of concurrent members.
 pub(super) const MEMBERS: usize = 3;
 
-/// A member that is away for longer loses its partitions.
+/// A member that does not poll for longer than this loses its partitions.
 const POLL_INTERVAL_MS_MAX: u64 = 5_000;
 
 /// How long a member waits for records before it looks whether the run is over.
@@ -195,6 +197,8 @@ impl Member {
         }
     }
 
+    /// Records this assignment in the history, unless its epoch and keys are the last ones
+    /// recorded.
     fn report(&mut self, membership_state: Membership, from: Option<(Key, LogOffset)>) {
         let partition_offsets = membership_state
             .positions
@@ -227,7 +231,8 @@ impl Member {
             .into_iter()
             .map(|(topic_partition, offset)| (topic_partition, offset.0));
         let offsets = by_key(&self.world, partition_offsets);
-        // With nothing new the client sends no request, so its success would prove nothing.
+        // A commit of unchanged offsets is skipped. The client would send no request, so its
+        // success would prove nothing.
         if offsets == self.committed {
             return;
         }

@@ -1,6 +1,9 @@
 //! Resends stored batches, as a client does after a lost response. The current leader must
 //! recognize them by producer and sequence, and must not store them twice. Some batches skip
 //! sequence numbers: those must be rejected, and must never be read.
+//!
+//! This is the torture workload `idempotent`. A key is the number of a partition in the run's
+//! history.
 
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF};
 use super::{Workload, World};
@@ -28,8 +31,9 @@ const BATCH_MAX: u64 = 4;
 /// How many recent batches a broker deduplicates. Kafka's clients have no more in flight.
 pub(super) const DEDUPLICATION_WINDOW: usize = 5;
 
-/// How many sequence numbers a gap skips, and below, the percentage of batches with a gap.
+/// How many sequence numbers a gap skips.
 const GAP: i32 = 1_000;
+/// The percentage of batches that are sent with a gap.
 const GAPS_PERCENT: u64 = 4;
 
 /// How long a batch is retried. It outlasts most faults, so that a retry reaches a leader that had
@@ -58,7 +62,9 @@ fn proves_not_stored(code: ErrorCode) -> bool {
 /// A batch that is stored.
 struct Stored {
     batch: Bytes,
-    /// The base offset, if the broker returned it. Every later response must return the same.
+    /// The base offset, if the broker returned it, with the name under which the history tracks it.
+    /// The first offset is recorded as a write of that name and each later response as a read, so
+    /// the checker reports any difference.
     base_register: Option<(Register, LogOffset)>,
     was_repeated: bool,
 }
@@ -113,7 +119,8 @@ impl Client {
             if !self.send(key).await {
                 return;
             }
-            // A new leader must recognize every remembered batch.
+            // After a change of leader, all remembered batches are resent, because the new leader
+            // must recognize each.
             let (topic, partition) = self.world.topic_partition(key);
             let leader = self.cluster.leader(&topic, partition).map(|(leader, _)| leader);
             if let Some(leader) = leader
@@ -138,7 +145,8 @@ impl Client {
     async fn send(&mut self, key: Key) -> bool {
         let count = 1 + self.rng.below(BATCH_MAX);
         let known = self.sequences.get(&key).copied();
-        // A partition that does not know the producer accepts any first sequence.
+        // The first batch never has a gap, because a partition that does not know the producer
+        // accepts any first sequence.
         let has_gap = known.is_some() && self.rng.chance(GAPS_PERCENT);
         let sequence = known.unwrap_or_default().wrapping_add(if has_gap { GAP } else { 0 });
         let mut batch = BatchBuilder::new(Compression::None);

@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 /// A setting that takes any large number and changes nothing for a run.
 const SETTING: &str = "retention.ms";
 
-/// The setting that accompanies every other value. Its default is no value that a run writes.
+/// The second setting, which is set for odd values and deleted for even ones. Its default differs
+/// from every value that a run writes.
 const COMPANION_SETTING: &str = "max.compaction.lag.ms";
 
 /// Added to a value whose two settings disagree, so that the checker sees an unwritten value.
@@ -30,6 +31,8 @@ const TORN_FLAG: u64 = 1 << 40;
 /// Added to each value, so that the retention is too long to delete anything.
 const BASE: u64 = 1_000_000_000_000;
 
+/// The name under which the history tracks the setting: as `node` sees it, or for the whole
+/// cluster.
 fn register(node: Option<i32>) -> Register {
     Register { name: SETTING.to_owned(), node }
 }
@@ -81,7 +84,8 @@ pub(super) async fn read(world: Arc<World>) {
         };
         for node in cluster.snapshot().brokers.into_keys() {
             let read = |value: Option<_>| Action::Read(register(Some(node.0)), value.flatten());
-            // A failed read is in the history.
+            // The error is ignored, because `recorder.query` has already recorded it in the
+            // history.
             let _ = world.recorder.query(process, read, query(&world, &cluster, node)).await;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -98,12 +102,13 @@ pub(crate) async fn check_settings_propagated(world: &World) {
     while world.write_gate.is_writing.load(Ordering::SeqCst) && Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // A node that does not answer now is asked again in the end.
+    // An error is ignored, because every node is asked again at the end of the run.
     let _ = read_back(world, world.new_process()).await;
     world.write_gate.is_paused.store(false, Ordering::SeqCst);
 }
 
-/// Asks every node, once it has had time to learn what the others know.
+/// Records each node's value, after waiting a limited time for it to reach the newest value that
+/// was acknowledged or that any node has.
 ///
 /// # Errors
 /// When a node does not answer.

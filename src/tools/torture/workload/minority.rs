@@ -3,6 +3,8 @@
 //! A probe reads directly from each isolated node. Its records go into the history, where the usual
 //! checks find any that were not committed. Other clients know only the isolated node at first, and
 //! have to find the majority.
+//!
+//! A key is the number by which the torture run's history identifies a partition.
 
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
@@ -77,7 +79,8 @@ pub(crate) struct PinnedClient {
     cluster: Arc<Cluster>,
     sender: Sender,
     consumer: Consumer,
-    /// `None` if it reads uncommitted records, which the history must not contain.
+    /// The client number under which reads are recorded. It is `None` if the consumer reads
+    /// uncommitted records, which the history must not contain.
     reader: Option<Process>,
     keys: Vec<Key>,
 }
@@ -92,14 +95,16 @@ impl PinnedClient {
         let cluster = world.connect(vec![address.clone()], "torture-minority").await?;
         let options = producer_options(DELIVERY_MS_MAX);
         let sender = Sender::Native(Producer::start(cluster.clone(), options).await?);
-        // A reset shows in the history as a reader that goes back.
+        // An out-of-range offset resets the consumer to the start, which the checks then report as
+        // a reader that went back.
         let options = ConsumerOptions {
             reset: Some(StartAt::Earliest),
             isolation: *isolation,
             patience_ms: u64::from(u32::MAX),
             ..consumer_options()
         };
-        // A separate client, so that the producer's errors do not refresh its metadata.
+        // The consumer gets its own client, so that the producer's errors do not refresh the
+        // consumer's metadata.
         let consumer_cluster = world.connect(vec![address.clone()], "torture-minority").await?;
         let mut consumer = Consumer::new(consumer_cluster, options);
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
@@ -159,7 +164,8 @@ impl PinnedClient {
     }
 }
 
-/// Starts a client on a node that is already isolated, as an application would: until it works.
+/// Starts a client on a node that is already isolated, with retries as an application would, and
+/// requires it to reach the majority.
 pub(crate) async fn join_late(world: &World, address: &Address, goal: &ClientGoal, until: Instant) {
     match retry_until(until, RETRY_BACKOFF, || PinnedClient::connect(world, address, goal)).await {
         Ok(client) => client.reach_majority(world, until).await,
@@ -208,7 +214,7 @@ pub(crate) struct Probe {
     ends: BTreeMap<Key, LogOffset>,
     /// How much of the history [`Self::ends`] reflects.
     entries: usize,
-    /// Keys for which a reset was reported.
+    /// The keys for which a wrong OFFSET_OUT_OF_RANGE has already been reported.
     reset: BTreeSet<Key>,
     /// Fetches that the node served after the majority had moved on.
     pub(crate) served: u64,
@@ -244,7 +250,8 @@ impl Probe {
     /// Runs until it is cancelled.
     pub(crate) async fn run(&mut self, world: &World) {
         loop {
-            // The node closes connections to send clients away, and may be restarting.
+            // Errors are ignored, because the node closes connections to send clients away, and may
+            // be restarting.
             let _ = self.round(world).await;
             sleep(PROBE_EVERY).await;
         }
@@ -265,7 +272,8 @@ impl Probe {
                 self.served += u64::from(data.high_watermark.0 < end);
                 self.record(world, key, position, &data);
             }
-            // A consumer that has followed the majority comes to this node.
+            // This fetch imitates a consumer that has read up to the majority's end and then comes
+            // to this node. It must not be told that its offset is out of range.
             let code = fetch(world, &connection, key, end).await?.error_code;
             if code == ErrorCode::OffsetOutOfRange && self.reset.insert(key) {
                 let what = format!(
@@ -296,7 +304,8 @@ impl Probe {
                 let offset = header.base_offset.0 + i64::from(record.offset_delta);
                 (offset, value_of(record.value.as_deref()))
             });
-            // Skipping transactions is not a gap in the order.
+            // An empty assignment is recorded first, so that the checker does not take skipped
+            // transactional batches for a gap.
             assign(world, self.process, Vec::new());
             note_poll(world, self.process, Kind::Invoke, Seen::new(), None);
             note_poll(world, self.process, Kind::Ok, Seen::of([(key, rows.collect())]), None);

@@ -1,7 +1,8 @@
 //! What clients do to the cluster.
 //!
-//! Each workload is a few kinds of processes over the same keys and one history, so that any of them run
-//! together. A process does one thing at a time; one that crashes goes on under a new number.
+//! Each workload consists of a few kinds of processes, which are simulated clients. They share one
+//! history and the same keys (the history's numbers for partitions), so any workloads can run
+//! together. A process does one thing at a time, and after a crash it continues under a new number.
 //!
 //! | where | what |
 //! |---|---|
@@ -151,7 +152,9 @@ impl World {
         Ok(())
     }
 
-    /// Records who leads, until [`Self::stop`]. Only Purlin's metadata names the real controller.
+    /// Records who leads, until [`Self::stop`]. `with_controller` also records the controller,
+    /// which makes sense only for Purlin, because other brokers' metadata does not name the real
+    /// one.
     pub(super) fn watch_leaders(self: &Arc<Self>, with_controller: bool) -> JoinHandle<Option<()>> {
         spawn::spawn("torture leaders", watch::leaders(self.clone(), with_controller))
     }
@@ -211,7 +214,8 @@ impl World {
     }
 }
 
-/// A caveat for each workload in which nothing succeeded, and which therefore tested nothing.
+/// Returns a warning for each workload in which nothing succeeded, and which therefore tested
+/// nothing.
 pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let has_worked =
         |workload: &&Workload| world.has_succeeded[**workload as usize].load(Ordering::Relaxed);

@@ -1,8 +1,9 @@
 //! The topics of a routine run that have another replication factor or minimum ISR than the
 //! default. Such a combination is called a pair.
 //!
-//! They follow the applications' topics. Even partitions are written with `acks=1`, and odd ones with
-//! `acks=all`.
+//! A routine run is a torture run that performs maintenance instead of injecting faults. These
+//! topics are numbered after its applications' topics. Even partitions are written with `acks=1`,
+//! and odd ones with `acks=all`.
 
 use super::World;
 use crate::history::Key;
@@ -17,7 +18,7 @@ pub(crate) struct ReplicationSettings {
     pub(crate) min_isr_size: usize,
 }
 
-/// Every pair up to three, except that of the applications' topics.
+/// Every pair with up to three replicas, except the pair of the applications' topics.
 const PAIRS: [ReplicationSettings; 5] = [
     ReplicationSettings { factor: 1, min_isr_size: 1 },
     ReplicationSettings { factor: 2, min_isr_size: 1 },
@@ -36,7 +37,7 @@ pub(crate) enum Acks {
     All,
 }
 
-/// One partition of such a topic.
+/// One partition of a pair's topic. `key` is its number in the run's history.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PairPartition {
     pub(crate) key: Key,
@@ -49,12 +50,13 @@ impl World {
         (self.load.topics..).zip(PAIRS).filter(|_| self.load.is_routine)
     }
 
-    /// The name and the pair of each such topic.
+    /// The name and the pair of each topic that tests a pair.
     pub(crate) fn pair_topics(&self) -> Vec<(String, ReplicationSettings)> {
         self.numbered_pairs().map(|(number, pair)| (self.topic(number), pair)).collect()
     }
 
-    /// Whether the topic of this pair keeps a lowered replication factor when nodes join.
+    /// Whether this pair's topic has an explicitly chosen replication factor. Such a factor, once
+    /// lowered, does not grow again when nodes join.
     pub(crate) fn is_chosen(&self, pair: ReplicationSettings) -> bool {
         pair != DEFAULT_FACTOR_PAIR || !self.load.has_default_factor_topic
     }

@@ -4,7 +4,8 @@
 //! - OUT_OF_ORDER_SEQUENCE_NUMBER behind a failed batch bumps the epoch, and the unacknowledged
 //!   batches are numbered from 0 again. For the oldest batch it is fatal.
 //!
-//! A burst is one operation, so the usual checks find its duplicated, lost and reordered records.
+//! A burst is the set of batches that are in flight together. The torture run's history records it
+//! as one operation, so the usual checks find its duplicated, lost and reordered records.
 
 use super::World;
 use super::idempotent::{DEDUPLICATION_WINDOW, DELIVERY_MAX, new_producer, outcome, request};
@@ -22,6 +23,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
+/// The number of producers that run at once.
 pub(super) const PROCESSES: usize = 8;
 
 /// The longest pause between two batches in flight, in which leadership can change.
@@ -117,7 +119,7 @@ impl Producer<'_> {
                 return Ok(());
             }
             let (topic, _) = self.world.topic_partition(self.key);
-            // After a failure, the next attempt uses the old metadata.
+            // An error is ignored. The next attempt then uses the old metadata.
             let _ = self.cluster.refresh(Some(&[topic.as_str()])).await;
             sleep(RETRY_BACKOFF).await;
         }

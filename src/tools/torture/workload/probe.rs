@@ -9,15 +9,17 @@ use std::time::{Duration, Instant};
 /// Pause between two writes to a partition.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
-/// Writes once to each key, and returns those that acknowledged nothing within `limit`.
+/// Writes one record to each partition in `keys`, and returns those that acknowledged nothing
+/// within `limit`.
 pub(crate) async fn unwritable(world: &World, keys: &[Key], limit: Duration) -> Vec<Key> {
     let until = Instant::now() + limit;
     let written = futures::future::join_all(keys.iter().map(|key| write_one(world, *key, until)));
     keys.iter().zip(written.await).filter(|(_, written)| !written).map(|(key, _)| *key).collect()
 }
 
-/// Writes for `hold`, and then until each partition has acknowledged a write or stalled for
-/// `stall`. Writes to every partition continue until all are done, so that none seems to stall.
+/// Writes to every partition for the duration `hold`, and then until each has acknowledged a write
+/// or stalled for `stall`. Partitions that finish early are still written to while the others catch
+/// up, so that the checker does not see a false stall.
 pub(crate) async fn probe(world: &World, hold: Duration, stall: Duration) {
     let until = Instant::now() + hold;
     let keys = world.keys();

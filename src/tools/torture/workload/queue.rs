@@ -1,5 +1,6 @@
-//! Processes that send records in bursts and read partitions of their choice (Jepsen's `send`, `poll`,
-//! `assign`, `crash`).
+//! The torture workload `queue`. Its processes (simulated clients) send records in bursts and read
+//! partitions of their choice, like Jepsen's `send`, `poll`, `assign` and `crash`. A key is the
+//! number of a partition in the run's history.
 
 use super::driver::{ClientError, InFlight, Reader, Seen, Sender};
 use super::options::RETRY_BACKOFF;
@@ -152,7 +153,7 @@ impl Client {
         let has_failed = error.is_some();
         self.world.recorder.end(self.process, Action::Steps(vec![Step::Poll(seen)]), error);
         if has_failed {
-            // The reader may have lost its position.
+            // The reader gets a new assignment, because the error may have lost its position.
             self.assign().await;
         }
     }
@@ -218,6 +219,7 @@ pub(super) fn append_records(world: &World, batch: Batch, seen: &mut Seen) -> Re
     Ok(rows.len() - before)
 }
 
+/// Parses a record's value as the number that its writer sent.
 pub(super) fn value_of(bytes: Option<&[u8]>) -> Value {
     let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());
     // No client sends 0, so bytes that are not a number show as a phantom read.

@@ -29,7 +29,8 @@ pub(crate) struct Tiering {
     upload_interval_ms: u64,
     sweep_interval_ms: u64,
     grace_ms: u64,
-    /// Whether `state` tiers its unlimited topic only when that has records.
+    /// Whether the workload `state` enables tiering on its topic with unlimited retention only
+    /// after that topic has records.
     pub(super) is_enabled_late: bool,
 }
 
@@ -82,6 +83,7 @@ impl<'a> Leader<'a> {
         Ok(Self { connection: cluster.broker(node).await?, topic, index, node, epoch })
     }
 
+    /// Asks ListOffsets for this timestamp, which may be one of the special values.
     pub(super) async fn offset(&self, timestamp: i64) -> Result<i64, Error> {
         self.look_up(timestamp, Isolation::ReadUncommitted).await
     }
@@ -113,7 +115,8 @@ impl World {
         [tiering.configs(), [("segment.bytes", "65536"), ("segment.ms", "3000")]].concat()
     }
 
-    /// Requires that the topics of the keys are uploaded to their ends.
+    /// Waits until the run's main topics are uploaded to their ends, and records a failure if one
+    /// is not in time.
     pub(crate) async fn expect_uploads(&self) {
         for topic in self.topics().iter().filter(|_| self.load.tiering.is_some()) {
             self.expect_uploaded(topic, self.load.partitions.cast_signed()).await;
@@ -140,6 +143,7 @@ impl World {
         self.recorder.fault(REACHED, "uploads caught up", true);
     }
 
+    /// The offsets below the last stable offset that are not uploaded yet.
     async fn pending(&self, topic: &str, index: i32) -> Result<Range<i64>, Error> {
         let cluster = self.cluster("torture-tier").await?;
         let leader = Leader::of(&cluster, topic, index).await?;

@@ -1,5 +1,8 @@
 //! Creates and deletes topics, and asks every node whether they exist. On each node a topic must
 //! appear once and disappear once.
+//!
+//! The torture run's history models each topic as a register: a named variable to which a creation
+//! or a deletion writes, and which each query of a node reads.
 
 use super::World;
 use super::final_phase::PROPAGATION_MAX;
@@ -123,7 +126,9 @@ pub(super) async fn read(world: Arc<World>) {
 async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> Result<bool, Error> {
     let request = requests::metadata(Some(&[&name(world, number)]), false);
     let response = cluster.broker(node).await?.call(&request).await?;
-    // A node without a quorum has to list the topics of its last metadata, and marks them.
+    // A node without a quorum lists topics from its last metadata, which may be stale, so its
+    // response counts as an error. It marks such a topic by giving it no partitions, or by listing
+    // a leader as offline.
     let is_read_only = response.topics.iter().any(|topic| {
         (topic.error_code == ErrorCode::LeaderNotAvailable && topic.partitions.is_empty())
             || topic

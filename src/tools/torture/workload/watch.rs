@@ -1,5 +1,6 @@
-//! Polls high watermarks and committed offsets, which must not regress, and leaders, which the
-//! report draws.
+//! Background clients of a torture run. They poll high watermarks and committed offsets, which must
+//! not regress, and partition leaders, which the report draws. A key is the number of a partition
+//! in the run's history.
 
 use super::World;
 use super::options::RETRY_BACKOFF;
@@ -20,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the leaders are polled.
 const LEADERS_EVERY: Duration = Duration::from_millis(250);
 
-/// Notes each change of the controller, or of a leader of the main topics.
+/// Records each change of a leader of the main topics, and of the controller if `with_controller`
+/// is set.
 pub(super) async fn leaders(world: Arc<World>, with_controller: bool) {
     let mut client = None;
     let mut newest = BTreeMap::new();
@@ -55,7 +57,8 @@ async fn query_leaders(
     let snapshot = client.insert(cluster).snapshot();
     for key in world.keys() {
         let (topic, index) = world.topic_partition(key);
-        // A node that is cut off reports leaders that have been replaced.
+        // A leader with an older epoch is ignored, because a node that is cut off reports leaders
+        // that have been replaced.
         if let Some(partition) =
             snapshot.topics.get(&topic).and_then(|topic| topic.partition(index))
             && newest.get(&key).is_none_or(|(epoch, _)| *epoch <= partition.leader_epoch)

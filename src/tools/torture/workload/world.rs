@@ -1,5 +1,9 @@
 //! What all processes of a run share: the selected workloads, the names of the topics, the keys
 //! and the way to connect.
+//!
+//! A process is a simulated client of the torture run. A key is the number of a partition in the
+//! run's history. The main topics are the numbered ones that most workloads share. A routine run
+//! performs maintenance instead of injecting faults.
 
 use super::http::Http;
 use super::options::{CLIENT_TIMEOUT_MS, cluster_options};
@@ -91,9 +95,11 @@ pub(crate) struct World {
     values: Vec<AtomicU64>,
     /// Pauses the writer of the workload `metadata` while every node is checked.
     pub(super) write_gate: WriteGate,
-    /// The progress of the workload `metadata` in creating topics, and below in deleting them.
+    /// The number of the last topic that the workload `metadata` has tried to create.
     pub(super) topics_created: AtomicU64,
+    /// The number of the last topic that the workload `metadata` has begun to delete.
     pub(super) topics_deleted: AtomicU64,
+    /// The next unused process number.
     processes: AtomicU32,
     /// Whether any operation of each workload has succeeded.
     pub(super) has_succeeded: [AtomicBool; Workload::ALL.len()],
@@ -183,8 +189,9 @@ impl World {
         self.load.replicas.is_some_and(|replicas| replicas >= 3)
     }
 
-    /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
-    /// acknowledged depends on the node that fails first, as long as it returns with its disk.
+    /// The minimum ISR of the main topic with this number. Odd topics usually get 1, Kafka's
+    /// default, which exercises more failure cases. That is safe as long as the last in-sync
+    /// replica returns with its disk intact, so all get 2 if a fault corrupts that replica.
     pub(super) fn min_isr(&self, topic: u32) -> usize {
         if self.tolerates_replica_loss()
             && (topic.is_multiple_of(2) || self.load.corrupts_last_replica)
@@ -227,7 +234,8 @@ impl World {
         let Ok(admin) = self.admin("torture").await else { return };
         let Ok(topics) = admin.all_topics().await else { return };
         for name in topics.topics.keys().filter(|name| name.starts_with(&self.name)) {
-            // They are left behind where nobody may delete topics.
+            // An error is ignored, so the topics stay behind on a cluster that forbids deleting
+            // them.
             let _ = admin.delete_topic(name).await;
         }
         let _ = admin.delete_group(&self.group()).await;

@@ -1,4 +1,5 @@
-//! Pauses the writer of the workload `metadata` while every node is checked.
+//! Pauses the writer of the torture workload `metadata`, which keeps changing a topic setting,
+//! while every node is checked for the last value.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

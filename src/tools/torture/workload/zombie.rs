@@ -20,7 +20,7 @@ const SILENCE: Duration = Duration::from_secs(8);
 /// How often it checks whether the run is over.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// Waits, and commits the member's last positions, under its old name and epoch.
+/// Waits, and commits the member's last positions under its old member id and epoch.
 pub(super) async fn commit(world: &World, process: Process, membership_state: Membership) {
     let wake_at = Instant::now() + SILENCE;
     while Instant::now() < wake_at {

@@ -35,7 +35,7 @@ fn config(world: &World) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", addresses.join(","));
     config.set("client.id", "torture-librdkafka");
-    // It would wait for up to 10 s before it tries a node again.
+    // By default librdkafka would wait for up to 10 s before it tries a node again.
     config.set("reconnect.backoff.max.ms", "500");
     config.set("socket.timeout.ms", CLIENT_TIMEOUT_MS.to_string());
     for (key, value) in world.security().properties() {

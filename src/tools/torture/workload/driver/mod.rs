@@ -1,5 +1,7 @@
 //! The Kafka client of the workload `queue`: Purlin's own, or librdkafka (feature `librdkafka`), so
 //! that the same bug in Purlin's client and broker cannot hide itself.
+//!
+//! A key is the number by which the torture run's history identifies a partition.
 
 #[cfg(feature = "librdkafka")]
 mod librdkafka;

@@ -49,6 +49,7 @@ impl From<purlin_client_core::Error> for Failure {
 pub(crate) struct Client {
     urls: Vec<String>,
     proxy: Option<String>,
+    /// Counts requests, to pick the index into `urls` that each one tries first.
     turn: AtomicUsize,
     login: Option<(String, String)>,
     connections: Mutex<reqwest::Client>,
@@ -64,7 +65,8 @@ impl Client {
         Self { urls, proxy, turn: AtomicUsize::new(0), login, connections }
     }
 
-    /// Adopts the CAs of a rotation.
+    /// Replaces the connection pool with one that trusts the CAs in `security`, after a CA
+    /// rotation.
     pub(crate) fn trust(&self, security: &Security) {
         *self.connections.lock() = pool(security);
     }

@@ -1,4 +1,6 @@
-//! A consumer of Confluent's v2 API that commits automatically. It also times the writes to its topic.
+//! A torture client that consumes through the v2 API of Confluent's REST Proxy, with automatic
+//! commits. An instance is that API's server-side consumer. This client also makes the writes to
+//! its topic, so that it controls when records arrive.
 //!
 //! A node counts a response as delivered once it has written it, which a proxy or a socket's buffer
 //! allows without the client. So the consumer does only what must be safe:
@@ -38,11 +40,12 @@ const ARRIVAL_MAX: Duration = Duration::from_millis(1_500);
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Consumer {
+    /// The topic that is consumed, with the state that its clients share.
     run: Arc<GrowingTopic>,
     admin: Option<Admin>,
     rng: Seeded,
     steps: u64,
-    /// The number of its group.
+    /// The number in the current group's name. It rises with each change of group.
     group: u32,
     /// The path of the instance.
     instance: Option<String>,
@@ -83,7 +86,8 @@ impl Consumer {
                 break;
             }
         }
-        // The last response is committed by the next poll. A failure only leaves that unchecked.
+        // One more poll makes the node commit the last response. An error is ignored, because it
+        // only leaves that commit unchecked.
         if self.instance.is_some() && !self.may_have_lost_response {
             let polled = self.poll(1).await;
             let _ = self.handle_poll(polled);
@@ -154,7 +158,9 @@ impl Consumer {
         result.map(drop).map_err(|failure| self.forget_if_gone(failure))
     }
 
-    /// An instance ends when its coordinator moves. Its successor continues at the group's commit.
+    /// Forgets the instance if the failure says that it no longer exists, as happens when its
+    /// coordinator moves. The next step creates another, which continues at the group's committed
+    /// offsets.
     fn forget_if_gone(&mut self, failure: Failure) -> Failure {
         match failure {
             Failure::Refused(404, text) if text.contains("40403") => {
@@ -209,6 +215,8 @@ impl Consumer {
         Ok(())
     }
 
+    /// Abandons the instance, and continues in a new group that gets the old group's committed
+    /// offsets.
     async fn change_group(&mut self) -> Result<(), Failure> {
         self.record_commits().await?;
         let topic = &self.run.topic;
@@ -251,7 +259,8 @@ impl Consumer {
         if !self.run.has_nothing_pending(&self.received) || !is_behind(&self.committed) {
             return Ok(());
         }
-        // The poll commits the previous response, which shows that it has arrived.
+        // A poll commits the previous response, so waiting for that commit shows when the poll has
+        // reached its instance.
         let arrival = async {
             let group = self.group_name(self.group);
             let deadline = Instant::now() + ARRIVAL_MAX;
@@ -273,6 +282,7 @@ impl Consumer {
         }
     }
 
+    /// Sends a newer poll to the same instance, which must end the abandoned one.
     async fn poll_after_abandoned(&mut self) -> Result<(), Failure> {
         self.run.reached("v2 poll abandoned");
         let mut rng = Seeded::new(self.rng.below(u64::MAX));
@@ -280,7 +290,9 @@ impl Consumer {
             let mut newer = std::pin::pin!(self.poll(1));
             match timeout(ARRIVAL_MAX, &mut newer).await {
                 Ok(polled) => polled,
-                // Without faults the newer poll has arrived, and waits behind the abandoned one.
+                // Without faults, the newer poll has arrived by now and is stuck behind the
+                // abandoned one. Records are then written, to show whether the abandoned poll takes
+                // them.
                 Err(_) if !self.has_seen_faults() => {
                     tokio::join!(newer, self.run.write(&mut rng)).0
                 }

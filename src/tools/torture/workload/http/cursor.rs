@@ -1,5 +1,5 @@
-//! A read position in a topic, which is sent to another node with each request. Some of its
-//! requests are abandoned.
+//! The read position of a torture client that reads a topic over HTTP. Each request carries the
+//! position to another node, and some requests are abandoned on purpose.
 
 use super::client::{abandon_some, parse};
 use super::{Client, Failure};
@@ -16,7 +16,9 @@ const SLOW_RESPONSE_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Mode {
+    /// Each request returns one page of records as JSON.
     Pages,
+    /// Each request opens a stream of server-sent events.
     Events,
 }
 
@@ -24,6 +26,8 @@ pub(super) enum Mode {
 pub(super) struct Cursor {
     path: String,
     mode: Mode,
+    /// The server's token for the position after the last record, or `None` before the first
+    /// response.
     after: Option<String>,
     /// The records that the cursor has passed, and that `read` has yet to return.
     records: Vec<Value>,
@@ -41,7 +45,8 @@ impl Cursor {
         self.bytes_per_second = bytes_per_second;
     }
 
-    /// Makes one request. The records before a failure count, since the cursor has passed them.
+    /// Makes one request. Records that arrived before a failure are returned with it, since the
+    /// cursor has moved past them.
     pub(super) async fn read(
         &mut self,
         client: &Client,
@@ -94,6 +99,7 @@ impl Cursor {
         Ok(())
     }
 
+    /// Extends the request's timeout if responses are read slowly.
     fn allow_time(&self, request: RequestBuilder) -> RequestBuilder {
         if self.bytes_per_second.is_some() { request.timeout(SLOW_RESPONSE_MAX) } else { request }
     }

@@ -1,6 +1,7 @@
 //! A topic that gains partitions throughout the run, with a writer and slow readers.
 //!
-//! It lies outside the keys of the history, whose number is fixed. `check::http` checks its events.
+//! The history's usual checks cover a fixed set of partitions, so this topic records events of its
+//! own, which `check::http` checks. A `Row` is one record's partition, offset and value.
 
 use super::client::abandon_some;
 use super::cursor::{Cursor, Mode};
@@ -61,6 +62,7 @@ impl GrowingTopic {
         self.world.recorder.background_event(HTTP, event);
     }
 
+    /// Records that the run reached a rare state, for the report's coverage counts.
     pub(super) fn reached(&self, state: &str) {
         self.world.recorder.fault(REACHED, state, true);
     }
@@ -70,7 +72,7 @@ impl GrowingTopic {
         self.ends.lock().iter().all(|(partition, end)| next.get(partition) >= Some(end))
     }
 
-    /// Whether such a reader gets no record before the next write.
+    /// Whether a reader at these offsets can get no further record before the next write.
     pub(super) fn has_nothing_pending(&self, next: &Offsets) -> bool {
         self.is_read(next) && !self.has_unknown_write.load(Ordering::Relaxed)
     }
@@ -85,7 +87,8 @@ impl GrowingTopic {
                 }
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            // After a failure, the next step adds this partition too.
+            // An error is ignored, because the next step asks for a higher count, which includes
+            // this partition.
             if let Ok(admin) = self.world.admin("torture-growth").await
                 && admin.add_partitions(&self.topic, count).await.is_ok()
             {
@@ -208,6 +211,7 @@ pub(super) fn rows(
     records.iter().map(|record| parse(record).ok_or_else(|| refused(record))).collect()
 }
 
+/// The positions that a write's response gives to the `count` values from `first` on.
 fn written(reply: &Value, first: u64, count: u64) -> Result<Vec<Row>, Failure> {
     let rows = (0..count).map(|index| row(&reply["offsets"][index as usize], first + index));
     rows.collect::<Option<_>>().ok_or_else(|| Failure::Refused(200, reply.to_string()))

@@ -1,5 +1,6 @@
-//! Writers and readers on the HTTP port. They share the keys and the checks of `queue`, except for
-//! those of `growing` and `consumer`.
+//! The torture run's writers and readers on the HTTP port. They use the same partitions and checks
+//! as the workload `queue`. The clients in `growing` and `consumer` are the exception, with a topic
+//! and checks of their own.
 
 mod client;
 mod consumer;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// Shorter waits are left out of the history.
+/// `record_wait` leaves waits up to this length out of the history.
 const RECORDED_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// How long a reader may make no progress after the last fault.
@@ -66,7 +67,8 @@ pub(super) async fn back_off_after(world: &World, role: &str, failure: &Failure)
     tokio::time::sleep(RETRY_BACKOFF).await;
 }
 
-/// Tells the checker of a routine run how long a process has made no progress.
+/// Records how long a client has made no progress. This applies only to a routine run, which
+/// performs maintenance instead of injecting faults.
 pub(super) fn record_wait(world: &World, role: &str, since: Instant) {
     let waited = since.elapsed();
     if world.load.is_routine && waited > RECORDED_WAIT_MIN {

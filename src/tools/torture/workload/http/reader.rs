@@ -1,4 +1,5 @@
-//! Reads a topic from its start with one cursor, which moves from node to node.
+//! A torture client that reads a topic from its start over HTTP, and sends each request to another
+//! node. A key is the number of a partition in the run's history.
 
 use super::cursor::{Cursor, Mode};
 use super::{Failure, Http, STALL_MAX, back_off_after, record_wait};
@@ -23,6 +24,7 @@ pub(super) struct Reader {
     /// The records that were read, but are not yet in the history.
     seen: Seen,
     last_offsets: BTreeMap<Key, LogOffset>,
+    /// When the reader last received a record.
     advanced: Instant,
 }
 
@@ -65,6 +67,7 @@ impl Reader {
         }
     }
 
+    /// Whether the reader has reached the last acknowledged HTTP write of each partition.
     fn has_caught_up(&self) -> bool {
         let written = self.http.written.lock();
         self.keys.iter().all(|key| self.last_offsets.get(key) >= written.get(key))

@@ -10,7 +10,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Http {
     pub(in crate::workload) client: Client,
-    /// The highest acknowledged offset of each key, which every reader must reach.
+    /// The highest offset acknowledged to an HTTP writer in each partition, which every reader must
+    /// reach.
     pub(super) written: Mutex<BTreeMap<Key, LogOffset>>,
 }
 

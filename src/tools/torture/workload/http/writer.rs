@@ -46,6 +46,7 @@ impl Post {
         offsets.collect::<Option<_>>().ok_or_else(|| Failure::Refused(200, reply.to_string()))
     }
 
+    /// Sends the request, and retries it after a failure while `may_repeat` allows that.
     async fn deliver(
         &self,
         world: &World,
@@ -68,7 +69,7 @@ impl Post {
         self.has_key && self.begun.elapsed() < RETRY_MAX
     }
 
-    /// Sends it again, as after a lost response, and expects the same offsets.
+    /// Sends an acknowledged request again, as after a lost response, and expects the same offsets.
     async fn repeat(&self, world: &World, http: &Http, offsets: &[LogOffset]) {
         let failure = match self.send(world, http).await {
             Ok(again) if again == offsets => return,
@@ -78,6 +79,7 @@ impl Post {
         back_off_after(world, ROLE, &failure).await;
     }
 
+    /// The history entry for these records, with the offsets that are known.
     fn action(&self, offsets: &[LogOffset]) -> Action {
         let step =
             |(at, &(key, value))| Step::Send { key, value, offset: offsets.get(at).copied() };

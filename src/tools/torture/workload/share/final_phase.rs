@@ -1,4 +1,6 @@
-//! After the faults: drains each queue, and reads its records and its dead letters.
+//! The last phase of the torture workload `share`, after all faults. Members consume each queue (a
+//! topic with its share group) until no lag is left. Its records and its dead letters are then read
+//! for the checker.
 
 use super::{PARTITIONS, QueueWorkload, number};
 use crate::check::UNREADABLE;
@@ -55,6 +57,8 @@ impl QueueWorkload {
         }
     }
 
+    /// Resends the remaining dead letters, and then records the contents of the queue's topic and
+    /// of its dead-letter topic. `ends` has the group's start offsets after the drain.
     async fn read_back(&self, ends: Vec<i64>, timeout: Duration) -> Result<(), String> {
         let until = Instant::now() + timeout;
         let redriven = retry_until(until, RETRY_BACKOFF, || self.redrive()).await;
@@ -74,7 +78,8 @@ impl QueueWorkload {
                 self.record_reached("delivery limit reached");
             }
         }
-        // Markers and aborted records leave far fewer holes.
+        // If over half of the offsets have no record, compaction must have run, because markers and
+        // aborted records leave far fewer holes.
         if self.queue.is_compacted && records.len() as i64 * 2 < ends.iter().sum() {
             self.record_reached("queue compacted");
         }

@@ -1,5 +1,6 @@
-//! Workers on the HTTP port. They acknowledge at any node, repeat acknowledgements, stall and
-//! disconnect.
+//! Workers of the torture workload `share` that consume a share group over HTTP. They acknowledge
+//! at any node, repeat acknowledgements, stall and disconnect. A job is a record of the queue, and
+//! its receipt is the token that the node returns with it and that an acknowledgement must present.
 
 use super::QueueWorkload;
 use crate::check::share::events::{Ack, Event, Job, RecordPosition, Session};
@@ -20,7 +21,8 @@ struct Worker {
     run: QueueWorkload,
     http: Arc<Http>,
     rng: Seeded,
-    /// Each response is a session of its own, as it has its own receipts.
+    /// The id under which the history groups acquisitions and acknowledgements. Each response gets
+    /// a new one, as it has its own receipts.
     session: Session,
 }
 
@@ -29,7 +31,7 @@ struct Received {
     job: Job,
     deliveries: i16,
     receipt: String,
-    /// Whether the job is the original record, and not a redriven copy.
+    /// Whether the job is the original record, and not a copy resent from the dead-letter topic.
     is_original: bool,
 }
 
@@ -118,7 +120,8 @@ impl Worker {
         }
     }
 
-    /// Tries until there is a definite result, or the run is over.
+    /// Sends the acknowledgements, with retries until there is a definite result or the run is
+    /// over.
     async fn acknowledge(&self, acks: &[(&Received, Ack)]) {
         let run = &self.run;
         let session = self.session;

@@ -1,4 +1,5 @@
-//! Members that accept, release, reject, renew, forget, stall and crash.
+//! The share group members of the torture workload `share`. They accept, release, reject and renew
+//! records (called jobs), and sometimes omit an acknowledgement, stall or crash.
 
 use super::QueueWorkload;
 use crate::check::share::events::{Ack, Event, RecordPosition, Session};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(250);
 
-/// One process of a member.
+/// One member, from its join until it closes or crashes.
 struct Member<'a> {
     run: &'a QueueWorkload,
     process: u32,
@@ -32,7 +33,8 @@ impl QueueWorkload {
             let Some(mut member) = self.join(false).await else { continue };
             while !self.world.is_over() && member.step().await {}
             if member.rng.chance(30) || self.world.is_over() {
-                // Closing sends no acknowledgement that the history lacks.
+                // Closing needs no history entry, because it sends no acknowledgement that is not
+                // recorded already.
                 drop(member.consumer.close().await);
             } else {
                 self.record_reached("member crashed");
@@ -63,7 +65,7 @@ impl QueueWorkload {
 }
 
 impl Member<'_> {
-    /// True in `per_thousand` of a thousand calls, unless the member is calm.
+    /// Returns true in `per_thousand` of a thousand calls, and never for a well-behaved member.
     fn misbehaves(&mut self, per_thousand: u64) -> bool {
         !self.is_well_behaved && self.rng.below(1_000) < per_thousand
     }
@@ -102,7 +104,8 @@ impl Member<'_> {
             self.commit(records.iter().map(|record| (record, Ack::Renew)).collect()).await;
             tokio::time::sleep(lock / 4).await;
         } else if !self.is_well_behaved {
-            // A longer job gives the checker time to see a second owner.
+            // The member sometimes holds its records for longer, so that a wrong delivery to a
+            // second member would overlap and be detected.
             let ms_max = if self.rng.chance(8) { 500 } else { 40 };
             tokio::time::sleep(Duration::from_millis(self.rng.below(ms_max))).await;
         }
@@ -110,7 +113,7 @@ impl Member<'_> {
             records.iter().filter_map(|record| Some((record, self.decide(record)?))).collect();
         if self.misbehaves(4) {
             let limit = Duration::from_millis(self.rng.below(5));
-            // It crashes while it commits.
+            // The member crashes while it commits.
             let _ = tokio::time::timeout(limit, self.commit(acks)).await;
             return false;
         }

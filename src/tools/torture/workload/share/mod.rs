@@ -1,6 +1,7 @@
 //! The workload `share`: share groups work off queues, with delays, retries, dead letters and redrives.
 //!
-//! Each queue has its own topic, group and dead-letter topic, and features that the seed draws.
+//! Each queue has its own topic, group and dead-letter topic, and features that the seed draws. A
+//! job is a record of a queue. A redrive resends dead letters to their queue.
 
 mod final_phase;
 mod http;
@@ -164,6 +165,7 @@ impl QueueWorkload {
         }
     }
 
+    /// Whether the group's start offset in partition 0 is below the leader's local log start.
     async fn starts_remotely(&self) -> Option<bool> {
         let cluster = self.cluster().await.ok()?;
         let name = self.name();
@@ -219,6 +221,7 @@ impl QueueWorkload {
         self.world.new_rng(self.world.new_process())
     }
 
+    /// Microseconds from the start of the workload to `instant`.
     fn time(&self, instant: Instant) -> u64 {
         instant.duration_since(self.share.begun).as_micros() as u64
     }
@@ -231,6 +234,7 @@ impl QueueWorkload {
         self.world.recorder.event(SHARE, event);
     }
 
+    /// Records that the run reached a rare state, for the report's coverage counts.
     fn record_reached(&self, state: &str) {
         self.world.recorder.fault(REACHED, state, true);
     }
@@ -242,8 +246,9 @@ impl QueueWorkload {
     }
 }
 
-/// The fixed failure of a job, if it has one, which lasts until the job is redriven. Dead letters
-/// are frequent, so that crashes coincide with them.
+/// The acknowledgement with which every worker fails this job, if its id selects it for that. A
+/// redriven copy (`is_original` is false) is never selected. Many jobs fail, so that crashes often
+/// coincide with the writing of dead letters.
 fn fixed_failure((_, id, _): Job, is_original: bool) -> Option<Ack> {
     match id % 50 {
         0 if is_original => Some(Ack::Release),

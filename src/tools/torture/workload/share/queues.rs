@@ -1,4 +1,5 @@
-//! The queues of a run, whose features the seed draws, and the counters that their clients share.
+//! The queues of the torture workload `share`, each a topic with a share group and features that
+//! the seed draws, and the counters that their clients share.
 
 use crate::check::share::events::Queue;
 use purlin_base::env::rng::Seeded;
@@ -13,9 +14,12 @@ pub(super) const QUEUES: u8 = 3;
 pub(crate) struct Share {
     pub(super) queues: Vec<Queue>,
     pub(super) begun: Instant,
+    /// The id of the next record that is written.
     pub(super) ids: AtomicU64,
+    /// Whether the broker has confirmed a member's acceptance of any record.
     pub(super) has_accepted: AtomicBool,
-    /// Whether the cluster supports delayed jobs and redrives, which older releases lack.
+    /// Whether the cluster supports delayed delivery and the resending of dead letters, which older
+    /// releases lack.
     pub(super) has_waiting_jobs: AtomicBool,
 }
 

@@ -1,4 +1,5 @@
-//! An operator who redrives dead letters, and is often interrupted.
+//! A client of the torture workload `share` that acts as an operator. It redrives dead letters,
+//! which means resending them to their queue, and is often interrupted on purpose.
 
 use super::QueueWorkload;
 use purlin_client_core::redrive::{DeadLetters, Options, Stopped};
@@ -6,9 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
+/// The time limit of a redrive that is not meant to be interrupted.
 const RUN_MS_MAX: u64 = 10_000;
 
 impl QueueWorkload {
+    /// Redrives until the run is over. Most attempts are cancelled at a random time within the
+    /// duration of the last complete one.
     pub(super) async fn keep_redriving(self) {
         let mut rng = self.new_rng();
         let mut usual_ms = 0;
@@ -23,6 +27,7 @@ impl QueueWorkload {
         }
     }
 
+    /// Redrives the queue's dead letters once, if the cluster supports that.
     pub(super) async fn redrive(&self) -> Result<(), Stopped> {
         if self.share.has_waiting_jobs.load(Ordering::Relaxed)
             && let Some(letters) = DeadLetters::open(

@@ -1,4 +1,5 @@
-//! Clients that add jobs to a queue, alone and in transactions.
+//! The writers of the torture workload `share`. They add records (jobs) to a topic that a share
+//! group consumes (a queue), with and without transactions.
 
 use super::queues::QUEUES;
 use super::{PARTITIONS, QueueWorkload};
@@ -24,9 +25,11 @@ const BURST_MAX: u64 = 12;
 /// Writers wait above this lag, so that a slow machine still drains the queue in the end.
 const LAG_MAX: i64 = 600;
 
+/// How often a writer checks the group's lag.
 const LAG_EVERY: Duration = Duration::from_secs(2);
 
-/// Keys that are in use at one time. They shift, so that compaction spares many records.
+/// How many record keys are in use at one time. The range moves upwards, so that many records are
+/// the last of their key and survive compaction.
 const KEYS: u64 = 24;
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +38,7 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 type IdAndKey = (u64, Option<u64>);
 
 impl QueueWorkload {
+    /// Creates a random job, which is sometimes delayed.
     fn draw(&self, rng: &mut Seeded) -> (IdAndKey, ProducerRecord) {
         let id = self.share.ids.fetch_add(1, Ordering::Relaxed);
         let has_key = self.queue.is_compacted || rng.chance(90);
@@ -45,7 +49,8 @@ impl QueueWorkload {
             key: key.into(),
             value: Some(ms.to_string().into()),
         };
-        // A redriven record keeps this header, but not its timestamp.
+        // A record that is resent from the dead-letter topic keeps this header but gets a new
+        // timestamp, so readers can tell it from the original.
         let mut headers = vec![header("written", time_ms)];
         if self.has_delays() && rng.chance(15) {
             let delay_ms = rng.below(3_000);
@@ -74,8 +79,8 @@ impl QueueWorkload {
         (jobs, are_all_stored)
     }
 
-    /// Waits for `turns` intervals between bursts, and while the group is far behind. Returns false
-    /// once the run is over.
+    /// Waits for `turns` intervals between bursts, and while the group is far behind. `checked` is
+    /// when the lag was last found acceptable. Returns false once the run is over.
     async fn pace(&self, turns: u64, admin: &Admin, checked: &mut Instant) -> bool {
         // All queues together get a quarter of `--rate`.
         let turn_ms = 1_000 * (BURST_MAX / 2) * u64::from(QUEUES) * 4 / self.world.load.rate.max(1);
@@ -120,7 +125,7 @@ impl QueueWorkload {
         let mut checked = Instant::now();
         let name = format!("share-{}", self.queue.number);
         loop {
-            // This also ends the transaction that the last producer left open.
+            // Initializing the producer also ends the transaction that the last producer left open.
             let producer =
                 txn::init(&self.world, &name, TransactionVersion::V2, TRANSACTION_TIMEOUT).await;
             if !self.back_off().await {

@@ -1,4 +1,7 @@
 //! Takes backups under load, restores each snapshot into a new node, and reads it there.
+//!
+//! This belongs to the torture workload `state`. What is read goes into the run's history, where
+//! the reference model checks it.
 
 use super::context::Context;
 use super::expiry::{self, ExpiryCheck};
@@ -19,12 +22,13 @@ use std::time::Duration;
 /// A `--max-rate` that is slow enough for compaction to overtake a backup of these topics.
 const SLOW_RATE: &str = "16384";
 
-/// Groups that are read from each restored snapshot.
+/// The most consumer groups whose offsets are read from each restored snapshot.
 const GROUPS_MAX: usize = 4;
 
 /// The part of a snapshot's manifest that says what it claims to hold.
 #[derive(Deserialize)]
 pub(super) struct Manifest {
+    /// Whether the snapshot claims to hold each transaction wholly or not at all.
     pub(super) atomic: bool,
     pub(super) topics: Vec<SavedTopic>,
 }
@@ -82,8 +86,8 @@ impl Backups {
         }
     }
 
-    /// Takes a backup, restores it and reads it. The error has the output of a backup that did not
-    /// finish.
+    /// Takes a backup, restores it and reads it. The backup command is killed after `limit`. The
+    /// error has the output of a backup that did not finish.
     async fn back_up(&self, flags: &[&str], limit: Option<Duration>) -> Result<(), String> {
         let tools = &self.context.state.tools;
         let folder = tools.backup_folder().to_string_lossy().into_owned();
@@ -135,6 +139,8 @@ impl Backups {
         Ok(())
     }
 
+    /// Reads the topics and groups of restored snapshot `number`, and checks its retention. `taken`
+    /// is when the backup ran, and `pause` the time between the backup and the restore.
     async fn read_restored(
         &self,
         cluster: Arc<Cluster>,
@@ -147,7 +153,8 @@ impl Backups {
         let manifest: Manifest = serde_json::from_str(text.split_once('\n').unwrap_or_default().1)?;
         let observer = format!("snapshot {number}");
         self.read_restored_topics(&cluster, &manifest, &observer, taken).await?;
-        // A backup does not wait for the offsets of a transaction that is committing.
+        // Only groups that commit outside transactions are checked, because a backup does not wait
+        // for the offsets of a transaction that is committing.
         let groups: Vec<_> =
             self.context.known().groups.iter().rev().take(GROUPS_MAX).cloned().collect();
         let admin = Admin::new(Arc::clone(&cluster));
@@ -157,6 +164,8 @@ impl Backups {
         self.expiry.watch_expiry(&cluster, &observer, pause).await
     }
 
+    /// Reads each restored partition, and records it under the name `observer` as a read during
+    /// `taken`.
     pub(super) async fn read_restored_topics(
         &self,
         cluster: &Arc<Cluster>,
@@ -191,7 +200,9 @@ impl Backups {
                     let saved = partition.end;
                     return Err(format!("{name}-{index} ends at {end}, before {saved}").into());
                 }
-                // The source may have committed these transactions later.
+                // The restore aborts transactions that were open at the snapshot's end, but the
+                // source may have committed them later. So the reading ends where the first of them
+                // begins.
                 let aborted = scan.aborts.range(partition.end..).map(|(_, first)| *first).min();
                 if aborted.is_some() {
                     self.context.record_reached("restore aborted a transaction");

@@ -28,11 +28,13 @@ pub(crate) struct CommandRunner {
     pub(crate) folder: PathBuf,
     pub(crate) bootstrap: String,
     pub(crate) command_config: Option<PathBuf>,
+    /// The name of the deliberate bug that is enabled in the commands, if any.
     pub(crate) mutant: Option<String>,
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) bucket: Option<Arc<s3::Server>>,
-    /// The node that composed faults give faulty storage.
+    /// The one node whose storage the run's fault scenarios may damage.
     pub(crate) victim: NodeId,
+    /// Whether the run mirrors its topics to a second cluster.
     pub(crate) is_mirrored: bool,
 }
 
@@ -61,7 +63,7 @@ impl CommandRunner {
         self.folder.join(BACKUP)
     }
 
-    /// The same tools with a subdirectory of their own, for a second node to restore into.
+    /// A copy of this runner with a subdirectory of its own, for a second node to restore into.
     pub(super) fn nested(&self) -> Self {
         Self { folder: self.folder.join(WORK), ..self.clone() }
     }
@@ -89,6 +91,7 @@ impl CommandRunner {
         command.stderr(File::create(self.file(name, "err"))?).spawn().map(ChildGuard)
     }
 
+    /// Waits for a started command for up to `limit`, and returns its output.
     async fn finish(
         &self,
         name: &str,
@@ -125,12 +128,14 @@ impl CommandRunner {
         self.finish(name, self.spawn(name, words, true), limit.unwrap_or(COMMAND_MAX)).await
     }
 
-    /// Runs a command that names its cluster itself.
+    /// Runs a command without adding the address of the cluster under test, so `words` must name a
+    /// cluster.
     pub(super) async fn run(&self, name: &str, words: &[&str]) -> CommandOutput {
         self.finish(name, self.spawn(name, words, false), COMMAND_MAX).await
     }
 
-    /// Starts a new cluster of one node, which does not compact: it shows a backup as it is.
+    /// Starts a new cluster of one node to restore into. Its log cleaner is off, so that it shows a
+    /// backup exactly as it is.
     pub(super) async fn start_target(
         &self,
         settings: &[&str],

@@ -29,6 +29,7 @@ pub(super) struct Context {
 }
 
 impl Context {
+    /// Creates the topic that has this role, and records its partitions in the history.
     pub(super) async fn create(&self, admin: &Admin, role: Role) -> Result<(), Error> {
         let swarm = &self.state.swarm;
         let tiering = self.world.load.tiering.filter(|_| !role.is_compacted());
@@ -76,10 +77,12 @@ impl Context {
         Ok(())
     }
 
+    /// Whether the run's seed has enabled this optional feature.
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.state.swarm.has(feature)
     }
 
+    /// Locks what the workload's clients know of the current topics, groups and tombstones.
     pub(super) fn known(&self) -> MutexGuard<'_, KnownState> {
         // No update is left half done while this lock is held.
         self.state.known.lock()
@@ -97,7 +100,7 @@ impl Context {
         self.known().topics.values().cloned().collect()
     }
 
-    /// The topics that keep their id.
+    /// All topics except the one that is repeatedly deleted and created again.
     pub(super) fn permanent_topics(&self) -> Vec<Topic> {
         self.topics().into_iter().filter(|topic| topic.role != Role::Recreated).collect()
     }
@@ -110,6 +113,7 @@ impl Context {
         self.world.new_rng(self.world.new_process())
     }
 
+    /// Milliseconds since the start of the run.
     pub(super) fn now(&self) -> i64 {
         self.world.recorder.elapsed_ms()
     }
@@ -118,6 +122,7 @@ impl Context {
         self.world.recorder.event(STATE, event);
     }
 
+    /// Records that the run reached a rare state, for the report's coverage counts.
     pub(super) fn record_reached(&self, state: &str) {
         self.world.recorder.fault(REACHED, state, true);
     }

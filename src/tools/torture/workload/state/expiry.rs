@@ -1,7 +1,7 @@
 //! Checks that the time that records spend in a backup does not count towards retention.
 //!
-//! A restored topic gets a retention by which all its records are due, if that time counted. The model
-//! then checks how far its log start moves.
+//! A restored topic is given a retention time so short that all its records would expire at once if
+//! that time counted. The torture test's reference model then checks how far the log start moves.
 
 use super::context::Context;
 use super::readers::bounds;

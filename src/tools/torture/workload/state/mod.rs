@@ -1,7 +1,8 @@
 //! The workload `state`: compaction, transactions, deletion, moves and backups at once, with every
 //! replica and every restored backup read back for the reference model.
 //!
-//! Invariant: a request is in the history before it is sent, and only a definite response follows it.
+//! Invariant: a request is recorded in the history before it is sent. Its outcome is recorded only
+//! if the response is definite.
 
 mod audit;
 mod backups;

@@ -1,4 +1,5 @@
-//! What an operator does under load: deletes records, moves replicas and recreates a topic.
+//! The client of the torture workload `state` that acts as an operator under load: it deletes
+//! records, moves replicas and recreates a topic.
 
 use super::context::Context;
 use super::readers::{ReplicaReader, bounds};
@@ -32,8 +33,8 @@ impl TopicOperator {
         }
     }
 
-    /// Deletes up to half of the first partition of two topics. The others keep their history.
-    /// True if both deletions were acknowledged.
+    /// Deletes up to half of the records in the first partition of two topics. All other partitions
+    /// keep their records. Returns true if both deletions were acknowledged.
     pub(crate) async fn delete_records(&self, rng: &mut Seeded) -> bool {
         let mut are_deleted = true;
         for topic in
@@ -69,13 +70,15 @@ impl TopicOperator {
         Ok(())
     }
 
-    /// Reads the topic, deletes it, and creates it again. Its writer has stopped.
+    /// Reads the topic with the role `Recreated`, deletes it, and creates it again. Its writer must
+    /// have stopped.
     pub(super) async fn recreate(&self) {
         if let Some(topic) = self.context.topic(Role::Recreated) {
             let _ = self.reader.read_topic(&topic, false).await;
         }
         self.context.known().topics.remove(&Role::Recreated);
-        // Only a response tells the new id, so a creation without one is deleted too.
+        // Each retry deletes the topic first. A creation whose response was lost may have
+        // succeeded, but only the response tells the new topic id.
         while self.try_recreate().await.is_err() {
             if !self.context.sleep_unless_over(500).await {
                 return;
@@ -92,11 +95,12 @@ impl TopicOperator {
         }
     }
 
-    /// Later moves go to `new` instead of `old`.
+    /// Notes that node `new` has replaced `old`, so that later moves go to `new`.
     pub(crate) fn replace_node(&self, old: NodeId, new: NodeId) {
         self.context.known().replaced.push((old, new));
     }
 
+    /// Maps each node that has been replaced to its current successor.
     fn current_ids(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let follow = |id, &(old, new): &(NodeId, NodeId)| if id == old { new } else { id };
         nodes.iter().map(|id| self.context.known().replaced.iter().fold(*id, follow)).collect()
@@ -114,8 +118,8 @@ impl TopicOperator {
             };
             let has_left = self.reassign(&topic, index, &new_replicas).await.is_some();
             self.context.sleep_unless_over(rng.below(4_000)).await;
-            // The move is undone even if its request had no response, and is tried once after the
-            // run.
+            // The move is undone even if its request had no response. The undo is tried at least
+            // once, even if the run is over.
             while self.reassign(&topic, index, &original_replicas).await.is_none() {
                 if !self.context.sleep_unless_over(500).await {
                     return;
@@ -127,8 +131,9 @@ impl TopicOperator {
         }
     }
 
-    /// The partition's replicas, and others to move it to. Without a spare node it only drops the
-    /// node with faulty storage, so that two sound replicas remain.
+    /// Returns the partition's replicas, and a new set to move it to. If every node already has a
+    /// replica, the new set only drops the node whose storage faults may damage, so that two sound
+    /// replicas remain.
     async fn plan_move(
         &self,
         topic: &Topic,

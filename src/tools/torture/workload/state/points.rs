@@ -1,4 +1,8 @@
 //! Restores the bucket as it is at a random moment, as if all nodes were lost then.
+//!
+//! This belongs to the torture workload `state` with tiered storage. A restore point is a
+//! consistent set of end offsets for the uploaded topics. The catalog is the object in the bucket
+//! that lists the topics and the restore point.
 
 use super::backups::{Backups, Manifest, SavedPartition, SavedTopic};
 use super::context::Context;
@@ -33,6 +37,7 @@ struct PointTopic {
 
 #[derive(Deserialize)]
 struct PointPartition {
+    /// Where the partition ends in the restore point.
     cut: SavedPartition,
 }
 
@@ -69,7 +74,8 @@ impl RestorePoints {
         }
     }
 
-    /// This workload's topics in the newest point, unless that is from before they were saved.
+    /// The id of the newest restore point, and this workload's topics in it. Returns `None` if
+    /// there is no such point, or it does not yet hold all of the topics that are never recreated.
     fn newest_point(
         &self,
         objects: &BTreeMap<String, Bytes>,
@@ -136,7 +142,8 @@ impl RestorePoints {
         let mut words =
             vec!["cluster", "restore", &url, "-b", &target, "--later", "none", "--without-groups"];
         words.extend(["-c", "retention.ms=-1", "-c", "min.insync.replicas=1"]);
-        // The checker validates what comes back.
+        // The restore may go on despite missing data, because the checker validates the restored
+        // records.
         words.push("--allow-missing");
         words.extend(manifest.topics.iter().flat_map(|topic| ["--topic", &topic.name]));
         let command_output = tools.run("restore", &words).await;

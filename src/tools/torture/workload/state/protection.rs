@@ -1,5 +1,7 @@
-//! Protects the standby's copy of the unlimited topic for a part of the run. Meanwhile the copy must
-//! keep what clients delete at the source, and afterwards it must follow the source again.
+//! Tests deletion protection in the torture workload `state`. The standby is a second cluster that
+//! mirrors the cluster under test, which is the source. For a part of the run, the standby's copy
+//! of the topic with unlimited retention is protected. Meanwhile the copy must keep the records
+//! that clients delete at the source, and afterwards it must apply those deletions.
 
 use super::context::Context;
 use super::operator::TopicOperator;
@@ -59,7 +61,8 @@ impl Protection {
             {
                 return Ok(false);
             }
-            // An empty copy begins wherever its source does.
+            // Protection waits until the copy has records, because an empty copy takes its log
+            // start from the source even when protected.
             if bounds(&cluster, &topic_partition).await?.is_empty() {
                 return Err(
                     format!("the standby has no record of {}", topic_partition.topic).into()
@@ -85,11 +88,12 @@ impl Protection {
         let lift =
             || async { set_protection(&Admin::new(standby.connect().await?), &topic, false).await };
         retry_until(until, RETRY_BACKOFF, lift).await?;
-        // A protected copy stops if its source deletes beyond its end.
+        // The mirror is resumed, because it stops a protected copy if the source deletes beyond the
+        // copy's end.
         standby.mirror_until("resume", &[], until).await
     }
 
-    /// Gives the model the log start of the copy, if it is protected.
+    /// Records the copy's log start for the reference model to check, if the copy is protected.
     pub(super) async fn read_protected(&self, standby: &Standby) -> Result<(), Failure> {
         let Some(follows_until) = standby.protected_since else { return Ok(()) };
         let topic_partition = self.deleted_partition(Role::Log)?;
@@ -108,8 +112,8 @@ impl Protection {
         Ok(())
     }
 
-    /// After the load: deletes once more while the copy is protected, and lifts it for the
-    /// promotion.
+    /// After the load, deletes records once more while the copy is protected. It then lifts the
+    /// protection, so that the standby can be promoted.
     pub(super) async fn end_protection(
         &self,
         standby: &mut Standby,
@@ -139,6 +143,7 @@ impl Protection {
             .start)
     }
 
+    /// Fails unless the copy's log start has reached that of the source.
     async fn expect_followed(&self, standby: &Standby, role: Role) -> Result<(), Failure> {
         let topic_partition = self.deleted_partition(role)?;
         let wanted = self.source_start(&topic_partition).await?;

@@ -1,4 +1,7 @@
 //! Reads every replica and every group, during the run and after it.
+//!
+//! This belongs to the torture workload `state`. Each read is recorded in the run's history, where
+//! the reference model checks it.
 
 use super::context::Context;
 use super::scan::{Replica, Scan};
@@ -94,7 +97,8 @@ impl ReplicaReader {
         join_all(reads).await.into_iter().collect()
     }
 
-    /// Reads as many replicas as it can, and returns the first error.
+    /// Reads as many of the topic's replicas as it can, and returns the first error. `is_final`
+    /// marks the read after the load, in which every replica must reach the high watermark.
     pub(super) async fn read_topic(&self, topic: &Topic, is_final: bool) -> Result<(), String> {
         let cluster =
             self.context.world.cluster("torture-state").await.map_err(|error| error.to_string())?;
@@ -123,7 +127,7 @@ impl ReplicaReader {
         self.context
             .record(&Event::Starts { place: topic_partition.clone(), offset: bounds.start });
         if is_final {
-            // No transaction may stay open.
+            // The final read must reach the high watermark, because no transaction may stay open.
             let end =
                 offset(cluster, &topic_partition, OffsetQuery::Latest, Isolation::ReadUncommitted);
             bounds.end = end.await.map_err(text)?;
@@ -183,7 +187,8 @@ impl ReplicaReader {
             }
             let Scan { start, mut end, mut records, .. } = scan;
             if source == Source::Leader {
-                // A later fetch may end anywhere after the last stable offset that was current.
+                // The leader's records are cut at the last stable offset that it reported before
+                // the scan, because a later fetch may end anywhere beyond that.
                 end = bounds.end.max(start);
                 records.retain(|row| row.0 < end);
             }
@@ -204,6 +209,7 @@ impl ReplicaReader {
         result
     }
 
+    /// Records which rarely reached situations this scan met, for the report's coverage counts.
     fn count_rare_states(
         &self,
         topic: &Topic,

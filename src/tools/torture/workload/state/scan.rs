@@ -30,12 +30,13 @@ const COLD_FETCHES_MAX: usize = 6;
 pub(super) struct Scan {
     pub(super) start: i64,
     pub(super) end: i64,
+    /// Each record's offset, write id and key, and whether it is a tombstone.
     pub(super) records: Vec<Row>,
     /// The offset and the timestamp of each record.
     pub(super) timestamps: Vec<(i64, i64)>,
     /// The first offset of each aborted transaction, by the offset of its marker.
     pub(super) aborts: BTreeMap<i64, i64>,
-    /// The rare states that it met.
+    /// The rarely reached situations that the scan met, for the report's coverage counts.
     pub(super) reached: BTreeSet<&'static str>,
 }
 
@@ -69,7 +70,9 @@ impl<'a> Replica<'a> {
         if !self.topic.role.is_compacted() {
             return Ok(scan);
         }
-        // Between two fetches, compaction may remove a record that was read and then its tombstone.
+        // A compacted log is read until two reads agree. Between two fetches, compaction may remove
+        // a record that was already read and then its tombstone, so that one read alone could show
+        // a deleted key as live.
         for _ in 0..ATTEMPTS {
             let next = self.scan_once(bounds).await?;
             if next.records.starts_with(&scan.records) {
@@ -83,7 +86,8 @@ impl<'a> Replica<'a> {
     async fn scan_once(&self, bounds: &Range<i64>) -> Result<Scan, Error> {
         let mut start = bounds.start;
         let mut data = match self.fetch(start).await {
-            // The replica has deleted more than the leader had.
+            // The replica's log starts after the leader's reported start, so the scan begins at the
+            // replica's own log start.
             Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
                 start = self.fetch(bounds.end).await?.log_start_offset.0.max(start);
                 self.fetch(start).await?
@@ -123,7 +127,8 @@ impl<'a> Replica<'a> {
         let rows = [(&*self.topic.name, self.topic.id, row)];
         let mut request = reader::fetch_request(rows, 0, 0, FETCH_BYTES);
         request.isolation_level = self.isolation.to_i8();
-        // A follower that is behind serves only Kafka's debugging consumer.
+        // The request uses the replica id of Kafka's debugging consumer, which is the only consumer
+        // that a lagging follower serves.
         request.replica_id = NodeId(-2);
         request.replica_state.replica_id = request.replica_id;
         let response = self.connection.call(&request).await?;

@@ -24,6 +24,7 @@ pub(super) enum Role {
     Mixed,
     /// The unlimited topic, which keeps every record that no client deletes.
     Log,
+    /// A topic whose records expire by a short `retention.ms`.
     Expiring,
     /// A compacted topic that its only writer deletes and creates again.
     Recreated,
@@ -35,7 +36,7 @@ impl Role {
     }
 }
 
-/// One incarnation of a topic.
+/// A topic from its creation to its deletion. A recreated topic has the same name and another id.
 #[derive(Debug, Clone)]
 pub(super) struct Topic {
     pub(super) role: Role,
@@ -55,6 +56,7 @@ impl Topic {
 /// What the processes of the workload share.
 #[derive(Debug)]
 pub(crate) struct State {
+    /// The features and topic settings that the run's seed has drawn.
     pub(super) swarm: Swarm,
     pub(super) tools: CommandRunner,
     /// The next id of a write, a transaction or an offset commit.
@@ -62,6 +64,7 @@ pub(crate) struct State {
     pub(super) known: Mutex<KnownState>,
 }
 
+/// What the workload's clients have learned or changed so far.
 #[derive(Debug, Default)]
 pub(super) struct KnownState {
     /// The current topic of each role. One is missing while it is being recreated.
@@ -74,9 +77,10 @@ pub(super) struct KnownState {
     /// Each wiped node with its successor, in order.
     pub(super) replaced: Vec<(NodeId, NodeId)>,
     pub(super) has_written: bool,
-    /// The standby cluster, which is kept here between the end of the load and the final reads.
+    /// The second cluster, which mirrors the topics. It is stored here between the end of the load
+    /// and the final reads.
     pub(super) standby: Option<Standby>,
-    /// Writers wait until this time of the history.
+    /// Writers wait until this time, in milliseconds since the start of the run.
     pub(super) paused_until: i64,
 }
 

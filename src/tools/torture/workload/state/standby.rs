@@ -1,4 +1,5 @@
-//! A second cluster that mirrors the workload, while its own nodes are killed and the mirror is paused.
+//! The standby of the torture workload `state`: a second cluster that mirrors the workload's
+//! topics, while its own nodes are killed and the mirror is paused.
 //!
 //! Its replicas are checked as followers of the first cluster. After the last write it is promoted,
 //! and must hold everything.
@@ -65,7 +66,7 @@ impl StandbyDriver {
         self.protection.protect(standby, soon()).await?;
         let mut rng = self.context.new_rng();
         while self.context.sleep_unless_over(3_000 + rng.below(6_000)).await {
-            // Faults may keep a replica from being read.
+            // Errors are ignored, because faults may keep a replica from being read.
             let _ = self.read_standby(standby, Source::Follower).await;
             let _ = self.protection.read_protected(standby).await;
             if rng.chance(25) {
@@ -93,7 +94,8 @@ impl StandbyDriver {
             let mut standby = standby.ok_or("the standby did not start")?;
             self.protection.end_protection(&mut standby, Instant::now() + within).await?;
             let until = Instant::now() + within;
-            // Faults give the first cluster's nodes other settings.
+            // The promotion waives differences in settings, because faults change the settings of
+            // the first cluster's nodes.
             standby.mirror_until("promote", &["--waive", "setting:*"], until).await?;
             standby.mirror("verify", &[]).await?;
             let read = || self.read_standby(&standby, Source::Final);
@@ -118,7 +120,8 @@ impl StandbyDriver {
 
     async fn read_standby(&self, standby: &Standby, source: Source) -> Result<(), Failure> {
         let cluster = standby.connect().await?;
-        // A compacted copy is only promised to be whole once it has caught up, and has been compared.
+        // Compacted topics are read only in the final read, because their copies are guaranteed to
+        // be complete only once they have caught up and been verified.
         for topic in self
             .context
             .permanent_topics()

@@ -1,4 +1,5 @@
-//! The nodes of the standby cluster, and the commands that control its mirror.
+//! The nodes of the standby, a second cluster that mirrors the cluster under test, and the commands
+//! that control its mirror.
 
 use super::commands::CommandRunner;
 use super::target::{Failure, connect_to_target};
@@ -13,8 +14,10 @@ use std::time::{Duration, Instant};
 pub(super) struct Standby {
     tools: CommandRunner,
     settings: Vec<String>,
+    /// Each running node's process, and its Kafka and RPC addresses, by node number.
     nodes: BTreeMap<u64, (ChildGuard, [Address; 2])>,
-    /// Since when all its nodes have known that the copy of the unlimited topic is protected.
+    /// The time since which all nodes have known that the copy of the topic with unlimited
+    /// retention is protected from deletions. It is `None` while the copy is unprotected.
     pub(super) protected_since: Option<i64>,
 }
 
@@ -48,10 +51,12 @@ impl Standby {
         Ok(())
     }
 
+    /// The nodes' addresses, joined by commas. `port` is 0 for Kafka and 1 for RPC.
     fn addresses(&self, port: usize) -> String {
         Vec::from_iter(self.nodes.values().map(|node| node.1[port].to_string())).join(",")
     }
 
+    /// Runs `purlin mirror VERB` against the standby.
     pub(super) async fn mirror(&self, verb: &str, flags: &[&str]) -> Result<(), Failure> {
         let command_output = self
             .tools
@@ -67,6 +72,7 @@ impl Standby {
         }
     }
 
+    /// Runs `purlin mirror VERB`, and retries failures until the time `until`.
     pub(super) async fn mirror_until(
         &self,
         verb: &str,

@@ -1,4 +1,5 @@
-//! What one run does, and with which limits (swarm testing: Groce et al., ISSTA 2012).
+//! Draws the features and topic settings of one run of the torture workload `state` (swarm testing:
+//! Groce et al., ISSTA 2012).
 //!
 //! Features hide each other's bugs: deleted records take the evidence with them, and a moved
 //! replica is a fresh copy. So each run leaves some of them out.
@@ -28,7 +29,7 @@ pub(crate) struct Swarm {
     pub(super) segment_bytes: u64,
     pub(super) segment_ms: u64,
     pub(crate) delete_retention_ms: u64,
-    /// Keys of a partition that are written often at one time.
+    /// How many record keys of a partition are written often at one time.
     pub(super) hot_keys: u64,
 }
 
@@ -59,7 +60,8 @@ impl Swarm {
         self.features.contains(&feature)
     }
 
-    /// Settings of every node. Topics inherit the first three, so that one node can differ.
+    /// The broker settings of every node. Topics inherit the tombstone retention, the retention and
+    /// the cleanup policy from these, so that a fault can give one node other values.
     pub(crate) fn node_settings(&self) -> Vec<String> {
         let fixed = [
             "log.retention.ms=-1",

@@ -11,7 +11,8 @@ pub(super) async fn connect_to_target(
     address: Address,
 ) -> Result<Arc<Cluster>, purlin_client_core::Error> {
     let mut options = cluster_options(vec![address], "torture-state");
-    // No fault touches this node, so only a busy machine delays it.
+    // The timeouts are long, because no fault slows this cluster down, so a delay only means a busy
+    // machine.
     (options.request_timeout_ms, options.first_timeout_ms) = (60_000, 60_000);
     Cluster::connect(options).await
 }

@@ -24,7 +24,8 @@ impl TierClient {
         Self { context: context.clone() }
     }
 
-    /// Tiers the unlimited topic once it has a few segments.
+    /// Enables tiering on the topic with unlimited retention, after a wait in which it gets a few
+    /// segments.
     pub(super) async fn enable_late(self, tiering: Tiering) {
         let topic = Resource::Topic(self.context.name(Role::Log));
         let changes = tiering.configs().map(|(key, to)| ConfigChange::Set(key.into(), to.into()));
@@ -35,7 +36,8 @@ impl TierClient {
             {
                 return self.context.record_reached("existing topic tiered");
             }
-            // The last attempt comes after all faults.
+            // The loop gives up only after an attempt that was made once the run was over, when all
+            // faults are healed.
             if !is_running {
                 return;
             }
@@ -62,7 +64,8 @@ impl TierClient {
         index: i32,
     ) -> Result<(), Error> {
         let leader = Leader::of(cluster, &topic.name, index).await?;
-        // The model relies on this order.
+        // The offsets must be requested in this order, because the checker compares earlier ones
+        // with later ones.
         let offsets = TierOffsets {
             place: topic.partition(index),
             node: leader.node.0,
@@ -132,7 +135,8 @@ impl TierClient {
             if (start..local_start).contains(&found) {
                 self.context.record_reached("remote record found by time");
             }
-            // Only these two records can contradict the result.
+            // Only two records can contradict the result, so only they are recorded: the first at
+            // or after the timestamp, and the one that was found.
             let kept = || scan.timestamps.iter().copied().filter(|(offset, _)| *offset >= start);
             let first = kept().find(|(_, time)| *time >= timestamp);
             let records =

@@ -1,4 +1,5 @@
-//! Clients that write keys and tombstones, alone and in transactions, and commit offsets.
+//! The writers of the torture workload `state`. They write keyed records and tombstones, with and
+//! without transactions, and commit offsets.
 
 use super::context::Context;
 use super::operator::TopicOperator;
@@ -27,8 +28,8 @@ pub(super) const SLOTS: u32 = 2;
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The hot keys change this often. Earlier ones mostly keep their last state, so that a value
-/// that was lost or has returned stays visible.
+/// Most writes go to a small range of hot keys, which moves on this often. Earlier keys mostly keep
+/// their last state, so that a value that was lost or has returned stays visible.
 const HOT_MS: i64 = 4_000;
 
 /// Bursts of a writer per second, for each thousand of `--rate`.
@@ -174,7 +175,8 @@ impl Writer {
             for topic in self.context.permanent_topics() {
                 for index in 0..PARTITIONS {
                     let (_, record) = self.draw(&topic, index, None, &mut rng);
-                    // The write stays indeterminate either way.
+                    // The result is ignored, because the history leaves this write's outcome
+                    // unknown either way.
                     let _ = producer.send(record).await;
                 }
             }
@@ -270,7 +272,7 @@ impl Writer {
         loop {
             let version =
                 if rng.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
-            // This also ends the transaction that the last producer left open.
+            // Initializing the producer also ends the transaction that the last producer left open.
             let producer =
                 txn::init(&self.context.world, &name, version, TRANSACTION_TIMEOUT).await;
             if self.context.world.is_over() {
@@ -328,7 +330,8 @@ impl Writer {
             }
         }
         if rng.chance(10) {
-            // Its records and its marker end up in different segments, snapshots or leader epochs.
+            // The transaction stays open for a while, so that its records and its marker end up in
+            // different segments, snapshots or leader epochs.
             self.context.sleep_unless_over(rng.below(3_000)).await;
         }
         match rng.below(100) {

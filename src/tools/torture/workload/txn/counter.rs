@@ -1,4 +1,6 @@
-//! A group offset that transactions count up. In the history it is a register.
+//! A committed group offset that the transactions of the torture workload `txn` use as a counter.
+//! The history models it as a register: a named variable that commits write and offset fetches
+//! read.
 
 use crate::history::{Action, Key, Kind, Process, Register};
 use crate::workload::World;
@@ -6,15 +8,17 @@ use purlin_base::types::Offset;
 use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::{Admin, Error, GroupOffsets};
 
-/// The register's "node" for reads without `require_stable`, which may lag but never go back.
+/// A made-up node id for reads without `require_stable`. The checker lets reads from one node lag,
+/// but never go back, which is the rule for these reads too.
 const LAGGING: i32 = 0;
 
 pub(super) struct Counter {
-    /// Reads and writes overlap, so each has its own process.
+    /// Reads and writes overlap in time, so each is recorded under its own client number.
     reader: Process,
     writer: Process,
     partition: TopicPartition,
     admin: Option<Admin>,
+    /// The last value that a transaction was given to commit.
     last: u64,
 }
 
@@ -50,7 +54,7 @@ impl Counter {
         );
     }
 
-    /// Reads the committed offset, and records it.
+    /// Reads the committed offset, and records it. `stable` sets `require_stable` in the request.
     pub(super) async fn read(&mut self, world: &World, stable: bool) -> Result<Option<u64>, Error> {
         let admin = match self.admin.take() {
             Some(admin) => admin,

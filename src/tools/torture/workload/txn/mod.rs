@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 /// Transactional ids that are in use at one time.
 pub(super) const SLOTS: u32 = 4;
 
-/// The transaction timeout of the first slot. A transaction that it abandons blocks readers this long.
+/// The transaction timeout of the first slot. A transaction that this slot abandons blocks readers
+/// for this long.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of the other slots, whose transactions outlast faults and a slow machine.
@@ -56,7 +57,8 @@ pub(super) async fn warm_up(world: &World) -> Result<(), Error> {
         match attempt().await {
             Err(error) if !error.is_retriable() => return Err(error),
             Err(_) if Instant::now() < until => tokio::time::sleep(RETRY_BACKOFF).await,
-            // A cluster that stays unavailable shows as an idle workload.
+            // Running out of time is no error here. If the cluster stays unavailable, the run
+            // reports that this workload got nothing done.
             _ => return Ok(()),
         }
     }
@@ -109,9 +111,10 @@ impl Slot {
         init(&self.world, &format!("{}-{}", self.number, self.generation), version, timeout).await
     }
 
-    /// Decides a commit in doubt as an application would: by its offset, after fencing its producer.
-    /// Records and offsets that do not commit atomically then show as a lost write or an aborted
-    /// read.
+    /// Decides whether a commit with an unknown outcome took effect, as an application would: after
+    /// its producer is fenced, by reading the group offset that the transaction included. If
+    /// records and offsets did not commit atomically, the checker then sees a lost write or an
+    /// aborted read.
     async fn resolve(&mut self, mut outcome: Outcome) {
         if let Some(count) = outcome.count
             && let Ok(stored) = self.counter.read(&self.world, true).await

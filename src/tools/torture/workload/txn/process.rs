@@ -1,4 +1,8 @@
 //! One process of the `txn` workload: a transactional producer and a `read_committed` consumer.
+//!
+//! A process is a simulated client of the torture run. A slot is one transactional id, which a
+//! succession of processes holds. Its counter is a group offset that some transactions raise by
+//! one.
 
 use super::{SLOTS, Slot, TIME_OUT_EVERY, TIMEOUT};
 use crate::check::UNFENCED;
@@ -116,7 +120,7 @@ impl Client {
             let has_count = outcome.count.is_some();
             outcome.record(slot);
             if has_count && !self.is_done {
-                // A failed read is in the history.
+                // The error is ignored, because `read` has already recorded it in the history.
                 let _ = slot.counter.read(&self.world, true).await;
             }
             tokio::time::sleep_until(next.into()).await;
@@ -203,26 +207,28 @@ impl Client {
             match step {
                 Step::Send { key, value, offset } => {
                     let record = record(&self.world, *key, *value);
-                    // Waiting lets the next read look for the record. If it failed, so does the commit.
+                    // The send is awaited, so that the next read could see the uncommitted record.
+                    // An error is ignored here, because the commit then fails too.
                     let stored = self.producer.send(record).await?.wait().await;
                     *offset = stored.ok().map(|stored| stored.offset.0).filter(|at| *at >= 0);
                 }
                 Step::Poll(seen) => {
                     if let Err(error) = self.poll(seen).await {
-                        // The consumer may have lost its position.
+                        // The process ends, because the consumer may have lost its position.
                         self.is_done = true;
                         return Err(TransactionError::Abortable(error));
                     }
                 }
             }
         }
-        // The slot's next transaction does not wait for an abandoned one, so it could overtake it.
+        // A transaction that will be abandoned does not raise the counter. The slot's next
+        // transaction does not wait for it, so their offset commits could overlap.
         if ending != Ending::Abandon && self.rng.chance(50) {
             let (count, offsets) = slot.counter.next(&self.world);
             outcome.count = Some(count);
             self.producer.send_offsets(&offsets).await?;
             if self.rng.chance(30) {
-                // A failed read is in the history.
+                // The error is ignored, because `read` has already recorded it in the history.
                 let _ = slot.counter.read(&self.world, false).await;
             }
         }
@@ -256,7 +262,8 @@ impl Client {
                 Ok(Kind::Fail)
             }
             Ending::CrashInCommit => {
-                // One poll sends the request, or gets close to it.
+                // The commit is cancelled almost at once. By then its request has been sent, or
+                // nearly so.
                 let wait = Duration::from_millis(self.rng.below(3));
                 match timeout(wait, self.producer.commit()).await {
                     Ok(result) => result.map(|()| Kind::Ok),
