@@ -1,6 +1,8 @@
 //! Forced recovery of a stopped node's directory, after the metadata majority is gone for good.
 //!
-//! Planning changes no file. The caller holds the directory's lock.
+//! A recovery starts a new *generation* of the cluster: it has a new cluster id, and the metadata
+//! of one surviving node (a `Survivor`). Planning changes no file. The caller holds the directory's
+//! lock.
 
 mod copy;
 
@@ -57,13 +59,15 @@ pub struct Plan {
     /// This node's replicas with corrupt or missing records.
     pub corrupt: Vec<String>,
     pub topics: Vec<TopicPlan>,
-    /// What the bucket adds, or why it was not read.
+    /// Sentences that say what the tiered storage bucket adds to the recovery, or why it was not
+    /// read.
     pub bucket: Vec<String>,
     #[serde(skip)]
     adoptions: Vec<Adoption>,
 }
 
-/// One topic's partitions, grouped by whether their records are kept, stale or lost.
+/// One topic's partitions, grouped by what survives of their records: all of them (`kept`), a
+/// replica that is out of date or corrupt (`stale`), or nothing (`lost`).
 #[derive(Debug, Serialize)]
 pub struct TopicPlan {
     pub topic: String,
@@ -205,7 +209,8 @@ impl StoppedNode {
         }
     }
 
-    /// Adds the uploads that this node has missed to the plan.
+    /// Reads the tiered storage bucket, and adds to the plan the uploads that this node's metadata
+    /// does not list. `instance_credentials` allows using the cloud machine's own credentials.
     pub async fn read_bucket(
         &self,
         survivor: &Survivor,
@@ -272,7 +277,8 @@ impl StoppedNode {
                 ) => {
                     return refused(error.to_string(), format!("recover on node {}", node.id));
                 }
-                // A node that runs must not be given up for lost because TLS fails.
+                // The node is asked again without TLS, because a running node must not be given up
+                // for lost just because TLS fails.
                 Err(error @ purlin_rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
                     let identified = purlin_rpc::identify(&node.rpc, None).await;
                     if identified.is_ok_and(|identity| {
@@ -382,7 +388,8 @@ impl StoppedNode {
         }
     }
 
-    /// Moves this node and its records to the recovered cluster at `seed`, if that kept it.
+    /// Moves this node and its records to the recovered cluster at `seed`, if the recovery kept
+    /// this node as a member.
     pub async fn rejoin(&self, seed: &HostPort, cluster_id: ClusterId) -> Result<(), Refused> {
         // The next start announces the real address, so the old metadata need not be readable.
         let rpc = self.metadata().map(|survivor| self.address(&survivor)).unwrap_or_default();

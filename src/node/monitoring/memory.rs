@@ -1,7 +1,8 @@
 //! Watches the node's memory, and shows who holds it.
 //!
-//! Buffers and caches never exceed their shares. Stored state may, until there is a [`shortage`].
-//! From then on its largest holders cannot add to it.
+//! The memory budget is divided into pools, each with a share. Buffers and caches never exceed
+//! their shares. Stored state (producers, groups, transactional ids and schemas) may, until there
+//! is a [`shortage`]. From then on, the clients and partitions that hold the most cannot add to it.
 
 use crate::background::producers::{fair_limit, producer_bytes};
 use crate::endpoints::http::Gateway;
@@ -39,7 +40,7 @@ const QUIET_CPU_MS_MAX: u64 = 6_000;
 /// The longest time between two returns of free pages, even on a busy node that does not grow.
 const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
-/// Producers that every partition may have.
+/// The producers that a partition may track even when memory is short.
 const PRODUCERS_MIN: usize = 1024;
 
 /// A partition with too many producers forgets those that were idle this long. Clients give up
@@ -80,8 +81,9 @@ impl MemoryMonitor {
         let mut was_high = false;
         let mut swept = Instant::now();
         let mut swept_cpu_ms = 0;
-        // A burst may continue after a trim by too little to cause another, so the next sweep trims
-        // too.
+        // A trim returns free pages to the system. If the node was growing at the last trim, the
+        // next sweep trims again, because the burst may have gone on by too little to trigger a
+        // trim itself.
         let mut was_growing = false;
         while sleep(CHECK_INTERVAL, &mut shutdown).await {
             let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
@@ -153,6 +155,8 @@ impl MemoryMonitor {
         *self.at_producer_limit.lock() = at_producer_limit;
     }
 
+    /// The users or addresses that have lately created much coordinator state: the name, the bytes,
+    /// and whether one of its requests was refused lately.
     fn heavy_owners(&self) -> Vec<(String, usize, bool)> {
         self.handles.coordinators.admission().heavy_owners(self.reconciler.clock.monotonic_ms())
     }

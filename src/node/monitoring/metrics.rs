@@ -1,6 +1,7 @@
 //! What `/metrics` shows: the recorded counters, and gauges that are computed for each scrape.
 //!
-//! Base units, low cardinality: what exists per partition is summed per topic.
+//! Metrics use base units (seconds and bytes). Values of partitions are summed per topic, to keep
+//! the number of series low.
 
 use super::memory::{PoolGauges, forget_deleted_topics};
 use crate::background::lag::{GroupLag, Lags};
@@ -52,7 +53,8 @@ impl Exporter {
         clients(&mut out, &self.kafka);
         self.extensions.mirrors.export_metrics(&mut out);
         health(&mut out, findings);
-        // A hung disk can hold partition locks, and the scrape must still report it.
+        // These metrics are skipped while the disk hangs, because partition locks may then be held
+        // indefinitely, and the scrape must still report the hang.
         if !self.vitals.conditions.is_disk_hung() {
             partitions(&mut out, &self.reconciler, &self.handles.metadata);
             follower_lag(&mut out, &self.reconciler);
@@ -238,7 +240,8 @@ fn groups(out: &mut Page, lags: &Lags) {
     };
     let in_seconds = |(labels, ms): ([String; 2], i64)| (labels, ms as f64 / 1000.0);
     let labels = ["group", "topic"];
-    // The values are negated, so that the series with the least time left survive the cap.
+    // `largest` keeps only the series with the highest values, so the times are negated to keep
+    // those with the least time left.
     let left = rows(|reading| Some(-reading.retention_risk?.left_ms?))
         .map(|(labels, ms)| in_seconds((labels, -ms)));
     let help = "Offsets that a group has yet to read; on its coordinator.";

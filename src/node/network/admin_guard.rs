@@ -15,7 +15,8 @@ const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\
 #[derive(Debug, Clone)]
 pub(crate) struct Guard {
     config: Arc<ServerConfig>,
-    /// During a migration the port also serves plain HTTP, and needs no login.
+    /// While a plaintext cluster is being converted to a secure one, the port also serves plain
+    /// HTTP, and needs no login.
     pub(crate) allows_plaintext: bool,
 }
 

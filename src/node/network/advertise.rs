@@ -21,15 +21,16 @@ const ADVERTISED_CHECK_MS_MAX: u64 = 3_000;
 /// Milliseconds that a joining node waits for another to respond at its own advertised rpc address.
 const TAKEN_ADDRESS_CHECK_MS_MAX: u64 = 1_000;
 
-/// An address as it was set. A port 0 stands for the bound one, and an empty host for the machine's name.
+/// Completes a configured address. Port 0 stands for the bound port, and an empty host for the
+/// machine's name.
 fn resolve_configured(wanted: &HostPort, bound: SocketAddr) -> HostPort {
     let port = if wanted.port == 0 { bound.port() } else { wanted.port };
     let host = if wanted.host.is_empty() { machine_name() } else { wanted.host.clone() };
     HostPort { host, port }
 }
 
-/// The address that clients are told: as set, or the bound one; behind a listener on all addresses,
-/// the machine's name.
+/// The address that is advertised to clients: `wanted` if it is set, and otherwise the bound
+/// address. If the listener is bound to a wildcard, the machine's name replaces the host.
 pub(crate) fn advertised(
     bind: &HostPort,
     wanted: Option<&HostPort>,
@@ -45,8 +46,9 @@ pub(crate) fn advertised(
     }
 }
 
-/// The address that other nodes are told: as set, or the bound one; behind a listener on all addresses,
-/// the host that clients are told, or the machine's name.
+/// The address that is advertised to other nodes: `advertise_rpc` if it is set, and otherwise the
+/// bound address. If the port is bound to a wildcard, the host is the one advertised to clients, or
+/// else the machine's name.
 pub(crate) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort {
     if let Some(wanted) = &config.advertise_rpc {
         return resolve_configured(wanted, bound);
@@ -82,7 +84,7 @@ pub(crate) async fn check(advertised: HostPort) {
 }
 
 /// Refuses a new node whose advertised rpc address belongs to a running one, because no peer could
-/// reach it. Call it before this node listens: whoever responds is then another.
+/// reach it. Call it before this node listens: whoever responds is then another node.
 pub(crate) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
     let Some(wanted) = config.advertise_rpc.as_ref().filter(|wanted| wanted.port != 0) else {
         return Ok(());

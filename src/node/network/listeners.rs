@@ -31,6 +31,7 @@ pub(crate) struct Listeners {
     pub(crate) registry: Option<ports::Listener>,
     /// The HTTP port, until it is opened.
     pub(crate) http: Option<ports::Listener>,
+    /// The hosts to which the schema registry's port and the HTTP port bind.
     web_hosts: Vec<String>,
 }
 
@@ -45,7 +46,8 @@ struct BoundListener {
     tokens: Option<Arc<TokenValidator>>,
 }
 
-/// Loads the certificate of a TLS listener, if its use of the built-in CA matches `built_in`.
+/// Loads the certificate of a TLS listener. With `built_in`, only a certificate from the cluster's
+/// built-in CA is loaded, and otherwise only one that the operator supplied.
 fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor>>, config::Error> {
     let Some(tls) = listener.security.tls.as_ref().filter(|tls| tls.is_built_in == built_in) else {
         return Ok(None);

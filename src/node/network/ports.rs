@@ -11,10 +11,12 @@ const BACKLOG: u32 = 1024;
 /// Whether another process may reserve the node's ports across its restarts, by `SO_REUSEPORT`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Ports {
+    /// No other process can bind the ports.
     #[default]
     Exclusive,
     /// The ports must be free now, and can be reserved once they are bound.
     Reservable,
+    /// Another process already reserves the ports, and the node binds them beside it.
     Reserved,
 }
 

@@ -1,4 +1,4 @@
-//! The optional ports on which applications speak HTTP.
+//! The optional ports on which applications speak HTTP: the schema registry and the HTTP API.
 //!
 //! They have no security settings of their own. Each is as strict as the strictest Kafka listener,
 //! and takes the logins that the listeners take.
@@ -22,6 +22,7 @@ use std::time::Duration;
 pub(crate) struct WebPort {
     /// Its name in sessions, logs and metrics.
     name: &'static str,
+    /// Its name in warnings for people.
     title: &'static str,
     flag: &'static str,
     setting: Key<Option<String>, ReadOnly>,

@@ -1,5 +1,6 @@
-//! What an operator can decide about a stopped copy of a node's directory: it becomes part of a
-//! cluster of its own, or takes its original's place.
+//! What an operator can decide about a stopped copy of a node's directory: it is *separated*, which
+//! makes it part of a new cluster with its own id, or it takes the place of the node that it was
+//! copied from (its original).
 //!
 //! Invariant: nothing here contacts an address in the copy's metadata.
 
@@ -64,7 +65,8 @@ impl StoppedNode {
                 format!("if that is the separated cluster, {START_IT}; otherwise check --seed"),
             );
         }
-        // A copy that was separated on its own by mistake has the original's records until it runs.
+        // A copy that was separated on its own by mistake may still join, provided that it has not
+        // run since, because it then still has the original's records.
         let is_unused = || self.metadata().is_ok_and(|survivor| self.is_newly_separated(&survivor));
         if theirs.is_separated_from(ours) || (theirs.has_same_original(ours) && is_unused()) {
             return Ok(theirs);
@@ -73,14 +75,15 @@ impl StoppedNode {
         refused(cause, "give the rpc address of the copy that was separated first")
     }
 
-    /// Moves this copy and its records to the separated cluster at `seed`, if that kept it.
+    /// Moves this copy and its records to the separated cluster at `seed`, if the separation kept
+    /// this node as a member.
     pub async fn join_separated(
         &self,
         seed: &HostPort,
         cluster_id: ClusterId,
     ) -> Result<(), Refused> {
         self.forget_advertised_addresses()?;
-        // The address in this copy's metadata is the original's.
+        // No rpc address is sent, because the one in this copy's metadata belongs to the original.
         self.move_to(seed, cluster_id, String::new()).await
     }
 

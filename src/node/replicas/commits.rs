@@ -1,5 +1,6 @@
 //! Records in the metadata how far this node's leaders commit records of older leader epochs
-//! (decision 010).
+//! (decision 010). A leader withholds such a commit, that is, does not advance its high watermark
+//! over those records, until the metadata has recorded it.
 
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;

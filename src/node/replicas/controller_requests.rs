@@ -79,6 +79,7 @@ struct Batch {
 /// The part of a batch that goes into one command.
 #[derive(Debug)]
 pub(crate) enum Request {
+    /// Reports replicas. With `usable` they only lack records, and otherwise their storage failed.
     Failures { partition_ids: Vec<PartitionId>, usable: bool },
     Isrs(Vec<(PartitionId, IsrProposal)>),
 }
@@ -169,7 +170,8 @@ impl ControllerRequests {
     /// [`Self::completed`].
     pub(crate) fn requests(&self) -> Vec<Request> {
         let Batch { isr, failed, lost } = self.take();
-        // Failures first: they move leaderships, which settles the proposals of those partitions.
+        // Failures are proposed first, because they move leaderships, which makes the ISR proposals
+        // of those partitions obsolete.
         [(failed, false), (lost, true)]
             .into_iter()
             .filter(|(partition_ids, _)| !partition_ids.is_empty())
@@ -319,7 +321,9 @@ fn isrs_completed(
                     Err(refusal) => {
                         purlin_base::debug!(topic = %partition_id.topic_id, partition = %partition_id.partition, %refusal, "no other ISR");
                         controller_requests.counts.isr_refused.add_one();
-                        // Other refusals may be for a repetition of a change that was applied.
+                        // The partition is told only of refusals that prove that the ISR did not
+                        // change. Any other refusal may be for the repetition of a change that was
+                        // already applied.
                         if refusal.kind.settles_isr_change() {
                             refuse(*partition_id, proposal);
                         }
@@ -360,7 +364,7 @@ fn change(
 ) -> IsrChange {
     let member = |(node, epoch): &(_, Option<BrokerEpoch>)| {
         let own = (*node == node_id).then_some(own_epoch);
-        // A member without a registration is refused, as it should be.
+        // An ISR member with no known broker epoch gets -1, so that the controller refuses it.
         (*node, own.or(*epoch).unwrap_or(BrokerEpoch(-1)))
     };
     IsrChange {

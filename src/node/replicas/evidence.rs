@@ -1,4 +1,6 @@
-//! This node's part in recovery elections: it reports the logs of its leaderless partitions.
+//! This node's part in recovery elections, in which the controller picks a leader for a leaderless
+//! partition by comparing its replicas' logs. The node reports each such log, and how far its
+//! provenance (whether it has lost or discarded records, or stopped cleanly) lets it be trusted.
 
 use crate::membership::broker::Broker;
 use purlin_base::env::shutdown::Shutdown;
@@ -26,11 +28,13 @@ pub(crate) struct Evidence {
 #[derive(Debug, Default)]
 struct Replicas {
     provenance: BTreeMap<PartitionId, Provenance>,
+    /// The partitions that are in a recovery election, and whose logs are therefore reported.
     electing: BTreeSet<PartitionId>,
-    /// The replicas whose provenance is suspect. This index exists because every change of the
+    /// The replicas that may have discarded records. This index exists because every change of the
     /// metadata asks for them.
     suspect: BTreeSet<PartitionId>,
-    /// A replica that the checkpoint may list as incomplete is in sync again.
+    /// Whether a replica that had lost records is in sync again, so that the checkpoint file, which
+    /// may list it as incomplete, is out of date.
     caught_up: bool,
 }
 
@@ -79,7 +83,8 @@ impl Evidence {
         self.replicas.lock().of(partition_id).trust() == Trust::Incomplete
     }
 
-    /// Records an assignment.
+    /// Records what the metadata now says about a replica: whether it is in sync, and whether its
+    /// partition is in a recovery election.
     pub(crate) fn assigned(&self, partition_id: PartitionId, in_sync: bool, electing: bool) {
         let mut replicas = self.replicas.lock();
         if in_sync {
@@ -166,7 +171,8 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     inspection.report(trust)
 }
 
-/// Sends reports until the shutdown. They are repeated because the controller keeps them in memory.
+/// Sends reports until the shutdown. They are repeated because the controller keeps them only in
+/// memory.
 pub(crate) async fn report(
     evidence: &Arc<Evidence>,
     broker: &Broker,

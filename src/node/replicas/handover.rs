@@ -1,5 +1,6 @@
-//! A node's part in planned changes of leader: responds to the controller, and carries out the steps
-//! of its own [`StopSequence`].
+//! A node's part in planned changes of leader: responds to the controller, and carries out the
+//! steps of its own [`StopSequence`]. A stopping leader *seals* its partitions, so that they accept
+//! no more writes, and waits for each *backlog*: the records that its followers still lack.
 
 use super::outage::QuorumMonitor;
 use super::reconcile::Reconciler;
@@ -37,7 +38,8 @@ pub(crate) enum Upload {
     Finished,
 }
 
-/// A leader's response for one transfer, if it has that replica.
+/// Answers the controller whether a partition's leadership can move to its successor now. Returns
+/// `None` if this node has no replica of the partition.
 pub fn readiness(
     table: &Table,
     request: HandoverRequest,
@@ -98,7 +100,7 @@ impl Backlogs {
     }
 }
 
-/// Leaves every acknowledged record with the replicas that lead next, and lets them take over.
+/// Waits for the next leaders to have every acknowledged record, and hands the leaderships over.
 pub(crate) async fn leave(
     broker: &Broker,
     reconciler: &Arc<Reconciler>,
@@ -158,8 +160,9 @@ pub(crate) fn release(upload: &watch::Sender<Upload>) {
     });
 }
 
-/// Writes `promised-offsets` early, because a supervisor may kill the process before the followers
-/// have caught up.
+/// Writes the `promised-offsets` file, which lists the records that this leader has acknowledged
+/// but not committed, before the handover ends, because a supervisor may kill the process before
+/// the followers have caught up.
 async fn record_promised(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
     let partitions = backlogs.iter().filter(|backlog| !backlog.is_drained()).count();
     if partitions > 0 {

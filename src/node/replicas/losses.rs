@@ -22,7 +22,9 @@ fn includes(selection: &Selection, name: &TopicPartition) -> bool {
     })
 }
 
-/// Clears the risky elections, and the losses in this node's quarantine. Returns their partitions.
+/// Accepts possible data loss in the selected partitions. It clears the metadata's flags for
+/// elections that may have lost records, and acknowledges the files of lost records in this node's
+/// quarantine directory. Returns the partitions concerned.
 pub(crate) async fn acknowledge(
     metadata: &Handle,
     logs: &Arc<SharedResources>,
@@ -50,7 +52,8 @@ async fn acknowledge_in_metadata(
     let risky = all.filter(|(topic, index)| topic.had_unacknowledged_risk(*index)).filter_map(
         |(topic, index)| {
             let name = TopicPartition::new(topic.name.clone(), index);
-            // The epoch keeps this from covering a later election.
+            // The command names the current leader epoch, so that it cannot acknowledge a later
+            // election.
             let advance = Advance::new(
                 topic.id,
                 index,

@@ -1,5 +1,7 @@
 //! Detects that no controller responds, switches read-only mode, and records the high watermarks
-//! that the mode relies on after a restart.
+//! that the mode relies on after a restart. In read-only mode, a node without a metadata quorum
+//! serves the records that it knows to be committed. A node's *lease* is the time for which it
+//! knows that the controller has not fenced it.
 
 use super::reconcile::{Reconciler, WatermarkFile};
 use crate::membership::broker::Broker;
@@ -176,7 +178,8 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
             _ => {}
         }
         let image = quorum.metadata.image();
-        // A node that is joining is fenced too, but has no clients yet.
+        // A fenced node counts as an outage only if it was seen alive before, because a joining
+        // node is fenced too, but has no clients yet.
         seen_alive.extend(image.brokers_alive().map(|broker| broker.id));
         if is_lost || image.brokers().any(|broker| broker.fenced && seen_alive.contains(&broker.id))
         {
@@ -185,9 +188,10 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
         if !READS_WITHOUT_QUORUM_ENABLE.get(&quorum.reconciler.config) {
             continue;
         }
-        // A node that never registered holds nothing.
+        // A node that never registered does not open for reading, because it holds no partitions.
         let has_served = image.broker(quorum.broker.node_id()).is_some();
-        // Only a quorum can migrate an old state, and no client may read it before that.
+        // Nor does a node whose metadata version needs a migration. Only a quorum can migrate it,
+        // and no client may read it before that.
         let is_current = !image.state().metadata_version().needs_migration();
         let is_due = is_lost && has_served && is_current && !*quorum.accepts_clients.borrow();
         // A node whose metadata has failed stays closed, because it may hold another history than
@@ -204,8 +208,9 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
     }
 }
 
-/// Releases requests that wait for followers while this node has no lease. It may have been
-/// replaced without hearing of it, and they would last until their own timeout.
+/// Releases requests that wait for followers while this node has no lease. Another node may lead
+/// its partitions without this one knowing, and the requests would then wait until their own
+/// timeout.
 async fn release_waiting(quorum: &QuorumMonitor) {
     loop {
         coalesced_timer::sleep(Duration::from_millis(CHECK_MS)).await;

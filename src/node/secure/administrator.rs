@@ -29,13 +29,14 @@ const FILE: &str = store::ADMIN_FILE;
 const BOOTSTRAP: &str = "bootstrap.servers=";
 const USER: &str = "sasl.username=";
 const PASSWORD: &str = "sasl.password=";
-/// Marks the line that each start updates.
+/// The comment in the file that precedes the `bootstrap.servers` line which each start updates.
 const ADDRESS_MARKER: &str =
     "# The next line follows this node's address. Delete this comment to keep your own.";
 
 /// How often the given password is compared with the user's.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Whether `admin.properties` can point at this listener, which requires SASL_SSL.
 fn is_usable(endpoint: &&Endpoint) -> bool {
     endpoint.security_protocol == Protocol::SaslSsl as i16
 }
@@ -114,8 +115,9 @@ pub(crate) struct AdminFile {
     path: PathBuf,
     bootstrap: HostPort,
     ca: Option<PathBuf>,
-    /// The password that the node was given, and the file that has it.
+    /// The administrator's password that the node was given at its start, if any.
     given: Option<Secret>,
+    /// The file from which `given` was read.
     source: Option<PathBuf>,
 }
 
@@ -142,7 +144,8 @@ impl AdminFile {
                     file.update(&rules);
                 }
                 let is_stored = offered.is_some_and(|password| file.adopt(&rules, &password));
-                // The password is verified only after a change, because that is slow on purpose.
+                // The password is verified only after a change, because hashing it is slow on
+                // purpose.
                 let is_due = is_outdated || is_stored || !file.path.exists();
                 let has_login = had_login.filter(|_| !is_due);
                 (Some(has_login.unwrap_or_else(|| file.has_login(&rules))), file)
@@ -207,7 +210,8 @@ impl AdminFile {
 
     /// Stores the given password if it works, and otherwise keeps the one that is stored.
     fn update(&self, rules: &Rules) {
-        // A node can join before the first one has created the user.
+        // Any password is accepted while the user does not exist, because a node can join before
+        // the first node has created the user.
         let works = |given: &&Secret| {
             credentials(rules).is_empty() || verify_password(rules, NAME, given.expose())
         };

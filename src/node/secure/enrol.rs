@@ -1,4 +1,5 @@
-//! Gets the cluster's CA from a seed, with a token or the pre-shared secret.
+//! Gets the cluster's certificate authority (CA) for a joining node from a seed, which is a running
+//! member. The node proves that it may join with a join token or the pre-shared cluster secret.
 
 use crate::Error;
 use crate::membership::join::{PAUSE, no_seed_responds};

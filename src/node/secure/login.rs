@@ -1,7 +1,8 @@
-//! Passes the administrator's login to a node that has none that works, such as a pod with a new volume
-//! whose Secret is stale.
+//! Passes the administrator's login to a node that has none that works, such as a pod that has a
+//! new volume and an outdated Kubernetes Secret.
 //!
-//! Every member can already set that password. The node that asks stores only one that still works.
+//! Sharing the password grants nothing new, because every member can already set it. The node that
+//! asks stores a password only if it still works.
 
 use purlin_base::types::NodeId;
 use purlin_metadata::Image;

@@ -38,8 +38,11 @@ pub struct Options {
     pub admin_password: Option<Secret>,
     /// The file from which `admin_password` was read, if any.
     pub admin_password_file: Option<PathBuf>,
+    /// Further host names for the node's certificate.
     pub names: Vec<String>,
+    /// The lifetime of the node's certificate, in seconds.
     pub lifetime_s: Option<i64>,
+    /// The operator's own certificate files, which are used instead of the built-in CA.
     pub files: Option<PeerFiles>,
     pub allows_plaintext: bool,
     pub creates_ca: bool,
@@ -73,6 +76,7 @@ impl Options {
         self.requests_security().then(guard).transpose().map_err(unusable)
     }
 
+    /// The credential for joining: the token, or else the cluster secret.
     fn pass(&self) -> Option<JoinCredential> {
         self.token
             .clone()
@@ -174,7 +178,8 @@ impl Security {
             return Err(Error::Removed(reason.to_owned()));
         }
         let is_new = dir.is_initialising() || dir.joining().is_some();
-        // A secure node could not tell whether plaintext nodes of an older release still run.
+        // Securing a node is refused while its metadata needs a migration, because a secure node
+        // could not tell whether plaintext nodes of an older release still run.
         if !is_new
             && !store::is_secure(dir.root())
             && dir.version_gate().version().needs_migration()
@@ -188,7 +193,8 @@ impl Security {
         let seeds = dir.joining().map_or(&config.seeds, |joining| &joining.seeds).clone();
         let plan = match (&options.files, options.pass()) {
             (Some(files), _) => Plan::Files(files.clone()),
-            // An interrupted `init` or `join` may have left the CA of another cluster.
+            // `init` always creates a new CA, because an interrupted `init` or `join` may have left
+            // the CA of another cluster.
             _ if config.mode == StartMode::Init => Plan::Create,
             (_, Some(pass)) if !dir.has_identity() => {
                 fetched.map_or_else(|| Plan::Enrol(pass, seeds), Plan::Known)
@@ -209,7 +215,8 @@ impl Security {
             },
         };
         set_defaults(&mut config.broker, &plan, options.allows_plaintext);
-        // With the operator's files no node is first, so a given password marks the founder.
+        // With the operator's certificate files, no node creates a CA. When an existing cluster is
+        // secured that way, a node that is given an admin password counts as the founder.
         let is_founder = dir.is_initialising()
             || options.creates_ca
             || (matches!(plan, Plan::Files(_))
@@ -254,7 +261,8 @@ impl Security {
         Arc::clone(self.trust.get().expect("invariant: trust is established before any call"))
     }
 
-    /// The joiner that asks with the certificates which [`Self::establish`] has stored.
+    /// The client with which a joining node asks its seeds for their metadata version, using the
+    /// certificates that [`Self::establish`] has stored.
     pub(super) fn guest(&self) -> Result<Guest, Error> {
         let source = store::load(&self.root).map_err(unusable)?;
         Ok(Guest::new(&self.root, source, self.options.allows_plaintext))
@@ -310,7 +318,8 @@ fn set_defaults(broker: &mut BrokerConfig, plan: &Plan, allows_plaintext: bool) 
     super_users.extend(broker::SUPER_USERS.get(broker));
     if broker::AUTHORIZER_CLASS_NAME.get(broker).is_empty() {
         broker.set(broker::AUTHORIZER_CLASS_NAME.name, "standard");
-        // ACLs can then be prepared while existing clients go on as before.
+        // With `--allow-plaintext`, anonymous clients are super users, so that ACLs can be prepared
+        // while existing clients go on as before.
         super_users.extend(allows_plaintext.then(|| "User:ANONYMOUS".to_owned()));
     }
     broker.set(broker::SUPER_USERS.name, &super_users.join(";"));

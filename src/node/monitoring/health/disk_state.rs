@@ -10,7 +10,8 @@ const DISK_RECOVERY_MS_MIN: u64 = 2_000;
 /// The limit of that doubling. A disk that stays healthy this long starts again from the minimum.
 const DISK_RECOVERY_MS_MAX: u64 = 60_000;
 
-/// Free bytes beyond the reserve that a full disk needs to count as healthy.
+/// Free bytes beyond `DISK_RESERVE_BYTES`, the level at which writes stop, that a full disk needs
+/// to count as healthy.
 const DISK_HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 
 /// What the disk did since the previous observation.
@@ -22,7 +23,8 @@ pub(super) struct Observation {
     pub(super) available_bytes: u64,
     /// Whether a write failed or was rejected for lack of space.
     pub(super) out_of_space: bool,
-    /// Whether a probe finished. Without one, an idle disk proves nothing.
+    /// Whether a probe (a test operation by the disk monitor) succeeded. A bad disk recovers only
+    /// after one, because an idle disk shows no errors either.
     pub(super) probed: bool,
 }
 
@@ -32,12 +34,13 @@ pub(super) struct DiskState {
     fault: Option<DiskFault>,
     /// When the disk last looked bad, or recovered.
     since_ms: u64,
+    /// How long the disk must work before its current fault is cleared.
     recovery_ms: u64,
 }
 
 impl DiskState {
     pub(super) fn step(&mut self, now_ms: u64, observation: Observation) -> Option<DiskFault> {
-        // Recovering takes better readings than staying healthy does.
+        // The thresholds are stricter while the disk has a fault, so that its state does not flap.
         let (timeout_ms, needed_bytes) = match self.fault {
             None => (observation.timeout_ms, DISK_RESERVE_BYTES),
             Some(DiskFault::Hung) => (observation.timeout_ms / 2, DISK_RESERVE_BYTES),

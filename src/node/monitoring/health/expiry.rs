@@ -1,4 +1,5 @@
-//! Findings about what decides expiry: the nodes' defaults and bucket, and this node's clock.
+//! Health findings about the things that decide when data expires: config defaults or object store
+//! URLs that differ between nodes, and a wrong or unverified clock on this node.
 
 use crate::membership::clock::{CheckedClock, ClockStatus};
 use crate::replicas::reconcile::{Fetchers, Reconciler};
@@ -32,7 +33,8 @@ pub(crate) fn findings<F: Fetchers>(
         ),
         false => "give all nodes the same settings".to_owned(),
     };
-    // This is only a warning, because a rolling change of a setting passes through this state.
+    // Differing defaults are only a warning, because they also occur during a rolling change of a
+    // setting.
     let defaults = listing(
         codes::DEFAULTS_DIFFER,
         "the nodes' settings differ, and one value applies to all",

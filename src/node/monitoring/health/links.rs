@@ -1,4 +1,4 @@
-//! Findings about the links to other nodes.
+//! Health findings about broken network links between this node and other nodes.
 
 use crate::membership::broker::Broker;
 use crate::network::links::Monitor;
@@ -22,7 +22,8 @@ pub(super) fn findings(
     for (node, via) in monitor.detours() {
         broken.push(format!("{} (relayed through node {via})", name(node)));
     }
-    // A node that the controller has lost too is reported as down.
+    // An unreachable node is listed only if the controller still counts it as alive. Otherwise it
+    // is reported as down elsewhere, and not as a broken link.
     let is_current = !metadata.may_be_fenced();
     for node in links.unreachable.iter().filter(|node| is_current && image.is_alive(**node)) {
         broken.push(format!("{} (no relay)", name(*node)));

@@ -9,7 +9,8 @@ use std::time::Duration;
 /// Milliseconds between two comparisons of a node's metadata with the controller's.
 const METADATA_CHECK_MS: u64 = 2_000;
 
-/// Checks for a stall and for a different digest, until the shutdown.
+/// Checks periodically that this node still applies committed metadata entries, and that the digest
+/// of its state equals the controller's, until the shutdown.
 pub(crate) async fn run(
     metadata: purlin_metadata::Handle,
     vitals: Arc<Vitals>,

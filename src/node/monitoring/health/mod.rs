@@ -60,7 +60,8 @@ impl Health {
         self.assess().await.0
     }
 
-    /// All findings, and the partitions whose writes wait.
+    /// All findings, and the names of the partitions led here whose writes have waited too long to
+    /// commit.
     async fn assess(self: &Arc<Self>) -> (Vec<Finding>, Vec<String>) {
         let Readiness { vitals, metadata, reconciler, broker, .. } = &*self.readiness;
         let mut findings = self.readiness.findings();

@@ -16,7 +16,8 @@ pub(super) fn findings(
     metadata: &purlin_metadata::Handle,
 ) -> Vec<Finding> {
     let mut findings = storage(reconciler);
-    // An isolated node's metadata may be out of date.
+    // Findings from the metadata are left out while the node has no contact with the controller,
+    // because its metadata may be out of date.
     if !metadata.is_isolated() {
         let image = metadata.image();
         let node = reconciler.node;
@@ -34,7 +35,8 @@ pub(super) fn stalls(
 ) -> (Vec<Finding>, Vec<String>) {
     let mut items = Vec::new();
     let mut names = Vec::new();
-    // An isolated node may have been replaced as their leader.
+    // Nothing is reported while the node has no contact with the controller, because another node
+    // may lead these partitions by now.
     let findings = reconciler.table.active().into_iter();
     for partition in findings.take_while(|_| !metadata.is_isolated()) {
         let Some(stall) = partition.health().stall(WRITE_WAIT_MS_MAX) else { continue };
@@ -74,8 +76,9 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
         files.map(|file| range(&file.log, file.from, file.upto)).collect()
     };
     let in_wal = quarantined.iter().filter(|file| file.log == WAL_DIR);
-    // The advice is to repair every replica, because a leader does not copy a follower's filler for
-    // a corrupt range, and leadership moves when its node stops.
+    // The advice is to repair every replica, for two reasons. `log repair` replaces a corrupt range
+    // with filler, which a leader does not copy from a follower. And the leader cannot be repaired
+    // alone, because leadership moves when its node stops.
     let repair = "if it stays, no replica has a copy that can be verified: on each replica's node in \
                   turn, stop it, run `purlin log repair --data-dir DIR --apply`, and start it";
     let clear = "`purlin log export --data-dir DIR` prints what this node kept of them, and \
@@ -173,8 +176,8 @@ fn elections(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
             .then(|| format!("{}-{index} for {}", topic.name, nodes.join(" and ")))
     });
     let risky = image.state().risky_elections().filter(|(topic, index, _)| {
-        // The current leader reports it, or else every replica, because the elected one may be
-        // gone.
+        // The current leader reports an election that may have lost records. Without a leader,
+        // every replica does, because the node that was elected may be gone.
         topic.partition(*index).is_some_and(|partition| {
             partition.leader.map_or(partition.replicas.contains(&node), |leader| leader == node)
         })

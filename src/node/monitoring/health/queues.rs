@@ -1,4 +1,6 @@
-//! Findings about the share-partitions that this node leads.
+//! Health findings about the share-partitions (queues) that this node leads. A job is a record that
+//! a share group has to process, and a dead letter is the copy of a failed job in the group's
+//! dead-letter topic.
 
 use crate::replicas::reconcile::Reconciler;
 use purlin_admin_api::findings::{self as codes, listing};
@@ -15,7 +17,8 @@ pub(super) fn findings(
     metadata: &purlin_metadata::Handle,
 ) -> Vec<Finding> {
     let mut queues = delivery.figures();
-    // Redrive groups have no jobs, only a position.
+    // Redrive groups, which track the resending of dead letters, are skipped, because they have
+    // only a position and no jobs.
     queues.retain(|queue| !queue.group.starts_with(REDRIVE_PREFIX));
     let of_queues = |code, what, reason_of: fn(&QueueFigures) -> Option<String>, advice| {
         let item = |queue: &QueueFigures| {
@@ -93,7 +96,8 @@ pub(super) fn findings(
         .collect()
 }
 
-/// On the controller: the groups whose dead letters have the rights of no known user.
+/// Reports the groups that have a dead-letter topic, but no recorded user with whose permissions to
+/// write to it. Only the controller reports them, and only if authorization is on.
 fn unchecked(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> Option<Finding> {
     let image = metadata.image();
     let applies = image.controller() == Some(reconciler.node)

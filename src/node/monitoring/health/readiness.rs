@@ -75,7 +75,7 @@ impl Readiness {
         } else if self.quorum.is_without_quorum() && !self.quorum.is_locked_out() {
             add(codes::NO_CONTROLLER, &self.no_quorum());
         } else if !is_registered {
-            // `not_serving` has the reason.
+            // Nothing is added, because the `not_serving` finding above already gives the reason.
         } else if !status.unfenced {
             add(codes::FENCED, "fenced by the controller");
         } else if self.metadata.is_isolated() {
@@ -121,7 +121,8 @@ impl Readiness {
             );
             add(codes::METADATA_STALLED, &message);
         }
-        // The controller may be the one that is wrong, so this must not make its peers unready.
+        // A metadata mismatch is reported without making this node unready, because the controller
+        // may be the one that is wrong.
         if conditions.diverged {
             add(
                 codes::METADATA_MISMATCH,

@@ -1,10 +1,13 @@
-//! Decides whether a working disk is too slow to wait for. This module does no I/O.
+//! Decides from the duration of its syncs (fsyncs) whether a working disk counts as slow. This
+//! module does no I/O.
 
 /// Syncs are assessed in windows of this length, by their mean time.
 const WINDOW_MS: u64 = 5_000;
 
-/// Windows in a row that change the assessment, so that one burst does not.
+/// The slow windows in a row after which the disk counts as slow. Several are needed, so that one
+/// burst has no effect.
 const WINDOWS_TO_SLOW: u32 = 4;
+/// The fast windows in a row after which a slow disk first counts as fast again.
 const WINDOWS_TO_RECOVER: u32 = 4;
 
 /// Each relapse doubles the windows needed to recover, up to this many times, because a disk that
@@ -22,11 +25,13 @@ pub(super) struct SyncSpeed {
     /// Windows in a row that contradict the assessment.
     contradicting_windows: u32,
     recoveries: u32,
+    /// The mean sync time with which the disk was found slow. `None` while it counts as fast.
     slow_ms: Option<u64>,
 }
 
 impl SyncSpeed {
-    /// Adds finished syncs and their time together. Returns the mean time of a slow disk.
+    /// Records `syncs` finished syncs that took `sync_ms` in total. Returns the mean sync time if
+    /// the disk counts as slow.
     pub(super) fn step(
         &mut self,
         now_ms: u64,

@@ -1,4 +1,5 @@
-//! Names the replication rates that keep this node's replicas out of sync.
+//! Health findings about replication throttles that slow down this node's replicas while they catch
+//! up to restore a partition's redundancy.
 
 use crate::replicas::reconcile::Reconciler;
 use crate::replicas::reconcile::throttles::{CopyRate, RateOrigin};
@@ -33,8 +34,8 @@ pub(super) fn findings(
     by_rate.into_iter().filter_map(|(rate, names)| finding(rate, node, names)).collect()
 }
 
-/// Whether this node's copy makes up for a missing one. A move of a whole partition is no recovery:
-/// slowing it is what a throttle is for.
+/// Whether this node's replica is catching up while the partition is short of a replica. Moving a
+/// fully replicated partition does not count, because a throttle is meant to slow that.
 fn is_recovering(partition: &Partition, node: NodeId) -> bool {
     !partition.isr.contains(&node) && partition.lacks_original_replica()
 }
@@ -42,7 +43,8 @@ fn is_recovering(partition: &Partition, node: NodeId) -> bool {
 fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> {
     let unset = format!("raise it, or run `purlin cluster config unset {RATE}");
     let (subject, advice) = match rate.origin {
-        // The default rate is not reported, because it is no forgotten setting.
+        // The default rate is not reported, because the finding is for throttles that somebody set
+        // and may have forgotten.
         RateOrigin::Default => return None,
         RateOrigin::Move => (
             "the move's throttle",

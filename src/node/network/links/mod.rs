@@ -1,4 +1,5 @@
-//! Pings every other node, and reroutes the connections whose link is broken (decision 061).
+//! Pings every other node, and relays connections through a third node when the direct link to a
+//! peer is broken (decision 061).
 
 mod routes;
 
@@ -60,7 +61,8 @@ impl Monitor {
         let mut due = Instant::now();
         loop {
             tokio::select! {
-                // Responses first, so that a busy process counts no false silence.
+                // Responses are handled before the next tick, so that a busy process does not count
+                // a peer as silent whose response has already arrived.
                 biased;
                 () = shutdown.wait() => return,
                 Some((route, pong)) = pings.next() => task.on_pong(route, pong),

@@ -1,8 +1,9 @@
 //! Decides which links are broken, and which peer relays around each. Its inputs are ticks and ping
 //! responses, and it does no I/O.
 //!
-//! A node asks its peers about the nodes that it cannot reach. A peer offers to relay only to nodes
-//! that have just responded to it, so routes to a dead node vanish instead of growing.
+//! A node asks its peers about the nodes that it cannot reach. A peer's response has an *offer* for
+//! each of them that it could relay traffic to. It offers only nodes that have just responded to
+//! it, so routes to a dead node vanish instead of growing.
 
 use crate::limits::links::{BROKEN_PINGS, SUSPECT_PINGS, UNREACHABLE_PINGS};
 use purlin_base::types::NodeId;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// Pings without a response after which a relay is given up although it is still offered.
 const RELAY_TRIAL_PINGS: u32 = 16;
-/// Responses in a row before a link is offered to others.
+/// The direct responses in a row from a peer before this node offers to relay traffic to it.
 const STEADY_PINGS: u32 = 4;
 /// Responses in a row before traffic returns to a link that was broken.
 const RETURN_PINGS: u32 = 20;
@@ -45,7 +46,7 @@ pub(super) struct Routes {
 struct Peer {
     /// Ticks since the last direct response.
     silent_ticks: u32,
-    /// Direct responses since the link was last suspect.
+    /// Direct responses since the link was last silent for `SUSPECT_PINGS` ticks.
     consecutive_pongs: u32,
     /// Ticks since the last response of either kind.
     unreachable_ticks: u32,
@@ -63,6 +64,7 @@ struct Relay {
     length: u8,
     /// Ticks since it was chosen, or since the last response through it.
     silent_ticks: u32,
+    /// Whether a response has come through this relay.
     is_confirmed: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Audits the partitions that this node leads, pass after pass, at the configured rate.
+//! Audits the partitions that this node leads, pass after pass, at the configured rate. An audit
+//! checks that a partition's replicas hold the same records.
 
 use super::Auditor;
 use super::compare::Pace;
@@ -11,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The bytes that the background audit charges against its rate for opening and closing a
-/// partition.
+/// The bytes that each partition counts against the audit's rate in addition to those read, to
+/// cover the calls that begin and end its audit.
 const PARTITION_COST_BYTES: u64 = 256 * 1024;
 /// Milliseconds between two checks of the background audit's settings.
 const SETTINGS_CHECK_MS: u64 = 1_000;

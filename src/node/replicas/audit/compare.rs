@@ -1,4 +1,6 @@
-//! The leader's side of an audit: it picks the offsets, collects the digests, and concludes.
+//! The leader's side of an audit, which checks that a partition's replicas hold the same records.
+//! The leader picks the offsets, collects each replica's digests of them, and tells each replica
+//! whether it agrees with the majority.
 
 use super::Auditor;
 use super::messages::{AuditId, Call, CallResult, Conclusion, Method, Response, Step, View};
@@ -20,7 +22,8 @@ use tokio::time::{Instant, sleep};
 const BUSY_MS_MAX: u64 = 60_000;
 /// Milliseconds between two calls to such a replica.
 const BUSY_RETRY_MS: u64 = 50;
-/// How often the keys of a log are compared again because retention overtook the audit.
+/// How often the keys of a log are compared again because retention deleted offsets that the audit
+/// was still reading.
 const OVERTAKEN_MAX: u32 = 3;
 
 /// Whether an audit may continue, and how fast.
@@ -47,9 +50,10 @@ struct Scope {
 }
 
 impl Scope {
-    /// Chooses the offsets from the replicas' positions. A cleaner works below its last stable
-    /// offset, and all cleaners are paused. So no replica has dropped a record because of one at or
-    /// after the highest last stable offset.
+    /// Chooses the offsets from the replicas' positions. The comparison ends at the highest last
+    /// stable offset. Compaction only looks at records below its replica's last stable offset, and
+    /// is paused during the audit, so no replica has dropped a record in favour of a newer one
+    /// beyond that end.
     fn of(leader: &Position, all: &[Position]) -> Self {
         let highest =
             |of: fn(&Position) -> Offset| all.iter().map(of).fold(of(leader), Offset::max);
@@ -80,7 +84,7 @@ struct Audit<'a> {
     omissions: Vec<String>,
     tally: Tally,
     scope: Option<Scope>,
-    /// Batches differed where a replica had copied them from a compacted log.
+    /// Whether batches differed because a replica had fetched them from an already compacted log.
     found_compacted_batches: bool,
     scans: u32,
     bytes: u64,
@@ -184,7 +188,8 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// Compares the range, or its first batches, and returns the offset to continue at.
+    /// Compares the replicas, and returns the offset to continue at. With `by_key` it compares each
+    /// key's latest value in the whole range, and otherwise the range's first batches.
     async fn vote(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, RangeFailure> {
         let mut views = self.views(by_key, range).await?;
         let furthest = |views: &[(NodeId, View)]| {
@@ -203,8 +208,9 @@ impl Audit<'_> {
         Ok(majority.map_or(furthest, |view| view.digest.next))
     }
 
-    /// Whether any replica's first batches of the range were compacted. A replica that copied them
-    /// so does not know that, and the topic's policy may have changed since.
+    /// Whether any replica's first batches of the range were compacted. The batches themselves are
+    /// inspected, because a replica that fetched them already compacted does not know that, and the
+    /// topic's policy may have changed since.
     async fn shows_compaction(&mut self, range: Range<Offset>) -> Result<bool, RangeFailure> {
         let method = Method::Batches;
         let from = range.start;
@@ -217,6 +223,7 @@ impl Audit<'_> {
             .any(|(_, response)| matches!(response, Response::Inspected { is_compacted: true })))
     }
 
+    /// Asks every replica for its digest of the range, in as many steps as that takes.
     async fn views(
         &mut self,
         by_key: bool,
@@ -307,7 +314,7 @@ impl Audit<'_> {
         }
     }
 
-    /// Tells a replica what the audit means for it. If the call is lost, the next audit does.
+    /// Tells a replica what the audit means for it. If the call is lost, the next audit tells it.
     async fn close(&self, node: NodeId, result: Option<&TallyResult>) {
         let own = self.auditor.reconciler.node;
         let conclusion = match result.filter(|_| self.nodes.contains(&node)) {
@@ -317,7 +324,8 @@ impl Audit<'_> {
             Some(TallyResult::Minority(nodes, _)) if !nodes.contains(&node) => {
                 Conclusion::InMajority
             }
-            // A follower must not copy from a leader that is wrong too.
+            // An outvoted replica discards its log and copies the leader's, so a follower is not
+            // told that it was outvoted if the leader is in the minority too.
             Some(TallyResult::Minority(nodes, _)) if node == own || !nodes.contains(&own) => {
                 Conclusion::Outvoted
             }

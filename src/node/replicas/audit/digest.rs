@@ -1,5 +1,5 @@
-//! Digests of what a reader would see. The batches come from a function, so this module does no
-//! I/O.
+//! Computes digests of what a consumer would see in a log, which the replica audit compares between
+//! a partition's replicas. The batches come from a function, so this module does no I/O.
 //!
 //! Nodes of different releases compare these digests, so their definition never changes.
 
@@ -78,7 +78,8 @@ pub(super) fn of_batches(
 }
 
 /// Whether about [`STEP_BYTES`] of batches have gaps that compaction explains, and the bytes read.
-/// Compaction leaves no record without a key before a gap.
+/// The search ends at the first record without a key, because compaction would not have left such a
+/// record before a gap.
 pub(super) fn shows_compaction(
     read: Read<'_>,
     range: Range<Offset>,
@@ -190,7 +191,8 @@ impl KeyScan {
                 self.latest.remove(&key);
                 continue;
             }
-            // The cleaner changes a batch's base timestamp, so the record gets its absolute one.
+            // The record is hashed with its absolute timestamp instead of its delta, because
+            // compaction may change a batch's base timestamp.
             encoded.clear();
             encoded.extend(offset.to_be_bytes());
             record

@@ -1,4 +1,5 @@
-//! The calls of an audit, from a partition's leader to each replica. Variants are only appended.
+//! The calls from a partition's leader to each replica during an audit, which compares digests of
+//! the replicas' logs. Enum variants are only appended, because their order is the wire format.
 
 use super::digest::Digest;
 use crate::limits::audit::CALL_MS;
@@ -26,7 +27,8 @@ pub(super) struct AuditId {
     pub(super) topic: TopicId,
     pub(super) partition: PartitionIndex,
     pub(super) leader_epoch: LeaderEpoch,
-    /// An audit for `cluster verify` displaces one in the background.
+    /// Whether `cluster verify` asked for this audit. Such an audit displaces a background audit of
+    /// the same partition.
     pub(super) is_requested: bool,
     pub(super) number: u64,
 }
@@ -35,7 +37,7 @@ pub(super) struct AuditId {
 pub(super) enum Call {
     /// Pauses compaction. The response is [`Response::Opened`].
     Open,
-    /// Reads for a step. The response is [`Response::Stepped`].
+    /// Reads and hashes the next part of the log. The response is [`Response::Stepped`].
     Step(Step),
     /// Resumes compaction, and acts on the conclusion.
     Close(Conclusion),
@@ -44,6 +46,7 @@ pub(super) enum Call {
     Inspect(Step),
 }
 
+/// The part of the log that one call reads, and how it is hashed.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Step {
     pub(super) method: Method,
@@ -67,9 +70,12 @@ pub(super) enum Method {
 /// What an audit means for one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Conclusion {
+    /// The audit says nothing about this replica.
     Unknown,
     InMajority,
+    /// The replicas differ, and no majority agrees.
     Disputed,
+    /// The replica differs from the majority, and must copy its log again.
     Outvoted,
 }
 

@@ -1,4 +1,5 @@
-//! The replica audit: replicas compare digests of what a reader would see.
+//! The replica audit: a partition's replicas compare digests of what a consumer would see, to find
+//! one that has silently diverged.
 //!
 //! A partition's leader runs each audit (`compare`), in the background or for `cluster verify`
 //! (`requests`). Each in-sync replica pauses its cleaner (`sessions`) and hashes its log step by
@@ -38,7 +39,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tracing::Instrument as _;
 
-/// Milliseconds for which health names a replica that was outvoted.
+/// Milliseconds for which the health report lists a replica that differed from the majority.
 const OUTVOTED_NOTICE_MS: i64 = 24 * 3_600_000;
 
 /// This node's part in audits, as a leader and as a replica.

@@ -1,4 +1,6 @@
-//! A replica's side of an audit. Takes the partition's lock, and waits for the disk.
+//! A replica's side of an audit, in which the leader compares digests of the replicas' logs. An
+//! audit's session pauses compaction (the cleaner) of the partition. These functions take the
+//! partition's lock, and wait for the disk.
 
 use super::messages::{AuditId, Call, CallResult, Conclusion, Method, Response, Step, View};
 use super::{Auditor, ReplicaIssue, digest};
@@ -51,15 +53,18 @@ impl Auditor {
                 (digest, bytes, cost)
             }
         };
-        // Had the session expired meanwhile, the cleaner could have changed what was read.
+        // The session is checked again, because the cleaner could have changed what was read if the
+        // session expired meanwhile.
         self.sessions.renew(id)?;
         self.counts.bytes.add(bytes);
-        // A replica that was copied after a deletion cannot know of a transaction that began below
-        // the log start, and is still open.
+        // An open transaction that began before the range or the log start is ignored. A replica
+        // that was copied after those records were deleted cannot know of it, and would seem to
+        // differ.
         let deleted = from.max(position.log_start);
         let began_earlier = deleted > Offset::ZERO && position.last_stable <= deleted;
         let is_stable = position.last_stable >= upto || began_earlier;
-        // A pause of 0 asks the leader to hurry.
+        // A rate-limited pause is at least 1 ms, because 0 tells the leader not to pause for any
+        // replica. 0 is sent if there is no rate, or if the cleaner is waiting for this audit.
         let pause_ms = bytes_per_second.map(|rate| self.sessions.charge(cost, rate).max(1));
         Ok(Response::Stepped {
             view: digest.map(|digest| View { digest, is_stable }),

@@ -1,4 +1,5 @@
-//! Serves `purlin cluster verify`. An audit runs as a task for as long as the command polls it.
+//! Serves `purlin cluster verify`. Each audit, which compares a partition's replicas, runs as a
+//! task for as long as the command polls it.
 
 use super::super::losses;
 use super::Auditor;
@@ -114,7 +115,8 @@ impl Auditor {
             let Some(outcome) = this.audit(key.0, true, &pacer).await else {
                 return drop(sender.send(Reply::NotLeader));
             };
-            // This runs on another runtime, because checksumming downloads here would delay Raft.
+            // The check of tiered storage runs on another runtime, because checksumming downloads
+            // on the control runtime would delay Raft.
             let runtime = tier.0.runtime().unwrap_or_else(|_| this.host.peers.data().clone());
             let _runtime_guard = runtime.enter();
             spawn::spawn("requested audit", async move {
@@ -133,6 +135,7 @@ impl Auditor {
     }
 }
 
+/// Verifies the partition's data in tiered storage, and adds the result to `outcome`.
 async fn with_tier(
     outcome: Outcome,
     partition_id: PartitionId,

@@ -1,5 +1,5 @@
-//! The audits that this node's replicas take part in, which exclude the cleaner from their
-//! partitions.
+//! Tracks the audits (comparisons of a partition's replicas) that this node takes part in. Each has
+//! a session, which keeps the log cleaner from compacting that partition.
 //!
 //! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
 //! compaction runs on that partition. While the cleaner waits, the audit ignores its rate.
@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Milliseconds after its last attempt for which a waiting cleaner goes before the next audit.
+/// After the cleaner was turned away from a partition, new audits of it are refused for this many
+/// milliseconds, so that the cleaner can run first.
 const CLEANER_CLAIM_MS: i64 = 5_000;
 
 /// The open audit sessions, at most one for each partition.
@@ -102,7 +103,9 @@ impl Sessions {
         )
     }
 
-    /// Lets the cleaner work on a partition. An audit of it ends if it has made the cleaner wait for `wait_ms`.
+    /// Lets the cleaner work on a partition. Returns `None` while an audit of it runs. Once the
+    /// cleaner has waited for `wait_ms`, the audit is ended instead, except that one for `cluster
+    /// verify` is ended only if `wait_ms` is 0.
     pub(crate) fn begin_compaction(
         &self,
         partition_id: PartitionId,
@@ -123,8 +126,8 @@ impl Sessions {
         Some(Compacting(self))
     }
 
-    /// Begins or renews a session. While a round of compaction runs, the session exists already, so
-    /// that no other round follows.
+    /// Begins or renews a session. If the partition is being compacted, this returns `Busy` but
+    /// still creates the session, so that no further round of compaction starts.
     pub(super) fn open(&self, id: AuditId) -> Result<(), AuditReadError> {
         let busy = |why: &str| Err(AuditReadError::Busy(why.to_owned()));
         let rank = |id: AuditId| (id.leader_epoch, id.is_requested);

@@ -1,4 +1,5 @@
-//! Decides which replicas are in the minority. This module does no I/O.
+//! Decides from the digests of an audit which of a partition's replicas differ from the majority.
+//! This module does no I/O.
 
 use purlin_base::types::{NodeId, Offset};
 use std::collections::BTreeSet;
@@ -7,9 +8,11 @@ use std::ops::Range;
 /// The differences that an audit has found so far.
 #[derive(Debug)]
 pub(super) struct Tally {
-    /// All replicas of the partition. One that is absent counts against every majority.
+    /// The number of the partition's replicas, including those absent from the audit. A majority is
+    /// more than half of this number.
     voters: usize,
     outvoted: BTreeSet<NodeId>,
+    /// Whether the replicas differed in some range without a majority.
     is_split: bool,
     /// From the first to the last range with a difference.
     differing: Option<Range<Offset>>,
@@ -26,7 +29,8 @@ pub(super) enum TallyResult {
 
 impl TallyResult {
     /// Adjusts the result for a partition whose leader was elected at the risk of losing records.
-    /// The majority may consist of that leader and its copies, so it outvotes nobody.
+    /// The majority may consist of that leader and the followers that copied from it, so it
+    /// outvotes nobody.
     pub(super) fn unconfirmed(self) -> Self {
         match self {
             Self::Minority(_, range) => Self::NoMajority(range),

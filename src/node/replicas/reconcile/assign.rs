@@ -17,15 +17,18 @@ use std::sync::Arc;
 
 impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
-        // Another broker's defaults apply here too, if they retain more data.
+        // Any change to a config that is not a topic's reconfigures all topics, because even
+        // another broker's defaults apply here if they retain more data.
         let everywhere =
             delta.configs.iter().any(|resource| !matches!(resource, ConfigResource::Topic(_)));
         let changed = |topic: &&Topic| {
             everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
         };
-        // A deleted topic may have had the last list of throttled replicas.
+        // The throttles are recomputed after a deletion, because the deleted topic may have been
+        // the last one that listed throttled replicas.
         let deletes = delta.topics.values().any(|change| matches!(change, TopicChange::Deleted(_)));
-        // A changed topic may have started a move whose throttle was set earlier.
+        // They are also recomputed if a changed topic may have started a reassignment whose
+        // throttle was set earlier.
         let is_throttled = |topic: &Topic| !image.state().move_throttles(topic).is_empty();
         let may_move =
             delta.topics.keys().filter_map(|id| image.topic_by_id(*id)).any(is_throttled);
@@ -63,7 +66,8 @@ impl<F: Fetchers> Reconciler<F> {
                     let values = image.topic_config(topic, self.node, &self.statics());
                     (self.log_config(image, &values), values)
                 });
-                // The minimum of in-sync replicas follows the number of replicas.
+                // The partition is configured again, because its minimum ISR size depends on its
+                // number of replicas, which may have changed.
                 partition.configure(config.clone(), self.settings(image, topic, index, values));
                 self.assign(image, topic, &partition);
             }
@@ -71,7 +75,8 @@ impl<F: Fetchers> Reconciler<F> {
         if delta.brokers.is_empty() {
             return;
         }
-        // The other partitions of changed brokers learn their new registrations.
+        // Unchanged partitions with a replica on a changed broker are assigned again too, so that
+        // they learn that broker's new epoch or fencing.
         for topic in image.topics() {
             let changed = match delta.topics.get(&topic.id) {
                 None => &BTreeSet::new(),
@@ -157,8 +162,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Notes that a peer has announced its stop. The image is read under the lock, so that it is no
-    /// older than the assignments.
+    /// Notes that a peer has announced its stop. The image is read under the reconciler's lock, so
+    /// that it is no older than the partitions' current assignments.
     pub(crate) fn note_stop(
         &self,
         node: NodeId,

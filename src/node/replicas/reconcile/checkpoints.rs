@@ -1,4 +1,5 @@
-//! Writes the node's offset checkpoints.
+//! Writes the node's offset checkpoints: Kafka's text files, and the checksummed
+//! `replica-checkpoint`. Each has one row for each partition.
 
 use super::replica_checkpoint::{CheckpointRow, ReplicaCheckpoint};
 use super::{Fetchers, Reconciler};
@@ -69,9 +70,11 @@ impl<F: Fetchers> Reconciler<F> {
     /// Moves the recovery points to the flushed offsets, and writes them.
     pub(crate) fn checkpoint(&self) {
         let partitions = self.table.all();
-        // The recovery points advance first, so that the sync covers what the checkpoints describe.
+        // The recovery points advance before the write-ahead log's checkpoint syncs the logs, so
+        // that this sync covers everything that the checkpoint files will describe.
         partitions.iter().for_each(|partition| partition.checkpoints().advance_recovery_point());
-        // This logs its own error, and holds back the recovery points of the affected logs.
+        // The error is ignored, because `checkpoint_wal` logs it, and holds back the recovery
+        // points of the affected logs.
         let _ = self.shared.checkpoint_wal();
         partitions.iter().for_each(|partition| partition.checkpoints().record_recovery_point());
         self.write_checkpoints();

@@ -17,7 +17,8 @@ const FILE: &str = "clean-stop";
 #[derive(Debug, Serialize, Deserialize)]
 struct CleanStop {
     /// The cluster and registration that wrote the file. A forced recovery changes the cluster id,
-    /// and the new cluster's ELRs prove nothing about a survivor.
+    /// which invalidates the file, because the new cluster's eligible leader replicas (ELRs) prove
+    /// nothing about a node that survived from the old one.
     run: (ClusterId, BrokerEpoch),
     ends: Vec<(PartitionId, Offset)>,
     /// The peers whose stop, past or coming, is planned and not a failure.
@@ -44,7 +45,9 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Trusts the open logs that end where `run`, the latest one, left them.
+    /// Marks each open log as unchanged since a clean stop if it ends at the offset in the file.
+    /// The file is ignored unless `run`, the cluster id and broker epoch of the node's previous
+    /// run, wrote it.
     pub(super) fn trust_clean_stop(&self, run: (ClusterId, BrokerEpoch)) {
         let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
         let stop = bytes.and_then(|bytes| replica_checkpoint::decode::<CleanStop>(&bytes));

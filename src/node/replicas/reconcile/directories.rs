@@ -1,4 +1,6 @@
-//! Partition directories: whose they are, and setting them aside or removing them.
+//! Decides which topic a partition directory belongs to, and removes directories or sets them aside
+//! by renaming them. A *stray* is a directory that was set aside, because it belongs to no replica
+//! here but may hold the only copy of records.
 
 use super::{Fetchers, Reconciler};
 use crate::data_dir::rename_aside;
@@ -163,7 +165,8 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Moves a stray back if the metadata knows its partition again, as after a start with
-    /// rolled-back metadata. A replica that is not needed for an election is copied from its leader.
+    /// rolled-back metadata. This is done only if this node is an eligible leader replica.
+    /// Otherwise the replica is simply copied from its leader again.
     fn restore_stray(&self, image: &Image, stray: &Path, stem: &str) -> Option<()> {
         let (name, id) = stem.rsplit_once('.')?;
         let partition = TopicPartition::parse(name)?;
@@ -236,7 +239,7 @@ impl<F: Fetchers> Reconciler<F> {
         if topic_of_name.is_some_and(|topic| self.has_local_replica(topic, name.partition)) {
             return None;
         }
-        // An open replica is removed by the change that takes it away.
+        // An open replica is skipped, because the metadata change that takes it away removes it.
         if self.table.get(&name).is_some() {
             return None;
         }
@@ -252,9 +255,10 @@ impl<F: Fetchers> Reconciler<F> {
         id.ok().flatten().unwrap_or(TopicId::ZERO)
     }
 
-    /// Removes the replicas that were not open when their topic was deleted or they moved away, the
-    /// latter once they are redundant, and lists the strays. The image is asked for under the lock, so
-    /// that it is no older than the open partitions.
+    /// Removes the directories of replicas that were not open when their topic was deleted or when
+    /// they moved away, and updates the list of strays. A moved replica is removed only once all of
+    /// the partition's current replicas are in sync. The image is read under the reconciler's lock,
+    /// so that it is no older than the open partitions.
     pub(crate) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) {
         if !self.removal.is_due.load(Ordering::Relaxed) {
             return;

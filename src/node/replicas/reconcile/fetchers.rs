@@ -44,7 +44,8 @@ impl Fetchers for Manager {
     }
 
     fn set_throttles(&self, bytes_per_second: u64, listed: Option<ListedReplicas>) {
-        // The list comes first, so that its replicas never copy at the rate of the others.
+        // The replicas that topics list as throttled are set first, so that they never copy at the
+        // general rate.
         self.set_listed_replicas(listed);
         self.set_throttled_rate(bytes_per_second);
     }

@@ -5,8 +5,9 @@
 //! directories of deleted partitions are removed in the background.
 //!
 //! Invariants:
-//! - A directory is served only under the topic id that it was made for, and the checkpoint files,
-//!   which know names alone, never say of a topic what was true of an older one of that name.
+//! - A directory is served only under the topic id that it was made for, and the text checkpoint
+//!   files, which identify topics only by name, never apply a deleted topic's offsets to a new
+//!   topic of that name.
 //! - Nothing is deleted but what the metadata says was deleted: a directory that the metadata
 //!   does not know is renamed aside and reported.
 //! - Metadata from before this process registered changes nothing: it may be rolled back. It only
@@ -86,11 +87,12 @@ impl<F> Deref for Reconciler<F> {
     }
 }
 
-/// Work that waits for current metadata.
+/// Work that waits until the metadata is current, which means that it contains this process's
+/// registration.
 #[derive(Debug, Default)]
 pub(crate) struct DeferredWork {
-    /// Set while the stored partitions are not open yet, to whether the previous run stopped
-    /// cleanly.
+    /// `Some` while the stored partitions are not open yet. The value says whether the previous run
+    /// stopped cleanly.
     start: Option<bool>,
     /// Whether deltas were skipped, so that the whole image must be applied.
     changes: bool,
@@ -122,9 +124,10 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Whether closing the open logs makes a clean stop. Before current metadata has opened them
     /// all, that depends on the previous run. `None` while logs are being opened; once it is known,
-    /// no more are opened.
+    /// no more are opened. `was_opening` says that an earlier call returned `None`.
     pub(crate) fn can_stop_cleanly(&self, was_opening: bool) -> Option<bool> {
-        // Whoever opened the logs goes on to write their checkpoints.
+        // After a call that found logs being opened, the lock is still needed, because the thread
+        // that opened them goes on to write their checkpoints.
         if !self.checkpoints.is_suspended() && !was_opening {
             return Some(true);
         }
@@ -210,7 +213,8 @@ impl<F: Fetchers> Reconciler<F> {
             // a crash, it would start at the old topic's log start, and lose the acknowledged
             // records below it.
             self.write_checkpoints();
-            // A replica that is assigned here again starts empty, and has lost nothing.
+            // The removed replicas' flushed offsets are dropped, so that a replica that is later
+            // assigned here again, and starts empty, does not seem to have lost records.
             let is_kept = |topic, index| !removed.contains(&PartitionId::new(topic, index));
             if let Err(error) = self.shared.sync_durable_offsets(is_kept) {
                 purlin_base::warn!(%error, "cannot drop the flushed offsets of removed replicas");

@@ -28,6 +28,7 @@ pub(super) enum OpenTime {
     Unconfirmed {
         clean_shutdown: bool,
     },
+    /// At the start, with metadata that contains this process's registration.
     Start {
         clean_shutdown: bool,
     },
@@ -185,7 +186,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Takes back the disk space that logs have set aside, if it is needed for records.
+    /// Releases the disk space that logs have reserved but not used, if it is needed for records.
     pub(crate) fn release_unused(&self) {
         let all = self.table.all();
         if self.shared.report_unused_bytes(
@@ -197,8 +198,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Whether a stopped replica can be opened again: it says so itself, or its directory was
-    /// removed and peers can refill it.
+    /// Whether a stopped replica can be opened again: its own health check says so, or its
+    /// directory was removed and peers can refill it.
     pub(crate) fn can_reopen(&self, image: &Image, partition: &Partition) -> bool {
         let name = partition.topic_partition();
         let is_gone = || {
@@ -241,7 +242,8 @@ impl<F: Fetchers> Reconciler<F> {
         );
         self.remove_from_table(topic_id, index);
         self.open(image, topic, index, checkpoint_row, OpenTime::Running);
-        // It gets its role with the change that brings it back online.
+        // The replica is not assigned a role here. The metadata change that brings it back online
+        // does that.
     }
 
     fn open(
@@ -277,7 +279,7 @@ impl<F: Fetchers> Reconciler<F> {
                     .entry(PartitionId::new(topic.id, index))
                     .and_modify(|entry| entry.has_failed = true);
                 self.removal.request_directory_scan();
-                // Others have to lead it meanwhile.
+                // The failure is reported, so that another node leads the partition meanwhile.
                 self.controller_requests.failed(PartitionId::new(topic.id, index));
             }
         }
@@ -309,10 +311,12 @@ impl<F: Fetchers> Reconciler<F> {
         if !owns_directory || checkpoint_row.incomplete {
             self.report_loss(topic, name.partition, open_time);
         }
-        // Offsets under the right topic id outlive the directory, and tell the log what it lost.
+        // Checkpointed offsets with this topic's id are used even if the directory is gone, because
+        // they tell the log what it lost.
         let applies = checkpoint_row.topic_id.map_or(owns_directory, |id| id == topic.id);
         let checkpoint_row = if applies { checkpoint_row } else { CheckpointRow::default() };
-        // A replica that is being added has no copy to repair this one from.
+        // This replica counts as the only one if all others are still being added, because those
+        // have no copy to repair it from.
         let is_sole = topic.partition(name.partition).is_some_and(|partition_state| {
             let lacks_copy = |id| {
                 partition_state.adding.contains(id)
@@ -360,7 +364,8 @@ impl<F: Fetchers> Reconciler<F> {
                 truncated_bytes = report.truncated_bytes,
                 "records that were durable before are corrupt or missing: check the disk"
             );
-            // A recovery election is told of corrupt ranges separately: peers can repair them.
+            // Only a missing tail is reported as a loss. Peers can repair corrupt ranges, so a
+            // recovery election is told of those separately.
             if report.lost_flushed {
                 self.report_loss(topic, name.partition, open_time);
             }
@@ -381,7 +386,8 @@ impl<F: Fetchers> Reconciler<F> {
     /// member without a directory belongs to a new partition and has lost nothing.
     fn report_loss(&self, topic: &Topic, index: PartitionIndex, open_time: OpenTime) {
         if matches!(open_time, OpenTime::Unconfirmed { .. }) {
-            // Reported by `confirm_open`, which has the current replica sets.
+            // The loss is only noted for now. `confirm_open` checks it again with the current
+            // replica sets.
             return self.controller_requests.evidence.lost(PartitionId::new(topic.id, index));
         }
         let Some(partition_state) = topic.partition(index) else { return };

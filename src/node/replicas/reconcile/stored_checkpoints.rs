@@ -1,7 +1,8 @@
 //! Reads the previous run's checkpoints and decides which offsets to believe.
 //!
-//! Invariant: no offset rests on one unchecked file where a second can contradict it. Every offset
-//! is safe to underestimate, so a disagreement yields the lower one.
+//! Invariant: an offset from a text file, which has no checksum, is compared with a second file
+//! wherever one could contradict it. Every offset is safe to underestimate, so a disagreement
+//! yields the lower one.
 
 use super::replica_checkpoint::{CheckpointRow, ReplicaCheckpoint};
 use purlin_base::env::disk::Disk;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 pub(super) struct StoredCheckpoints<'a> {
     disk: &'a dyn Disk,
     logs_dir: &'a Path,
+    /// The checksummed `replica-checkpoint`, if it is intact. The maps below come from the text
+    /// files.
     checked: Option<ReplicaCheckpoint>,
     flushed: BTreeMap<TopicPartition, Offset>,
     high_watermark: BTreeMap<TopicPartition, Offset>,
@@ -70,8 +73,9 @@ impl<'a> StoredCheckpoints<'a> {
             flushed: text.flushed.and(lower),
             high_watermark: text.high_watermark.and(lower),
             log_start: text.log_start.and_then(|start| self.confirm_log_start(name, start)),
-            // Nothing confirms the cleaner's offset, and one that is too high drops tombstones
-            // before the records that they delete. The log is compacted again from its start.
+            // The compacted offset is discarded, so the log is compacted again from its start. No
+            // second file confirms that offset, and too high a value would drop tombstones before
+            // the records that they delete.
             ..CheckpointRow::default()
         }
     }

@@ -65,7 +65,8 @@ impl Throttles {
         };
         let CopyRate { bytes_per_second, origin } =
             rebalance.map_or(configured, |rebalance_rate| rebalance_rate.min(configured));
-        // A list must not slow the other replicas, where the rate was raised above the default.
+        // Unlisted replicas get the default rate, or the configured rate if that is higher, because
+        // the existence of a list must not slow them.
         let general = rebalance.unwrap_or(default.max(configured));
         Self {
             general,
@@ -109,8 +110,9 @@ fn throttled_moves(image: &Image, node: NodeId) -> Vec<ListedReplicas> {
         .collect()
 }
 
-/// The listed replicas of `node`; `None` if no topic lists a replica of any node. Both lists count,
-/// because Kafka's tool puts the replicas that a moving partition already has into the leaders'.
+/// The listed replicas of `node`; `None` if no topic lists a replica of any node. Both the follower
+/// and the leader list of throttled replicas count, because Kafka's tool puts a moving partition's
+/// existing replicas into the leader list.
 fn listed_partitions(
     image: &Image,
     node: NodeId,
