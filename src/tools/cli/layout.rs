@@ -16,7 +16,8 @@ use purlin_terminal::failure::Failure;
 /// Builds the layout from the cluster's brokers, topics and ongoing reassignments.
 pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     let cluster = admin.describe_cluster().await?;
-    // A move may end or begin around the listing of topics, so moves are read on both sides of it.
+    // A move may end or begin around the listing of topics, so the moves (partition reassignments)
+    // are read both before and after it.
     let moving_before = admin.moving().await?;
     let topics = admin.all_topics().await?;
     let moving = admin.moving().await?;
@@ -65,7 +66,7 @@ async fn takes_no_replicas(admin: &Admin, node: NodeId) -> bool {
 }
 
 /// Starts the planned moves and, if `wait` is set, waits until all are done. The moves continue if
-/// the command ends first.
+/// the command ends first. `activity` is the label of the progress line.
 pub(super) async fn execute_plan(
     admin: &Admin,
     activity: &str,
@@ -86,7 +87,8 @@ pub(super) async fn execute_plan(
         };
         for outcome in admin.replicas().reassign_planned(&moves).await.map_err(change_failure)? {
             match outcome {
-                // The topic was deleted after the plan was made.
+                // This error is ignored, because it means that the topic was deleted after the plan
+                // was made.
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
                 outcome => outcome.map_err(change_failure)?,
             }

@@ -7,9 +7,9 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, fmt, reload};
 
-/// Log filters for libraries that warn of normal events: openraft of late messages and, at every
-/// heartbeat, of an absent member; fuser of each unmount; `object_store` of each retry. Purlin logs
-/// the important ones itself.
+/// Log filters for libraries that log normal events. openraft logs late messages and, at every
+/// heartbeat, an absent member. fuser logs each unmount, and `object_store` each retry. Purlin logs
+/// the important events itself.
 const LIBRARY_FILTERS: &str = "openraft=error,openraft::replication=off,openraft::raft=off,\
     openraft::core=off,sled=warn,tarpc=off,fuser=off,pg_walstream=warn,object_store=warn";
 
@@ -52,7 +52,8 @@ pub(super) fn start(flags: &LogFlags, is_node: bool) {
     };
     let directives = filter.to_string();
     let (filter, handle) = reload::Layer::new(filter);
-    // A failed write to stderr, as on a full disk, must not end the node.
+    // The logger's own errors are not reported, because a failed write to stderr, as on a full
+    // disk, must not end the node.
     let lines = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
     let lines = match flags.log_format {
         LogFormat::Text => lines

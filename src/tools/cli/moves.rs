@@ -1,4 +1,4 @@
-//! Tracks partition reassignments, and shows their progress.
+//! Tracks partition reassignments ("moves"), and shows their progress.
 
 use futures::future::join_all;
 use purlin_admin_api::span;
@@ -47,7 +47,7 @@ pub(super) struct CopyProgress {
     pub(super) total: u64,
 }
 
-/// The replicas of each node that has reported them.
+/// The size of each replica, for each node that has reported its sizes.
 type Sizes = BTreeMap<NodeId, BTreeMap<TopicPartition, ReplicaUsage>>;
 
 impl CopyProgress {
@@ -117,7 +117,8 @@ struct TimeEstimator {
 
 impl TimeEstimator {
     fn time_left(&mut self, remaining: u64, now: Instant) -> Option<Duration> {
-        // A plan or a partition that has grown makes the earlier figure meaningless.
+        // The estimate starts over if more bytes remain than at the peak, as when the plan or a
+        // partition has grown.
         self.peak.take_if(|(_, peak)| remaining > *peak);
         let (since, peak) = *self.peak.get_or_insert((now, remaining));
         let elapsed = now.duration_since(since);
@@ -176,7 +177,8 @@ pub(super) fn progress_text(done: u64, total: u64, copied: Option<CopyProgress>)
     format!("{done} of {total} partitions done{}", bytes.unwrap_or_default())
 }
 
-/// Waits until none of these partitions is being reassigned.
+/// Waits until none of these partitions is being reassigned. `activity` is the label of the
+/// progress line.
 pub(super) async fn wait_for_moves(
     admin: &Admin,
     activity: &str,
@@ -197,7 +199,8 @@ pub(super) async fn wait_for_moves(
             let started_at = Instant::now();
             moving.retain(|topic_partition, _| pending.contains(topic_partition));
             measured.extend(measure(admin, &moving).await);
-            // Nodes list all their replicas, so a large cluster is asked less often.
+            // The pause grows with the time that measuring took, because each node lists all its
+            // replicas, which is costly in a large cluster.
             measure_at = Instant::now() + MEASURE_EVERY.max(started_at.elapsed() * 5);
         }
         let copied = CopyProgress::sum(&measured, &pending);

@@ -21,7 +21,8 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     if expanded != arguments {
         matches = T::command().try_get_matches_from(expanded)?;
     }
-    // An existing path does not count as a URL, since an earlier release may have created it.
+    // A path that exists does not count as a URL, since an earlier release may have created a
+    // directory such as `s3:/bucket`.
     let is_url = |path: &&PathBuf| url_scheme(&path.to_string_lossy()).is_some() && !path.exists();
     if let Some(url) = paths(&matches).into_iter().find(is_url) {
         let url = purlin_terminal::output::printable(&url.to_string_lossy());

@@ -162,8 +162,9 @@ struct Responses {
 
 impl Responses {
     async fn gather(admin: &Admin) -> Result<Self, Failure> {
-        // This request comes first, because it moves the client from a read-only node to the
-        // majority, if there is one.
+        // This request comes first, because if the client has reached a node that is cut off from
+        // the quorum and read-only, the request switches it to the majority's nodes, if there are
+        // any.
         admin.all_topics().await?;
         let brokers = admin.describe_cluster().await?.brokers;
         let mut requested = brokers.clone();
@@ -191,8 +192,8 @@ impl Responses {
         self.views.values().flatten().max_by_key(|view| (view.is_controller, view.log_end))
     }
 
-    /// The description, unless it is from a controller that has lost its majority. Such a node
-    /// goes on describing the quorum.
+    /// The controller's description of the quorum, unless it is from a controller that has lost its
+    /// majority. Such a node goes on describing the quorum.
     fn current_quorum(&self) -> Option<&QuorumInfo> {
         let description = self.description.as_ref()?;
         self.view_of(description.leader?)

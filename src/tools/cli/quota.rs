@@ -126,7 +126,8 @@ impl EntityFlags {
 
 #[derive(Serialize)]
 struct Row<'a> {
-    /// A null name is the default entity.
+    /// The name for each entity type (user, client id or address). `None` stands for the default
+    /// entity of that type.
     entity: BTreeMap<&'static str, Option<&'a str>>,
     applies_to: String,
     quota: &'static str,

@@ -1,7 +1,7 @@
 //! Checks the `purlin` commands of the manual and of the help against the parser. None is run.
 //!
-//! A command in a code block must be complete, unless it has an ellipsis. Inline code may leave out
-//! required arguments. A variable or an UPPERCASE placeholder stands for any value.
+//! A command in a code block must be complete, unless it has an ellipsis. Inline code (a "mention")
+//! may leave out required arguments. A variable or an UPPERCASE placeholder stands for any value.
 
 mod markdown;
 mod parser;
@@ -92,7 +92,8 @@ fn pages_below(folder: &Path, pages: &mut Vec<PathBuf>) {
     }
 }
 
-/// A command and the visible ones below it, each with its words after `purlin`.
+/// Lists `command` and all its subcommands that are not hidden, each with its full name, such as
+/// `topic create`.
 fn command_tree<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
     let mut commands = vec![(name.to_owned(), command)];
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
@@ -104,7 +105,8 @@ fn command_tree<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Comman
     commands
 }
 
-/// The text after the flags, from its heading `Examples:` on if it has one.
+/// The help text that follows the command's flags. If that has the heading `Examples:`, only what
+/// follows the heading is returned.
 fn examples(command: &Command) -> String {
     let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     text.rsplit("Examples:\n").next().unwrap_or_default().to_owned()
@@ -131,7 +133,8 @@ fn every_command_in_the_help_parses() {
         findings.check_shell(&format!("examples of `{name}`"), &examples(command), 1, false);
         let flags = command.get_arguments().flat_map(|arg| [arg.get_help(), arg.get_long_help()]);
         for text in flags.chain([command.get_about(), command.get_after_help()]).flatten() {
-            // The help also mentions commands without the program's name.
+            // The help also mentions commands without the program's name, so `purlin` is inserted
+            // to have those checked too.
             let text = PARSER.get_subcommands().fold(text.to_string(), |text, top| {
                 let top = top.get_name();
                 text.replace(&format!("`{top} "), &format!("`purlin {top} "))

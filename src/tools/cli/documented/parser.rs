@@ -1,4 +1,5 @@
-//! Gives the `purlin` commands of a shell text to the real argument parser.
+//! Gives the `purlin` commands of a shell text to the real argument parser, for the tests that
+//! check the commands in the manual and the help.
 
 use super::shell;
 use crate::Purlin;
@@ -7,7 +8,8 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
 use std::sync::LazyLock;
 
-/// The parser without its variables, so that the test's environment supplies no argument.
+/// The argument parser with its fallbacks to environment variables removed, so that the test's
+/// environment supplies no argument.
 pub(super) static PARSER: LazyLock<Command> =
     LazyLock::new(|| map_args(Purlin::command(), &|arg: Arg| arg.env(None::<&'static str>)));
 
@@ -33,11 +35,13 @@ fn calls_in(all: &[String], line: usize) -> Vec<(usize, Vec<String>)> {
         [script] if all.len() > 1 && script.contains(' ') => {
             invocations.extend(calls(script, line))
         }
-        // A line of a manifest, or the output of `--version`.
+        // This is not a command, but a line of a manifest (`purlin = …`) or the output of
+        // `--version`.
         [program, next, ..]
             if is_purlin(program) && (next == "=" || next.starts_with(char::is_numeric)) => {}
         [program, args @ ..] if is_purlin(program) => invocations.push((line, args.to_vec())),
-        // After any other program, `purlin` may name a user or an image, so a command must follow.
+        // After any other program, `purlin` may name a user or an image, so it counts as a call
+        // only if one of its subcommands follows.
         _ => {
             let start = words[..dashes.unwrap_or(words.len())].windows(2).position(|pair| {
                 is_purlin(&pair[0]) && PARSER.find_subcommand(pair[1].as_str()).is_some()
@@ -56,7 +60,8 @@ fn is_placeholder(word: &str) -> bool {
             .any(|part| part.starts_with(char::is_uppercase) && !part.contains(char::is_lowercase))
 }
 
-/// The parser's error for these arguments, if there is one.
+/// The parser's error for these arguments, if there is one. `is_mention` says that they come from
+/// inline code, which may leave out required arguments.
 pub(super) fn parse_error(args: &[String], is_mention: bool) -> Option<String> {
     let words = args.iter().map(|word| word.trim_matches(['[', ']']));
     let words: Vec<&str> = words.filter(|word| !matches!(*word, "…" | "...")).collect();
@@ -65,7 +70,9 @@ pub(super) fn parse_error(args: &[String], is_mention: bool) -> Option<String> {
 
 fn check(words: &[&str], is_partial: bool) -> Result<(), String> {
     let mut parser = Command::clone(&PARSER);
-    // The parser stops at its first error, so each refused placeholder takes another round.
+    // When the parser refuses a placeholder as a value, that argument's value check is removed and
+    // the line is parsed again. The parser stops at its first error, so this may repeat for each
+    // word.
     for _ in 0..=words.len() {
         let line = std::iter::once("purlin").chain(words.iter().copied());
         let Err(error) = parser.clone().try_get_matches_from(line) else { return Ok(()) };
@@ -85,7 +92,8 @@ fn check(words: &[&str], is_partial: bool) -> Result<(), String> {
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => is_partial,
             ErrorKind::InvalidValue => is_partial && value.is_empty() && ends_with_flag,
             ErrorKind::InvalidSubcommand => fits_some_command(words),
-            // A variable may hold flags.
+            // A shell variable may hold flags, so the command is checked again without it, as an
+            // incomplete command.
             ErrorKind::UnknownArgument if arg.starts_with('$') && words.contains(&arg.as_str()) => {
                 let others: Vec<&str> = words.iter().copied().filter(|word| *word != arg).collect();
                 return check(&others, true);
@@ -105,7 +113,8 @@ fn summary(error: &clap::Error) -> String {
     message.lines().map(str::trim).take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// Removes the value check of `arg` if it is the one that an error shows, such as `--node <NODE>`.
+/// Removes the value check of `arg` if it is the argument that an error message names as `shown`,
+/// such as `--node <NODE>`.
 fn accept_any_value(arg: Arg, shown: &str) -> Arg {
     let is_shown = match shown.strip_prefix("--") {
         Some(flag) => flag.split([' ', '[', '=']).next() == arg.get_long(),
@@ -118,7 +127,8 @@ fn accept_any_value(arg: Arg, shown: &str) -> Arg {
     }
 }
 
-/// Whether a placeholder stands for a command that takes the other words: `purlin COMMAND --help`.
+/// Whether the unknown subcommand is a placeholder, as in `purlin COMMAND --help`, and some real
+/// subcommand in its place accepts the other words.
 fn fits_some_command(words: &[&str]) -> bool {
     let mut command: &Command = &PARSER;
     for (index, word) in words.iter().copied().enumerate() {

@@ -34,7 +34,8 @@ impl Lexer<'_> {
         while self.take_if(predicate).is_some() {}
     }
 
-    /// Reads to the end of the text or, if `nested`, to the closing parenthesis.
+    /// Adds the commands that follow to `commands`. It reads to the end of the text or, if
+    /// `nested`, to the closing parenthesis.
     fn list(&mut self, nested: bool) {
         let mut command = SimpleCommand::default();
         while let Some(letter) = self.rest.peek().copied() {
@@ -99,7 +100,8 @@ impl Lexer<'_> {
     }
 }
 
-/// Words that precede a command: each with its flags that take a value, and its number of operands.
+/// Shell keywords and wrapper programs that may precede a command. Each entry has their names,
+/// their flags that take a value, and the number of operands before the command.
 const PREFIXES: &[(&str, &str, usize)] = &[
     ("if then elif else while until do ! { time exec nohup", "", 0),
     ("sudo env", "-u -g", 0),

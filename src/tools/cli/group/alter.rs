@@ -43,7 +43,8 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     changes.extend(args.delete_configs.iter().cloned().map(ConfigChange::Delete));
     let admin = args.cluster.admin_to_change().await?;
     let group = args.group.as_str();
-    // A broker accepts the deletion of any name, so a typing error would pass unnoticed.
+    // The deletion of an unknown config is refused here. A broker accepts the deletion of any name,
+    // so a typing error would pass unnoticed.
     let known = admin.describe_group_configs(group).await.unwrap_or_default();
     let names = || known.iter().map(|entry| entry.name.as_str());
     let is_unknown = |key: &&String| !known.is_empty() && !names().any(|name| name == *key);
@@ -52,7 +53,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         return Err(Failure::plain(format!("groups have no config '{key}'{suggestion}")));
     }
     match admin.alter_group_configs(group, &changes, false).await {
-        // The default advice for this error is about topic configs.
+        // This error gets its own advice, because the default advice is about topic configs.
         Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
             return Err(Failure::new(
                 error.to_string(),

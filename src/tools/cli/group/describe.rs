@@ -35,7 +35,8 @@ struct Description {
     state: String,
     assignor: Option<String>,
     coordinator: i32,
-    /// The totals over all partitions in which the group has a position.
+    /// The group's lag and related figures, over all partitions in which it has a committed offset
+    /// or a known lag.
     #[serde(flatten)]
     total: GroupPosition,
     partitions: Vec<PartitionRow>,
@@ -105,6 +106,8 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
     args.cluster.output.each(&descriptions, |description| as_text(description, args.members))
 }
 
+/// Builds a row for each partition that a consumer group has committed in, or has assigned to a
+/// member.
 async fn committed_rows(
     positions: &PositionReader<'_>,
     info: &GroupInfo,
@@ -220,6 +223,7 @@ fn by_topic(partitions: &[TopicPartition]) -> Vec<String> {
     topics.iter().map(|(topic, numbers)| format!("{topic}:{}", numbers.join(","))).collect()
 }
 
+/// Formats a group. With `members`, the table lists its members instead of its partitions.
 fn as_text(description: &Description, members: bool) -> Result<String, Failure> {
     let GroupPosition { lag, deleted_unread, .. } = description.total;
     let has_commits = description.partitions.iter().any(|row| row.committed.is_some());

@@ -1,4 +1,6 @@
-//! `purlin group`: the commands for consumer groups and share groups.
+//! `purlin group`: the commands for consumer groups and share groups. A group's "position" is how
+//! far behind it is: its lag, the age of the next record that it will read, and the number of
+//! offsets that were deleted before it read them.
 
 mod alter;
 mod describe;
@@ -78,7 +80,8 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct GroupRow {
     group: String,
-    /// `consumer` when the broker shares the partitions out, `classic` when a member does; or `share`.
+    /// The group's type, such as `consumer` (the broker assigns the partitions), `classic` (a
+    /// member assigns them) or `share`.
     #[serde(rename = "type")]
     kind: Option<String>,
     /// The protocol type, such as `consumer` or `connect`. It is empty if the group only has
@@ -93,7 +96,8 @@ struct GroupRow {
     position: GroupPosition,
 }
 
-/// The columns for these positions. Those that would show nothing are left out.
+/// The table columns for these positions: `lag` always, and `age` and `deleted_unread` only if a
+/// row has something to show there.
 fn position_columns(rows: impl Iterator<Item = GroupPosition> + Clone) -> Vec<&'static str> {
     let is_behind = |row: GroupPosition| row.lag > Some(0) && row.age_ms.is_some();
     let age = rows.clone().any(is_behind).then_some("age");
@@ -174,6 +178,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     last_failure.map_or(printed, Err)
 }
 
+/// Deletes a group, or only its offsets in `topics` if any are given. Returns false if there was
+/// nothing to delete and `--if-exists` is set.
 async fn delete_one(
     admin: &Admin,
     group: &str,
@@ -275,7 +281,8 @@ async fn group_failure(
     }
 }
 
-/// The failure for changing a group that has members, which would keep their own positions.
+/// The failure for changing a group that has members, which would go on reading from their own
+/// offsets.
 fn has_members_failure(group: &str, count: Option<usize>) -> Failure {
     let members = match count {
         Some(count) => purlin_terminal::text::counted(count, "member"),

@@ -1,4 +1,6 @@
-//! `purlin group redrive`: sends a share group's dead letters back to their source partitions.
+//! `purlin group redrive`: sends a share group's dead letters back to their source partitions. A
+//! dead letter is an entry in the group's dead-letter topic, for a record that the group has given
+//! up on.
 
 use super::group_failure;
 use purlin_base::protocol::ErrorCode;
@@ -119,6 +121,8 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
     ))
 }
 
+/// Warns of the dead letters that were not sent, by reason. The advice is left out if
+/// `is_discarding`, which means that `--discard-skipped` has given them up.
 fn warn_of_skipped(group: &str, report: &Report, is_discarding: bool) {
     let warn_of = |count, reason: &str, advice: &str| match counted(count, "dead letter") {
         _ if count == 0 => {}

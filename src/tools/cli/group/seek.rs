@@ -53,6 +53,7 @@ struct SeekRow {
     from: Option<i64>,
     to: i64,
     lag: Option<i64>,
+    /// Whether the offset was changed. It is false in a dry run.
     moved: bool,
 }
 
@@ -129,7 +130,8 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     args.cluster.output.rows(&["topic", "partition", "from", "to", "lag", "moved"], &rows)
 }
 
-/// Committed offsets, or a share group's start offsets, which it lacks before its first fetch.
+/// A consumer group's committed offsets, or a share group's start offsets. The value is `None` if
+/// the share group has not fetched from the partition yet.
 type Positions = BTreeMap<TopicPartition, Option<Offset>>;
 
 async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positions, Failure> {

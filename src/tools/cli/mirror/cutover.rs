@@ -1,5 +1,9 @@
-//! `purlin mirror promote` and `failover`. Once either has begun, the cluster completes it even if
-//! this command ends.
+//! `purlin mirror promote` and `failover`, which end the copying of topics from a source cluster
+//! and make them writable here. A promotion first copies everything, while a failover does without
+//! the source. Once either has begun, the cluster completes it even if this command ends.
+//!
+//! A gap is something of the source, such as a topic or a group, that this cluster lacks. The
+//! readiness list names the gaps, and a waiver accepts one.
 
 use super::fence::{self, FenceFlags};
 use super::{Mirror, MirrorArgs, POLL, WAIT_MAX, pattern_strings, show};
@@ -98,6 +102,7 @@ pub(super) async fn finish(
     outcome
 }
 
+/// Runs a failover if `failover` is given, and otherwise a promotion. `waive` names gaps to accept.
 pub(super) async fn run(
     args: Args,
     failover: Option<FenceFlags>,
@@ -113,7 +118,8 @@ pub(super) async fn run(
     problems.iter().for_each(|problem| warn(&printable(problem)));
     let mut checklist = before.readiness.clone();
     if is_planned && checklist.is_some() {
-        // Unlike the description's list, this one has the values and the commands that set them.
+        // The readiness list is requested again, because the one in the description lacks the
+        // values that differ and the commands that set them.
         let scope = Scope { topics: pattern_strings(&args.topics), waivers: Vec::new() };
         checklist = mirror
             .query::<Readiness>(|| Command::Readiness(scope.clone()))

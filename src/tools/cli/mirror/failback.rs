@@ -1,6 +1,7 @@
-//! `purlin mirror failback`: reverses a mirror, so that the old source copies from this cluster. An
-//! interrupted run can be repeated. A partition's "fork" is the offset at which the two clusters'
-//! logs diverge.
+//! `purlin mirror failback`: reverses a mirror, after its promotion or failover, so that the
+//! cluster that it copied from (`old`, the old source) copies from this cluster (`new`). Records
+//! that only the old source has are saved to a backup, and then truncated. An interrupted run can
+//! be repeated. A partition's "fork" is the offset at which the two clusters' logs diverge.
 
 use super::{Mirror, MirrorArgs, addresses, failback_plan, login};
 use crate::cluster::backup::{location, with_progress};
@@ -62,8 +63,10 @@ struct Outcome {
     bootstrap: String,
     saved_to: Option<String>,
     saved_records: u64,
+    /// The partitions that keep no records at the old source, and are copied again from the start.
     copied_afresh: Vec<String>,
-    /// What each topic saves and copies. It is `None` if the sizes are unknown.
+    /// For each topic, how much is backed up, and how much the old source has to copy. It is `None`
+    /// if the sizes are unknown.
     plan: Option<Vec<failback_plan::Row>>,
     dry_run: bool,
 }
@@ -164,8 +167,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     .await
 }
 
-/// Fails if a topic is protected at the old source. A failback truncates the topics there, and they
-/// then follow every deletion at the new source.
+/// Fails if a topic is protected against deletions at the old source. A failback truncates the
+/// topics there, and they then follow every deletion at the new source.
 async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
     let admin = Admin::new(old.cluster.clone());
     for mirrored in &mirror.topics {
@@ -219,8 +222,9 @@ async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Fail
     Ok(())
 }
 
-/// Lowers `forks` to 0 where the old source was rolled back below them. Returns where the backup of
-/// each partition begins.
+/// Returns the offset at which the backup of each partition begins. It also sets a partition's
+/// entry in `forks` to 0 if the two logs differ even below the fork, as after the old source was
+/// rolled back. `ends` are the old source's end offsets.
 async fn backup_starts(
     topic: &TopicRow,
     forks: &mut [Offset],
@@ -238,7 +242,8 @@ async fn backup_starts(
         {
             *fork = Offset::ZERO;
         }
-        // The old source may have committed what the failover aborted.
+        // The backup starts at the fork, or earlier at a transaction that the failover aborted,
+        // because the old source may have committed that transaction.
         *start = row.aborted.iter().copied().filter(|_| *end > *fork).fold(*fork, Ord::min);
     }
     Ok(starts)
@@ -437,7 +442,8 @@ impl<'a> Failback<'a> {
             ),
             without_access: true,
             allow_missing: false,
-            // These topics refuse writes, so any open transaction belongs to other topics.
+            // This is safe, because the saved topics refuse writes by now, so any open transaction
+            // belongs to other topics.
             allow_partial_transactions: true,
             without_schemas: self.mirror.without_schemas,
             starts,

@@ -1,4 +1,7 @@
-//! The preview of a failback: how much it will save and copy for each topic.
+//! The preview of `purlin mirror failback`: how much it will save and copy for each topic.
+//!
+//! A failback reverses a mirror, so that the cluster that it copied from (`old`, the old source)
+//! copies from this cluster (`new`).
 
 use super::Mirror;
 use purlin_base::ordered::{CollectTree as _, Tree as _};
@@ -19,11 +22,13 @@ pub(super) struct Row {
     to_save: Size,
     /// The records that the old source then fetches from the new one.
     to_copy: Size,
-    /// Partitions that keep none of their records.
+    /// The number of partitions that keep none of their records at the old source, and are copied
+    /// again from the beginning.
     partitions_afresh: usize,
 }
 
-/// Returns a row for each topic that has records to save or to copy.
+/// Returns a row for each topic that has records to save or to copy. `split` has the offsets at
+/// which the two clusters' logs diverge.
 pub(super) async fn read(
     [old, new]: [&Mirror<'_>; 2],
     settings: &Settings,
@@ -62,6 +67,7 @@ pub(super) async fn read(
     Ok(rows.filter(|row| row.to_save.and(row.to_copy).records > 0).collect())
 }
 
+/// Asks the cluster `site` for the size of each topic from the offsets `starts` on.
 async fn sizes(
     site: &Mirror<'_>,
     starts: &TopicOffsets,

@@ -1,4 +1,6 @@
-//! The flags of `purlin mirror failover` that say whether the source is fenced.
+//! The flags of `purlin mirror failover` that say whether the source is fenced. The source is the
+//! cluster that the mirror copies from, and fencing makes it refuse writes to the topics that were
+//! failed over.
 
 use super::Mirror;
 use purlin_mirror::api::{Command, Description, State};
@@ -17,6 +19,7 @@ pub(crate) struct FenceFlags {
 }
 
 impl FenceFlags {
+    /// The flags that leave the source unfenced, as `--keep-source` does.
     pub(super) const KEEP: Self = Self { keep_source: true, fence_source: false };
 
     pub(super) async fn fail_over(
@@ -28,8 +31,8 @@ impl FenceFlags {
         if fences_source || self.keep_source {
             let command = || Command::FailoverWith { patterns: patterns.to_vec(), fences_source };
             match mirror.query(command).await {
-                // A release that does not know this request never fences, so a plain failover keeps
-                // the source too.
+                // A release that does not know this request never fences, so the plain failover
+                // below has the effect of `--keep-source`.
                 Err(Failure::Failed { cause, .. })
                     if self.keep_source && cause.contains(UNKNOWN_REQUEST) => {}
                 outcome => return outcome,

@@ -1,5 +1,6 @@
-//! Reads a client properties file into a mirror's login. Files and variables that it refers to are
-//! resolved here, because the nodes cannot read them.
+//! Reads a client properties file into a mirror's login, which is the settings with which the nodes
+//! connect to the cluster that they copy from. Files and variables that it refers to are resolved
+//! here, because the nodes cannot read them.
 
 use purlin_client_core::Security;
 use purlin_client_core::security::expanded;

@@ -1,4 +1,5 @@
-//! `purlin mirror`: the commands that manage the copying of another cluster, and the cut-over.
+//! `purlin mirror`: the commands that manage the copying of another cluster (the source), and the
+//! cut-over, which ends the copying and makes the topics writable here.
 
 mod cutover;
 mod failback;
@@ -168,10 +169,13 @@ impl Mirror<'_> {
         Retry::new(Backoff::every(POLL), WAIT_MAX).run(send).await.map_err(to_failure)
     }
 
+    /// Sends a command once, without retries.
     async fn change<T: DeserializeOwned>(&self, command: Command) -> Result<T, Failure> {
         api::send_command(&self.cluster, self.name, command).await.map_err(to_failure)
     }
 
+    /// Adds and removes waivers. A waiver lets a cut-over proceed although an item of the source,
+    /// such as a topic or a group, has not been copied.
     async fn waive(&self, add: Vec<String>, remove: Vec<String>) -> Result<(), Failure> {
         if add.is_empty() && remove.is_empty() {
             return Ok(());
@@ -248,7 +252,8 @@ impl MirrorCommand {
 }
 
 pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
-    // Two clusters are involved, and a suggested command may otherwise reach the wrong one.
+    // The user's connection flags are added to the commands that a failure suggests. Two clusters
+    // are involved, and a suggested command could otherwise reach the wrong one.
     let flags = command.cluster().connect.typed_flags();
     let result = match command {
         MirrorCommand::Create(args) => block_on(create(args)),

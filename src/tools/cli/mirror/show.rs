@@ -1,4 +1,8 @@
-//! The commands that only report: `list`, `describe` and the migration report.
+//! `purlin mirror list` and `describe`, and the report that `mirror create` prints.
+//!
+//! A mirror copies another cluster, the source, until a cut-over makes its topics writable here.
+//! Its readiness list compares items such as topics, groups and ACLs with the source's. A gap is an
+//! item that this cluster lacks, and a waiver accepts a gap.
 
 use super::{ClusterArgs, Mirror, MirrorArgs, POLL};
 use purlin_base::ordered::Tree as _;
@@ -42,6 +46,7 @@ pub(super) fn other_problems(mirror: &Description) -> Vec<String> {
     mirror.problems.iter().filter(|problem| !gaps.contains(problem)).cloned().collect()
 }
 
+/// Lists the items that were missing at a failover, and the mirror's waivers.
 pub(super) fn accepted_gaps(mirror: &Description) -> String {
     titled_list("missing at the failover", &mirror.failover_gaps)
         + &titled_list("waivers", &mirror.waivers)

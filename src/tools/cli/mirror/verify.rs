@@ -1,5 +1,8 @@
-//! `purlin mirror verify`: compares the records with the source's, and then checks the readiness
-//! list for groups, schemas, access and settings.
+//! `purlin mirror verify`: compares a mirror's records with those of the cluster that it copies
+//! (the source), and then checks the readiness list for groups, schemas, access and settings.
+//!
+//! The readiness list compares such items with the source's. A gap is an item that is either
+//! "behind", so that the mirror will still copy it, or "left out" until the operator acts.
 
 use super::show::titled_list;
 use super::{Mirror, MirrorArgs, POLL, WAIT_MAX, pattern_strings};
@@ -12,7 +15,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long the cluster may take to read a large registry.
+/// How long the cluster may take to read a large schema registry at the source.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(900);
 
 #[derive(Debug, clap::Args)]
@@ -47,7 +50,8 @@ async fn poll_readiness(
     loop {
         let list: Readiness = mirror.query(|| Command::Readiness(scope.clone())).await?;
         let limit = |gap: &Item| if gap.name == "subjects" { REGISTRY_WAIT_MAX } else { WAIT_MAX };
-        // While the registry is being read, the states of its subjects are those of an earlier round.
+        // Gaps of single subjects are skipped, because while the schema registry is being read,
+        // their states are those of an earlier read.
         let first = gaps(&list).find(|gap| gap.kind() != "subject").cloned();
         match first.filter(|gap| {
             waits && gap.state == ItemState::Behind && started_at.elapsed() < limit(gap)
@@ -107,7 +111,8 @@ async fn compare(
         records.differences.extend(left_out);
         return Ok((records, Readiness::default()));
     }
-    // Group offsets never pass the copied records, so they can be complete only now.
+    // The mirror syncs again, because it copies group offsets only as far as it has copied the
+    // records, so they can be complete only now.
     mirror.query::<Vec<String>>(|| Command::Sync).await?;
     let list = poll_readiness(mirror, &scope, records.differences.is_empty(), line).await?;
     let known = description

@@ -1,4 +1,5 @@
-//! Why a drain or a removal is refused, and the step that resolves it.
+//! Explains why `purlin node drain` or `node remove` fails, and names the step that resolves it. A
+//! drain moves all leaderships off a node.
 //!
 //! Invariant: the advice starts with a step that clears the named cause, and a command there runs
 //! as printed. Alternatives follow, after "or" or "if".
@@ -13,7 +14,8 @@ use std::collections::BTreeSet;
 
 const ADD_A_NODE: &str = "add a node with purlin node join";
 
-/// How many topics get a command of their own. The next refusal names the others.
+/// The most topics for which the advice has a `topic alter` command. The remaining topics are named
+/// when the user tries again.
 const COMMANDS_MAX: usize = 5;
 
 /// The replication factor that is advised, given enough nodes.
@@ -60,7 +62,9 @@ impl<'a> Adviser<'a> {
                 let (state, step) = self.reactivation_advice(*other);
                 let mut next = format!("{step}; or {ADD_A_NODE}");
                 if !self.is_active(*other) {
-                    // Two lost nodes would each wait for the removal of the other.
+                    // If this node is down too, the advice is to lower the replication factor.
+                    // Advising the removal of `other` would make two lost nodes each wait for the
+                    // removal of the other.
                     let alternative = match self.is_active(node) {
                         true => format!("purlin node remove {other}"),
                         false => alter_commands(&topics, self.usable_nodes().count().max(1)).join(" && "),
@@ -138,7 +142,7 @@ impl<'a> Adviser<'a> {
             .map_or_else(|| ADD_A_NODE.to_owned(), |broker| self.reactivation_advice(broker.id).1)
     }
 
-    /// The state of a node that is not usable, and the step that ends it.
+    /// The state of a node that is not usable, and the step that makes it usable again.
     fn reactivation_advice(&self, node: NodeId) -> (&'static str, String) {
         if !self.is_active(node) {
             ("down", format!("start node {node}"))

@@ -1,5 +1,6 @@
 //! `purlin node can-stop`: checks whether some nodes can stop without harming availability.
-//! `drain`, `maintenance` and `remove` use the same check.
+//! `drain`, `maintenance` and `remove` use the same "stop check". The cost of a stop is the
+//! availability that it would lose.
 
 mod fallback;
 mod guard;
@@ -62,7 +63,8 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
     if decision.can_stop {
         return printed;
     }
-    // A closed pipe exits with 0, which must not turn a no into a yes.
+    // An error in printing is dropped from here on. A closed pipe would exit with 0, which must not
+    // turn a no into a yes.
     let mut cause = format!("{} cannot stop now", name(&target));
     if args.wait && decision.waiting_helps {
         cause += &format!(", after a wait of {} s", args.timeout);
@@ -154,7 +156,7 @@ async fn poll(
         let outcome = query(admin, request).await;
         let reason = match &outcome {
             Ok(response) => wait_reason(response),
-            // The node that was asked may be the one that is being restarted.
+            // A retriable error is waited out, because the node that was asked may be restarting.
             Err(error) => error.is_retriable().then(|| error.to_string()),
         };
         let Some(reason) = reason.filter(|_| started_at.elapsed() < timeout) else {

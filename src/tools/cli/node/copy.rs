@@ -1,5 +1,6 @@
 //! `purlin node separate` and `purlin node confirm-move`: make a copied data directory part of a
-//! new cluster, or let it replace its original.
+//! new cluster, or let it replace its original. A directory that has found that it may be a copy is
+//! "barred" from starting at a new address, and `confirm-move` lifts that.
 
 use super::recover::{ClusterMove, DRY_RUN, Outcome, address, or_none, partition_table};
 use purlin_base::types::NodeId;
@@ -78,6 +79,7 @@ pub(super) async fn separate(args: SeparateArgs) -> Result<(), Failure> {
     })
 }
 
+/// Moves this copy into the new cluster that was separated on the copy at `seed`.
 async fn join(args: &SeparateArgs, node: &StoppedNode, seed: &HostPort) -> Result<(), Failure> {
     let separated = node.find_separated(seed).await?;
     if args.yes {

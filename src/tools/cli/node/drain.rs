@@ -1,4 +1,7 @@
 //! `purlin node drain`: moves leadership away from a node, and keeps it away.
+//!
+//! A node has two "flags", drain and maintenance. Each is a broker config that keeps it from
+//! leading.
 
 use super::advice::Adviser;
 use super::can_stop::{ForceFlag, StopGuard};
@@ -106,9 +109,11 @@ pub(super) async fn clear_flag(admin: &Admin, node: NodeId, flag: &str) -> Resul
         .alter_configs(&resource, &change, false)
         .await
         .map_err(|error| change_failure(error, node))?;
-    // The node gets its preferred leaderships back now, and not at the controller's next check.
+    // A preferred election gives the node its leaderships back now, instead of at the controller's
+    // next periodic check.
     admin.elect_preferred(None).await.map_err(|error| change_failure(error, node))?;
-    // The node may be down. The flag is already cleared, so a failure only affects the message.
+    // The node's configs show whether its other flag is set. A failure to read them, as when the
+    // node is down, is ignored, because it only affects the message.
     let configs =
         tokio::time::timeout(CONFIGS_TIMEOUT, admin.describe_configs(&resource, false)).await;
     let configs = configs.ok().and_then(Result::ok).unwrap_or_default();

@@ -1,8 +1,9 @@
 //! `purlin node hold`: the Helm chart's worker for an upgrade that begins while a pod is down.
 //!
-//! The chart gives the StatefulSet a `partition` together with its new template, so that Kubernetes
-//! deletes no pod. This command has the pods that are down updated first, and lets the rolling update
-//! begin once all pods are ready. It talks only to the API server, so it needs no login to the cluster.
+//! The chart holds the update: it sets the StatefulSet's `rollingUpdate.partition` together with
+//! its new template, so that Kubernetes deletes no pod. This command has the pods that are down
+//! updated first, and lets the rolling update begin once all pods are ready. It talks only to the
+//! API server, so it needs no login to the cluster.
 //!
 //! It runs in a Deployment that is never ready, and that it scales to zero at the end. Unlike with a
 //! Job, `helm upgrade --wait` therefore waits for it, and a rollback to its revision starts it again.
@@ -94,7 +95,8 @@ async fn advance(
             lines.join("\n")
         }
         Step::Release => {
-            // Without a partition, Kubernetes would create some deleted pods from the old revision.
+            // The partition is set to 0 explicitly, because without one Kubernetes would create
+            // some deleted pods from the old revision.
             let rolling = json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": 0 } });
             api.set_strategy(&set, rolling).await?;
             "the rolling update goes on".to_owned()

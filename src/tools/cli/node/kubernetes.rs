@@ -17,7 +17,8 @@ const RESTORE_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) enum ApiError {
-    /// The token has expired, the chart grants no such right, or it is being uninstalled.
+    /// The token has expired, the chart grants no such right, or the chart is being uninstalled.
+    /// The value is the HTTP status.
     Denied(u16),
     Other(String),
 }
@@ -119,7 +120,8 @@ pub(super) struct Api<'a> {
 }
 
 impl<'a> Api<'a> {
-    /// `credentials` is the directory with the API server's `ca.crt`, and a token.
+    /// `scale_url` is the URL of the StatefulSet's `scale` subresource, from which the other URLs
+    /// are derived. `credentials` is the directory with the API server's `ca.crt`, and a token.
     pub(super) fn new(scale_url: &'a str, credentials: &'a Path) -> Result<Self, ApiError> {
         let client = http_client::build(Some(&credentials.join("ca.crt")), API_TIMEOUT);
         let client = client.map_err(|error| ApiError::Other(error.to_string()))?;
@@ -174,16 +176,17 @@ impl<'a> Api<'a> {
     /// Sets the field `desired` if the field `expected` has its value, and keeps Helm as the
     /// field's owner.
     ///
-    /// Whoever changes a field becomes its owner. Helm's next server-side apply would then fail with a
-    /// conflict if it sets the field, and keep our value if it omits it. So a second patch restores
-    /// the owners, which the first cannot do.
+    /// Whoever changes a field becomes its owner. Helm's next server-side apply would then fail
+    /// with a conflict if it sets the field, and keep our value if it omits it. So a second patch
+    /// restores the owners in `managedFields`, which the patch that changes the field cannot do.
     async fn change(&self, url: &str, expected: Field, desired: Field) -> Result<(), ApiError> {
         let object = self.call(url, Request::Get).await?;
         let patch = json!([
             { "op": "test", "path": expected.path, "value": expected.value },
             { "op": "replace", "path": desired.path, "value": desired.value },
         ]);
-        // A patch that fails may have been applied all the same, as after a timeout.
+        // The owners are restored even if this patch fails, because it may have been applied all
+        // the same, as after a timeout.
         let changed = self.call(url, Request::Patch(patch)).await;
         let owners = &object["metadata"]["managedFields"];
         if owners.is_null() || object.pointer(expected.path) != Some(&expected.value) {

@@ -57,8 +57,8 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
 
 /// Builds a row for every node of the cluster, including what each reports about itself.
 pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
-    // This request comes first, because it moves the client from a read-only node to the majority,
-    // if there is one.
+    // This request comes first, because if the client has reached a node that is cut off from the
+    // quorum and read-only, the request switches it to the majority's nodes, if there are any.
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
     let quorum = tokio::time::timeout(REPORT_TIMEOUT, admin.describe_quorum());
@@ -82,13 +82,15 @@ pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
     if leader.is_none()
         && rows.iter().any(|row| row.findings.iter().any(|code| code == NO_CONTROLLER.name))
     {
-        // Brokers always name some controller, because Java's admin client needs one.
+        // The cluster has no controller, so no row shows one. Brokers name one anyway, because
+        // Java's admin client needs it.
         rows.iter_mut().for_each(|row| row.controller = false);
     }
     Ok(rows)
 }
 
-/// Refines a node's state if it is in maintenance, or is being or has been replaced.
+/// Refines a node's state if it is in maintenance, or if it is down and the cluster is rebuilding,
+/// or has rebuilt, its replicas on other nodes.
 fn healing_state(
     healing: &HealingStatus,
     broker: &ClusterBroker,

@@ -1,4 +1,5 @@
-//! `purlin node maintenance`: drains a node, and keeps it from being replaced while it is down.
+//! `purlin node maintenance`: moves leadership away from a node, and keeps the cluster from
+//! rebuilding the node's replicas elsewhere while it is down.
 
 use super::can_stop::{ForceFlag, StopGuard};
 use super::{drain, join_first_names};

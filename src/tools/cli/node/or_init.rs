@@ -1,4 +1,5 @@
-//! `purlin node join --or-init`: one command line for every node of a new cluster.
+//! `purlin node join --or-init`: one command line for every node of a new cluster. The seeds are
+//! the nodes' rpc addresses, as given with `--seed`.
 
 use super::{NewNode, with_seeds};
 use purlin_node::secure::Options;
@@ -7,7 +8,8 @@ use purlin_node::{Error, SeedPolicy};
 use purlin_settings::config::{HostPort, LATER_SEEDS_VARIABLE, NodeFlags, StartMode};
 use purlin_terminal::failure::Failure;
 
-/// Creates the cluster if this node is the first seed and a majority of the seeds have none; otherwise joins.
+/// Creates the cluster if this node is the first seed and a majority of the seeds have no cluster
+/// yet. Otherwise it joins.
 pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     let address = |text: &str| HostPort::parse(&text.trim().to_ascii_lowercase());
     let own_address = new.node.advertise_rpc.as_deref().and_then(address);
@@ -17,7 +19,8 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     // The node's own address is left out, because it would not respond before the node has joined.
     let mut others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
     let configured_count = others.len();
-    // `kubectl scale` adds pods without changing the seeds, and those may hold the cluster.
+    // The Helm chart names further pods in a variable, and they are asked too. `kubectl scale` adds
+    // pods without changing `--seed`, and the cluster may exist only on those.
     let later_seeds = std::env::var(LATER_SEEDS_VARIABLE).unwrap_or_default();
     others.extend(
         later_seeds.split(',').filter(|seed| !seed.is_empty() && !is_own(seed)).map(str::to_owned),
@@ -54,8 +57,8 @@ pub(super) fn init_or_join(
             result => return result,
         }
         match settings::serve(StartMode::Join, flags.clone(), security.clone(), without_waiting) {
-            // That cluster may be gone, and the other seeds would then wait for this node to create
-            // one, so start over.
+            // The cluster that was just found may be gone, and the other seeds would then wait for
+            // this node to create one, so the loop starts over.
             Err(error @ Error::NoSeedResponds { .. }) => purlin_base::warn!(%error, "trying again"),
             result => return result,
         }

@@ -1,5 +1,6 @@
 //! `purlin node pre-scale`: the Helm chart's job that removes the nodes of surplus pods before a
-//! rollback or an Argo CD sync.
+//! rollback or an Argo CD sync. A pod is surplus if its ordinal is beyond the size that the
+//! StatefulSet is about to get.
 //!
 //! Those tools delete the external Service of a pod at once, while its node may still have the only
 //! replica of a partition. If the cluster is broken, the job fails only if a surplus pod still runs
@@ -59,7 +60,7 @@ pub(crate) struct PreScaleArgs {
     cluster: ClusterArgs,
 }
 
-/// Removes the nodes of the pods beyond the size.
+/// Removes the nodes of the pods beyond the StatefulSet's new size, `--replicas`.
 pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     let PreScaleArgs { stateful_set: set, replicas, domain, port, mut cluster, .. } = args;
     let surplus = SurplusPods { set: &set, domain: &domain, replicas: replicas.into() };
@@ -137,8 +138,8 @@ fn report_and_continue(failure: &Failure) {
     );
 }
 
-/// Fetches the certificates of the built-in CA from a seed, because no volume has them before Argo
-/// CD's first sync.
+/// Fetches the certificates of the built-in CA from a node in `seeds`, because no volume that the
+/// job could mount has them before Argo CD's first sync.
 async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failure> {
     let secret = Secret::read(secret_file).map_err(|error| Failure::plain(error.to_string()))?;
     let secret = ClusterSecret::new(secret.expose()).map_err(|error| Failure::plain(error.0))?;

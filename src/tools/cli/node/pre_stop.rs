@@ -1,5 +1,6 @@
-//! `purlin node pre-stop`: the chart's `preStop` hook. It drains a pod that is scaled away, and delays
-//! one that a rolling update replaces.
+//! `purlin node pre-stop`: the Helm chart's `preStop` hook. If the pod is scaled away, the hook
+//! removes its node from the cluster. If a rolling update replaces the pod, the hook delays its
+//! stop until the cluster can spare the node.
 //!
 //! Kubernetes tells a pod that it is to stop, but not why. Only its StatefulSet shows that.
 
@@ -43,7 +44,8 @@ pub(crate) struct PreStopArgs {
     cluster: ClusterArgs,
 }
 
-/// The pods that a StatefulSet no longer has.
+/// The pods whose ordinals are beyond a StatefulSet's size, `replicas`. Each pod's host name is
+/// `POD.DOMAIN`.
 #[derive(Debug)]
 pub(super) struct SurplusPods<'a> {
     pub(super) set: &'a str,
@@ -107,8 +109,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
         return Ok(());
     }
     let replicas = match api.replicas().await {
-        // An update that turns `scaleDown.drain` off revokes the right to read the size, but the
-        // pod must still wait for its turn.
+        // An update that turns the chart's `scaleDown.drain` off revokes the right to read the
+        // size, but the pod must still wait until the cluster can spare its node.
         Err(error @ ApiError::Denied(_)) => {
             waiter.wait(log).await;
             return Err(unknown_size(error));
@@ -124,8 +126,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     }
     log.write("this pod is scaled away; removing its node before it stops", None);
     let admin = connect(&args.cluster).await?;
-    // The stop check is off, since the pod stops anyway and a refusal would leave its replicas
-    // behind.
+    // The check that the cluster can spare the node is off, since the pod stops anyway and a
+    // refusal would leave its replicas behind.
     let guard = StopGuard::OFF;
     let options = RemovalOptions {
         cluster: &args.cluster,
@@ -139,7 +141,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
             size = next_size(&api, surplus.replicas) => size,
             outcome = remove::remove_hosts(&admin, options, &is_surplus) => {
                 let Err(failure) = outcome else { return Ok(()) };
-                // The other surplus pods do the same work, so this may only be a race with them.
+                // The removal is retried. The other surplus pods remove the same nodes, so the
+                // failure may only be a race with them.
                 log.write("this pod keeps running until its node is removed", Some(&failure));
                 sleep(RETRY_PAUSE).await;
                 match api.replicas().await {

@@ -1,4 +1,5 @@
-//! `purlin node ready`: the image's health check, which asks `/readyz` because that needs no login.
+//! `purlin node ready`: the container image's health check, which asks the node's `/readyz` because
+//! that needs no login.
 
 use purlin_node::image;
 use purlin_pipelines::http_client::{self, Client};
@@ -8,8 +9,8 @@ use purlin_terminal::failure::Failure;
 use rustls::ClientConfig;
 use std::time::Duration;
 
-/// The timeout of the request. It is below that of the image's health check, so that the cause is
-/// shown.
+/// The timeout of the request. It is shorter than the time that the image allows its health check,
+/// so that this command can print the cause before it is killed.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 4 * 1024;
 

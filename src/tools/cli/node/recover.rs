@@ -1,5 +1,5 @@
-//! `purlin node recover`: rebuilds a cluster from its survivors after the majority is lost for
-//! good.
+//! `purlin node recover`: rebuilds a cluster from its surviving nodes after the majority of the
+//! metadata quorum is lost for good.
 
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{ClusterId, NodeId, TopicPartition};
@@ -71,6 +71,7 @@ pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
         .one(&outcome, |outcome| Ok(describe(&outcome.plan)? + "\n" + &next_steps(&args, outcome)))
 }
 
+/// Moves this stopped survivor into the cluster that was recovered on the node at `seed`.
 async fn rejoin(args: &RecoverArgs, node: &StoppedNode, seed: &HostPort) -> Result<(), Failure> {
     let recovered = node.find_recovered(seed).await?;
     if args.yes {
@@ -80,7 +81,8 @@ async fn rejoin(args: &RecoverArgs, node: &StoppedNode, seed: &HostPort) -> Resu
     args.output.one(&moved, |moved| Ok(moved.describe("Node", "recovered", &start_command(args))))
 }
 
-/// The move of a stopped node to the cluster that was recovered or separated from its own.
+/// The move of a stopped node to the cluster that `node recover` or `node separate` has created
+/// from its old cluster, under a new id.
 #[derive(Serialize)]
 pub(super) struct ClusterMove {
     node: NodeId,

@@ -1,4 +1,5 @@
-//! `purlin node remove`: drains a node, moves its replicas away, and unregisters it.
+//! `purlin node remove`: drains a node (so that it gets no leaderships or new replicas), moves its
+//! replicas away, and unregisters it.
 
 use super::advice::Adviser;
 use super::can_stop::{ForceFlag, StopGuard};
@@ -63,6 +64,7 @@ pub(super) struct RemovalOptions<'a> {
     pub(super) cluster: &'a ClusterArgs,
     pub(super) lower_replication_factor: bool,
     pub(super) dry_run: bool,
+    /// The "stop check", which refuses the removal if the cluster cannot spare the node now.
     pub(super) guard: StopGuard,
 }
 
@@ -123,7 +125,7 @@ pub(super) async fn remove_hosts(
     for _ in 0..ROUNDS_MAX {
         let mut brokers = admin.describe_cluster().await?.brokers;
         brokers.retain(|broker| !removed.contains(&broker.id));
-        // Nothing can move to a node that is down, so those go first.
+        // Nodes that are down are removed first, because no replica can move to them.
         brokers.sort_dyn_by_key(|broker| !broker.fenced);
         let (leaving, staying): (Vec<_>, Vec<_>) =
             brokers.iter().partition(|broker| is_named(&broker.address.host));
@@ -154,8 +156,9 @@ pub(super) async fn remove_hosts(
         }
         let ids: Vec<NodeId> = leaving.iter().map(|broker| broker.id).collect();
         args.guard.awaiting_moves().require(admin, &ids).await?;
-        // All are drained first, so that no replica moves to a node that is removed next. That is
-        // skipped if a factor must be lowered, which needs those nodes as targets.
+        // All are drained first, so that no replica moves to a node that is removed next. The drain
+        // is skipped if a replication factor must be lowered, because the leaving nodes are then
+        // needed as targets of moves.
         for broker in leaving.iter().filter(|_| too_large.is_empty()) {
             drain::set_flag(admin, broker.id, DRAIN).await?;
         }
@@ -197,7 +200,8 @@ fn is_internal(topics: &BTreeMap<String, Arc<TopicInfo>>, name: &str) -> bool {
 async fn remove(admin: &Admin, args: RemovalOptions<'_>, node: NodeId) -> Result<Outcome, Failure> {
     let reports = reports(admin).await?;
     require_controller(admin, &reports, node).await?;
-    // A node whose join was interrupted has an id, but is no broker and holds nothing.
+    // A node whose join was interrupted can be removed too. It has an id, but has not registered as
+    // a broker and has no replicas.
     let mut members = reports.iter().flat_map(|report| &report.versions);
     let is_broker = match drain::require_node(admin, node).await {
         Err(_) if members.any(|member| member.node == node && member.max.is_none()) => false,

@@ -11,8 +11,9 @@ use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-/// The shortest lifetime of a certificate. Its last third must be long enough for the renewal check
-/// and the listeners' reload.
+/// The shortest lifetime of a certificate. A certificate is renewed in the last third of its
+/// lifetime, which must be long enough for the periodic renewal check, and for the listeners to
+/// reload it.
 const CERTIFICATE_LIFETIME_S_MIN: i64 = 12;
 
 /// A flag overrides its variables. An empty variable counts as unset, as templates leave them.
@@ -126,6 +127,8 @@ fn checked_password(password: Secret) -> Result<Secret, Failure> {
     Ok(password)
 }
 
+/// The extra host names and addresses of the node's certificate, from `--cert-name` or its
+/// variable.
 fn names(flags: Vec<String>) -> Result<Vec<String>, Failure> {
     let lists =
         if flags.is_empty() { Vec::from_iter(variable("PURLIN_CERT_NAMES")?) } else { flags };
@@ -141,7 +144,7 @@ fn names(flags: Vec<String>) -> Result<Vec<String>, Failure> {
 
 impl SecureFlags {
     /// Builds the security options from the flags, the environment variables and the secrets'
-    /// files.
+    /// files. `creates_ca` is the value of `node start --create-ca`.
     pub(super) fn options(self, creates_ca: bool) -> Result<Options, Failure> {
         let token = match self.token {
             Some(token) => Some(token),

@@ -1,4 +1,5 @@
-//! `purlin node token` and `purlin node ca`.
+//! `purlin node token`, which issues a token with which new nodes join a secure cluster, and
+//! `purlin node ca`, which shows and rotates the cluster's built-in certificate authority.
 
 use purlin_node::limits::trust::TOKEN_LIFETIME_S_MAX;
 use purlin_security::trust::Stage;

@@ -1,4 +1,5 @@
-//! `purlin partition reassign` and `reassignments`.
+//! `purlin partition reassign`, which starts or cancels reassignments ("moves"), and `purlin
+//! partition reassignments`, which lists them.
 
 use super::plan_file;
 use super::throttle::Throttle;
@@ -23,7 +24,7 @@ use std::path::PathBuf;
 const SHOW_COMMAND: &str = "purlin partition reassignments";
 
 /// How many times the replicas of a finished move are compared with the plan, before the move
-/// counts as superseded.
+/// counts as superseded, which means that someone else cancelled or replaced it.
 const COMPARISON_ROUNDS_MAX: usize = 25;
 
 /// Flags of `partition reassign`.
@@ -249,20 +250,22 @@ async fn start_throttled(
         Err(failure) => Err(failure),
     };
     // Withdraw the throttle of moves that did not start. A partition that was already moving keeps
-    // its entry, which ends with that move.
+    // its throttle, which ends with that move.
     let unmoved = rows.iter().filter(|row| row.state != "started" && row.from == row.original);
     let unused = throttle_of(unmoved, bytes_per_second);
     unused.remove(admin).await;
     outcome
 }
 
-/// Waits for the started moves, and marks each as done or superseded by its final replicas.
+/// Waits for the started moves, and marks each as done if the partition has the planned replicas,
+/// and otherwise as superseded.
 async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
     let topic_partition = |row: &Row| -> TopicPartition { (row.topic.clone(), row.partition) };
     let started =
         rows.iter().filter(|row| row.state == "started").map(topic_partition).collect_tree();
     wait_for_moves(admin, "reassigning", started).await?;
-    // The broker that describes topics may be behind the one that accepted or listed the moves.
+    // The comparison is repeated, because the broker that describes topics may be behind the one
+    // that accepted or listed the moves.
     for _ in 0..COMPARISON_ROUNDS_MAX {
         let topics = admin.all_topics().await?.topics;
         for row in rows.iter_mut().filter(|row| row.state == "started") {

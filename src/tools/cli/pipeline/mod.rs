@@ -1,4 +1,5 @@
-//! `purlin connect`: the commands that run and manage pipelines.
+//! `purlin connect`: the commands that run and manage pipelines. A pipeline is defined in a TOML
+//! file, and copies records from a source to a sink, such as a topic, a file or PostgreSQL.
 
 mod rewrite;
 mod run;
@@ -182,6 +183,7 @@ fn resolve(argument: &str) -> Result<(String, Option<Pipeline>), Failure> {
     Ok((argument.to_owned(), None))
 }
 
+/// The failure for a pipeline that has no stored state, with a similar name if there is one.
 async fn unknown(cluster: &Arc<Cluster>, name: &str) -> Failure {
     let known = purlin_pipelines::list(cluster).await.unwrap_or_default();
     let hint = did_you_mean(name, known.iter().map(|pipeline| pipeline.name.as_str()));

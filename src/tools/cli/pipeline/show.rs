@@ -1,4 +1,7 @@
-//! The text of `connect describe` and `connect delete`.
+//! The text output of `purlin connect describe` and `connect delete`.
+//!
+//! An instance is one process that runs a pipeline. Stuck records are those that a webhook has
+//! failed to accept, and that are being retried.
 
 use purlin_pipelines::{Deleted, Description, Status, Stuck};
 use purlin_terminal::failure::Failure;
@@ -25,8 +28,8 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     if stuck_records > 0 {
         field("stuck", &(counted(stuck_records as usize, "record") + &pause_text(stuck())));
     }
-    // Only instances in the pipeline's state count, since one that has ended may have been followed
-    // by one that works.
+    // The longest streak of bad records is shown. Instances whose state differs from the pipeline's
+    // are ignored, because an ended one may have been replaced by one that works.
     let current = statuses.iter().filter(|status| status.state == summary.state);
     let is_paused = stuck().any(|stuck| stuck.is_paused);
     let run = current.filter_map(|status| match is_paused {

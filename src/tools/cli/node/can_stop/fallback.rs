@@ -1,4 +1,6 @@
-//! The stop check of a cluster whose nodes cannot answer it, as before a rolling upgrade from 0.1.4.
+//! Computes the stop check of `purlin node can-stop` (whether some nodes can stop without harming
+//! availability) in the command itself. This is for clusters whose nodes do not support the check,
+//! as before a rolling upgrade from 0.1.4.
 //!
 //! The facts come from Kafka's requests, so they cover only the topics that the user may describe.
 
@@ -17,8 +19,8 @@ pub(super) async fn response(
     admin: &Admin,
     request: &StopCheckRequest,
 ) -> Result<StopCheckResponse, Error> {
-    // This comes first, so that Apache Kafka and a user without rights give an error, and not an
-    // unknown quorum.
+    // This request is sent only for its error. With Apache Kafka, or for a user without rights, the
+    // check then fails instead of reporting that the quorum is unknown.
     admin.rebalancer().status().await?;
     let mut running = admin.describe_cluster().await?.brokers;
     running.retain(|broker| !broker.fenced);

@@ -1,5 +1,6 @@
-//! The stop check of `drain`, `maintenance` and `remove`. It refuses the command if waiting would
-//! lower the cost of the stop (the availability that is lost), or if the check gets no response.
+//! The stop check, by which `purlin node drain`, `maintenance` and `remove` ask whether the cluster
+//! can spare a node. It refuses the command if waiting would lower the cost of the stop (the
+//! availability that is lost), or if the check gets no response.
 
 use super::{name, poll, prerequisite_steps, target_arguments};
 use purlin_base::protocol::ErrorCode;
@@ -30,7 +31,7 @@ pub(crate) struct ForceFlag {
 pub(crate) struct StopGuard {
     is_enabled: bool,
     timeout: Duration,
-    /// Whether the command itself waits for the moves that are under way.
+    /// Whether the command itself waits for the partition reassignments that are under way.
     awaits_moves: bool,
 }
 
@@ -71,9 +72,9 @@ impl StopGuard {
         }
     }
 
-    /// Returns a refusal if another node went into maintenance since [`Self::require`]. If two
-    /// commands mark nodes at once, at least the later one sees the other's mark, or gets no
-    /// response and refuses too.
+    /// Returns a refusal if another node went into maintenance since [`Self::require`]. It is
+    /// called after `node` has been put into maintenance. If two commands do that at once, at least
+    /// the later one sees the other's node in maintenance, or gets no response and refuses too.
     pub(crate) async fn concurrent_maintenance(
         self,
         admin: &Admin,

@@ -1,4 +1,7 @@
-//! Decides what a held rolling update does next.
+//! Decides the next step of `purlin node hold`, the Helm chart's worker for an upgrade that begins
+//! while a pod is down. Helm "holds" the StatefulSet's rolling update by setting its `partition`,
+//! so that no pod is replaced. The worker has the pods that are down updated first, and then
+//! releases the hold. The diagram shows the update strategies, and the steps between them.
 //!
 //! ```text
 //! partition ──TakeOver──▶ OnDelete ──Release──▶ RollingUpdate ──▶ End
@@ -21,7 +24,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) enum Step<'a> {
-    /// Helm or the controller has yet to act.
+    /// Helm or the StatefulSet controller has yet to act.
     AwaitKubernetes,
     /// Wait for these pods, which exist but are not ready.
     AwaitPods(Vec<&'a str>),
@@ -38,6 +41,7 @@ pub(super) enum Step<'a> {
 /// The state that is kept between polls of the StatefulSet.
 #[derive(Debug, Default)]
 pub(super) struct HoldState {
+    /// Whether an earlier poll has seen the hold in place.
     was_held: bool,
     /// When each unready pod was first seen to be unready, by its uid.
     unready_since: BTreeMap<String, Duration>,
@@ -67,8 +71,8 @@ impl HoldState {
         if set.revision.is_none() {
             return Step::AwaitKubernetes;
         }
-        // Both are checked: the set's count can still include a pod that has just failed, and the
-        // list lacks a pod that is being created.
+        // Both `set.available` and `pods` are checked, because the count can still include a pod
+        // that has just failed, and the list lacks a pod that is being created.
         let are_all_ready =
             unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
         if are_all_ready || !pods.iter().any(|pod| set.needs_replacement(pod)) {

@@ -1,12 +1,13 @@
-//! Keeps a pod that a rolling update replaces running until the cluster can spare its node.
+//! Keeps a pod that a rolling update replaces running until the cluster can spare its node. This is
+//! part of the Helm chart's `preStop` hook, and uses the "stop check" of `purlin node can-stop`.
 //!
 //! Kubernetes updates from the highest ordinal down, and does not look at the pods below. So while
 //! pod 0 is down, it would stop pods 2 and 1 in turn. It also reaches pod 0 last, although the
 //! update may be what repairs it. A waiting pod therefore deletes the outdated pods that are not
 //! ready, and Kubernetes creates them again from the new revision.
 //!
-//! This wait ends with the pod's grace period. Where Helm sees the trouble beforehand, `node hold`
-//! keeps the pod from being deleted at all.
+//! This wait ends with the pod's grace period. If a pod is already down when the Helm upgrade
+//! begins, `node hold` keeps the pod from being deleted at all.
 
 use super::super::can_stop;
 use super::super::kubernetes::{Api, ApiError, Pod, StatefulSet};
@@ -40,9 +41,11 @@ impl<'a> StopWaiter<'a> {
     /// Returns `None` once the pod may stop. If the StatefulSet no longer includes the pod, it
     /// returns the set's size instead.
     pub(super) async fn wait(self, log: &mut Log<'_>) -> Option<u64> {
-        // The chart sets a variable, because an image of 0.1.4 would refuse a flag.
+        // The chart passes the time limit in a variable, because an image of release 0.1.4 would
+        // refuse an unknown flag.
         let seconds = std::env::var("POD_WAIT_SECONDS").ok().and_then(|text| text.parse().ok());
-        // A hook that used up the grace period would leave no time for a controlled shutdown.
+        // The wait is limited, because a hook that used up the pod's grace period would leave no
+        // time for a controlled shutdown.
         let limit = seconds.map_or(Duration::MAX, Duration::from_secs);
         let outcome = timeout(limit, self.wait_until_stoppable(log)).await;
         outcome.unwrap_or_else(|_| {
@@ -56,7 +59,8 @@ impl<'a> StopWaiter<'a> {
         let (mut set, own_pod) =
             match tokio::try_join!(self.api.stateful_set(), self.api.pod(self.pod)) {
                 Ok((set, own_pod)) => (set, own_pod?),
-                // The chart grants these rights only with `rollingUpdate.wait`.
+                // The pod stops at once, because the chart grants the right to read these objects
+                // only if `rollingUpdate.wait` is on.
                 Err(ApiError::Denied(_)) => return None,
                 Err(error) => {
                     log.write(
@@ -128,10 +132,12 @@ impl<'a> StopWaiter<'a> {
         (below, above)
     }
 
-    /// The costs of this pod's stop that waiting would avoid. Terminating pods `below` count as
-    /// stopped, so that of several waiting pods the lowest goes first, and not all at once.
+    /// Describes each loss of availability that stopping this pod now would cause, and that waiting
+    /// would avoid. Terminating pods `below` count as stopped, so that of several waiting pods the
+    /// lowest goes first, and not all at once.
     async fn avoidable_costs(&mut self, below: &[Pod]) -> Result<Vec<String>, Failure> {
-        // After a failure or a timeout, the next check connects again.
+        // The client is put back only after a successful check, so that the next check connects
+        // again after a failure or a timeout.
         let admin = match self.admin.take() {
             Some(admin) => admin,
             None => self.args.cluster.admin().await?,
@@ -168,7 +174,8 @@ fn ordinal_of(pod: &str) -> Option<u64> {
     pod.rsplit_once('-')?.1.parse().ok()
 }
 
-/// Whether a pod is to be updated out of turn. If its node runs, its own hook checks the stop.
+/// Whether a pod is outdated and unready, and is therefore deleted before the rolling update
+/// reaches it. If its node still runs, that pod's own `preStop` hook delays the stop as needed.
 fn needs_early_update(set: &StatefulSet, pod: &Pod) -> bool {
     let is_included = ordinal_of(&pod.name) >= Some(set.partition);
     set.needs_replacement(pod) && is_included && !pod.is_ready
