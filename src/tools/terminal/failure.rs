@@ -37,9 +37,9 @@ impl Failure {
         Self::Failed { cause: cause.into(), next: None }
     }
 
-    /// Converts the error of a request that changes the cluster. If its outcome is unknown, a
-    /// broker may still forward it later. `check_command` is the command that shows whether the
-    /// change was made.
+    /// Converts the error of a request that changes the cluster. If the request's outcome is
+    /// unknown, the failure says that the change may still be made, and suggests `check_command`,
+    /// which shows whether it was.
     pub fn of_change(error: Error, check_command: &str) -> Self {
         if !error.is_outcome_unknown() {
             return error.into();
@@ -62,7 +62,8 @@ impl Failure {
         }
     }
 
-    /// Replaces the advice to create a cluster if a context is in use, since its cluster exists.
+    /// If the command uses a context (a saved cluster address and login), replaces the advice to
+    /// create a first node with advice to start that cluster's nodes, since the cluster exists.
     pub(super) fn in_context(self, context: Option<&str>) -> Self {
         match (self, context) {
             (Self::Failed { cause, next: Some(next) }, Some(name)) if next == NO_NODE_YET => {

@@ -53,8 +53,8 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
                 is_proven = true;
                 others.push(format!("{address} is in cluster {id}"));
             }
-            // If the cluster has as many nodes as the list has addresses, a rejection may only mean
-            // that a member's certificate lacks this name.
+            // A rejection is reported only if the list has more addresses than the cluster has
+            // nodes. Otherwise the address may be a member whose certificate lacks this name.
             Some(Err(error)) if is_rejection(&error) && known.brokers.len() < listed.len() => {
                 others.push(format!("{address} does not share its CA or login ({error})"));
             }
@@ -70,6 +70,7 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
     (!others.is_empty()).then_some(ForeignAddresses { cause, is_proven })
 }
 
+/// Asks the broker at `address` for its cluster id.
 async fn cluster_at(cluster: &Cluster, address: &Address) -> Result<Option<String>, Error> {
     let options = cluster.connection_options();
     let connection = Connection::open(address, &options, cluster.security()).await?;
@@ -77,6 +78,7 @@ async fn cluster_at(cluster: &Cluster, address: &Address) -> Result<Option<Strin
     Ok(connection.call(&request).await?.cluster_id.as_deref().map(str::to_owned))
 }
 
+/// Whether a connection failed because of this client's security settings or login.
 fn is_rejection(error: &Error) -> bool {
     matches!(error, Error::Settings(_)) || error.code() == Some(ErrorCode::SaslAuthenticationFailed)
 }

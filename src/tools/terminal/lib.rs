@@ -1,6 +1,7 @@
 //! This crate holds what all commands share: connections, output and failures.
 //!
-//! The rules of `purlin_cli` apply.
+//! The invariants of `purlin_cli` apply here too: results go to stdout and all else to stderr, and
+//! an error names its cause and the next thing to try.
 
 pub mod client_file;
 pub mod command_config;

@@ -70,8 +70,8 @@ impl Output {
         self.one(result, |_| Ok(printable(text) + "\n"))
     }
 
-    /// Prints a line about one step of a change, unless the output is JSON. A closed pipe must not
-    /// stop the remaining steps.
+    /// Prints a line about one step of a change, unless the output is JSON. Write errors are
+    /// ignored, so that a closed pipe does not stop the remaining steps.
     pub fn step(&self, text: &str) {
         if self.format == Format::Table {
             let _ = print(&(printable(text) + "\n"));
@@ -123,8 +123,8 @@ pub fn table<T: Serialize>(columns: &[&str], rows: &[T]) -> Result<String, Failu
     table_of_values(columns, &mut rows.iter().map(serde_json::to_value))
 }
 
-/// Builds the table. It is not generic, so that it is compiled once. A column such as `age` shows
-/// the key `age_ms` with a unit.
+/// Builds the table. It is not generic, so that it is compiled once. If a row lacks a column such
+/// as `age` but has the key `age_ms`, the cell shows that value as a rounded duration.
 fn table_of_values(
     columns: &[&str],
     rows: &mut dyn Iterator<Item = serde_json::Result<serde_json::Value>>,

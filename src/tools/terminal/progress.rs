@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 /// How often the status line is redrawn.
 const DRAW_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a bucket may be silent before a command says so, and then between reminders.
+/// For how many seconds no request to the object storage bucket may complete before a command says
+/// that it is waiting.
 const BUCKET_SILENCE_S: u64 = 3;
+/// The seconds between repetitions of that message.
 const BUCKET_REMINDER_S: u64 = 30;
 
 /// Runs `work`, and says on stderr when its requests to a bucket get no response.

@@ -31,7 +31,8 @@ impl RegistryFlag {
         self.schema_registry.is_some()
     }
 
-    /// The outside registry, if one is named. An empty URL names the cluster's own.
+    /// Opens the outside registry, which is one other than the cluster's own, if the flag, the
+    /// environment variable or the client settings name one. An empty URL gives `None`.
     pub fn outside(&self, connect: &Connect) -> Result<Option<Registry>, Failure> {
         let mut settings = connect.outside_registry()?;
         let variable = || std::env::var(VARIABLE).ok().filter(|urls| !urls.is_empty());

@@ -36,6 +36,7 @@ pub fn config_value(key: &str, value: &str) -> Result<String, String> {
     units::plain_value(key, value).map_err(|why| format!("{key} cannot be '{value}': {why}"))
 }
 
+/// Converts `number` to `T` if it is in the `allowed` range. `unit` is for the error message.
 fn within<T: TryFrom<u64>>(
     number: u64,
     allowed: &RangeInclusive<u64>,

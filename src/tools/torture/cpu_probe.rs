@@ -1,4 +1,5 @@
-//! Measures how long the run waits for a CPU. `check::starvation` checks the samples.
+//! Measures how long a torture run waits for a CPU, and records long waits in the run's history.
+//! `check::starvation` uses them to excuse deadlines that were missed on an overloaded machine.
 //!
 //! A thread of its own sleeps and then computes briefly. It takes no lock and makes no request
 //! while it measures, so a cluster that hangs cannot delay it. It needs the computation because
@@ -54,15 +55,17 @@ impl CpuProbe {
 impl Drop for CpuProbe {
     /// Waits for the last sample, which may cover the moment of a finding.
     fn drop(&mut self) {
-        // Both fail only if the thread has ended already.
+        // The errors are ignored, because both calls fail only if the thread has ended already.
         let _ = self.stop.try_send(());
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
+/// Spins until this thread has used `WORK` of CPU time.
 fn compute() {
     let begun = usage::thread_time();
-    // A system without a clock for threads reports zero.
+    // The range excludes zero, so that the loop ends at once on a system that has no clock for a
+    // thread's CPU time and reports zero.
     while (Duration::from_nanos(1)..begun + WORK).contains(&usage::thread_time()) {
         std::hint::spin_loop();
     }

@@ -121,7 +121,7 @@ pub struct Options {
     pub is_secure: bool,
     /// Whether the run's own cluster has a bucket, and tiers its topics.
     pub is_tiered: bool,
-    /// A second cluster mirrors the workload `state`.
+    /// Whether a second cluster mirrors the topics of the workload `state`.
     pub is_mirrored: bool,
     /// What clients do.
     pub workloads: Vec<Workload>,
@@ -141,7 +141,8 @@ pub struct Options {
     pub faults: Vec<FaultKind>,
     /// The nodes that the faults target.
     pub fault_targets: Vec<FaultTarget>,
-    /// Composed faults, beside [`Options::faults`].
+    /// Composed faults, each of which is several faults in a fixed order. They are injected in
+    /// addition to `faults`.
     pub scenarios: Vec<Scenario>,
     /// Planned work with its own applications, instead of faults and workloads.
     pub routine: Option<Routine>,
@@ -175,8 +176,8 @@ const SHORT_TIMER_SETTINGS: [&str; 4] = [
 ];
 
 /// Performs a whole run and checks its history. `progress` receives a message for each step. When
-/// `stop` begins, the faults and the load end early, and the history so far is checked. Also
-/// returns [`check::rare_states`].
+/// `stop` begins, the faults and the load end early, and the history so far is checked. Returns the
+/// results, and a text that lists how often the run reached each rare state.
 ///
 /// # Errors
 /// When there is nothing to check. What is wrong with the cluster is in the results.
@@ -325,6 +326,7 @@ fn sets_default_factor(target: &Target) -> bool {
     matches!(target, Target::LocalCluster(local_cluster) if local_cluster.settings.iter().any(sets))
 }
 
+/// Prepares the runner through which workloads and chores run `purlin` commands on the cluster.
 fn tools(options: &Options, test_cluster: &TestCluster, is_mirrored: bool) -> CommandRunner {
     let nodes: Vec<NodeId> = test_cluster.nodes.iter().map(|node| NodeId(node.id)).collect();
     CommandRunner {
@@ -378,7 +380,7 @@ fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     let failed = |error| Error::Folder(folder.clone(), error);
     std::fs::create_dir_all(folder).map_err(failed)?;
     test_cluster::clear(folder).map_err(failed)?;
-    // Otherwise a run that fails early would seem to have produced the old results.
+    // The old results are removed, or a run that fails early would seem to have produced them.
     for name in RESULTS.iter().map(|name| folder.join(name)).filter(|name| name.exists()) {
         std::fs::remove_file(name).map_err(failed)?;
     }
@@ -411,7 +413,9 @@ fn cluster_plan(
         .chain(local_cluster.settings.iter().cloned());
     let mutant =
         local_cluster.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
-    // The workloads are too light to count as streams. Another binary may not know the variable.
+    // With odd seeds, nodes are told to alternate between flushing to the write-ahead log and to
+    // segments, because the workloads are too light to cause the latter. That is skipped with
+    // another binary, which may not know the variable, and with a planted bug.
     let alternates =
         options.seed % 2 == 1 && local_cluster.mutant.is_none() && options.binary.is_none();
     let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;
@@ -565,6 +569,7 @@ fn write_history(folder: &Path, ops: &[Op]) -> io::Result<()> {
     edn.flush()
 }
 
+/// Describes the run's configuration for the HTML report.
 fn setup(options: &Options, world: &World) -> Setup {
     let faults = options.faults.iter().map(|fault| fault.name());
     let faults = faults.chain(options.scenarios.iter().map(|scenario| scenario.name()));

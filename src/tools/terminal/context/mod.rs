@@ -1,4 +1,5 @@
-//! `purlin context …`: saved addresses and logins of clusters.
+//! `purlin context …`: manages contexts. A context is a cluster's address and login, saved under a
+//! name. Commands use the current context unless they name another.
 
 mod select;
 mod store;
@@ -131,7 +132,9 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
     args.output.done(&row(store, name, is_current), &text)
 }
 
-/// Keeps the exported login of one cluster out of the context of another.
+/// Fails if an environment variable would put a login or client settings that may belong to another
+/// cluster into the new context `name`, whose brokers are at `address`. Otherwise it warns of each
+/// variable that the context takes settings from.
 fn check_variables(name: &str, address: &str, unmerged: &UnmergedSettings) -> Result<(), Failure> {
     let is_other = |list: &str| !select::overlap(list, address);
     let shell_is_other = std::env::var("PURLIN_BOOTSTRAP").ok().map(|list| is_other(&list));

@@ -1,4 +1,5 @@
-//! Which context a command uses, and what it takes from it.
+//! Chooses the context that a command uses, and checks it against flags and environment variables.
+//! A context is a cluster's address and login, saved under a name. The current one is the default.
 
 use super::store::{self, Store};
 use crate::command_config::{UnmergedSettings, bootstrap_of, registry_of};
@@ -29,6 +30,7 @@ pub(crate) struct Selection {
 }
 
 impl ContextFlag {
+    /// The context's name, if it was given on the command line and not by a variable.
     pub(crate) fn typed(&self) -> Option<&String> {
         self.context.as_ref()?.typed()
     }
@@ -66,8 +68,8 @@ impl ContextFlag {
                 Some(requested(&name.value, named.as_ref(), unmerged)?)
             }
             (None, None) => current()?,
-            // A command that names another cluster must neither send it this one's login, nor fail because of
-            // a context that it does not use.
+            // The command gives an address, so the current context is used only if it has that
+            // address. Another cluster must not get its login. An unreadable context is ignored.
             (None, Some(named)) => match current().ok().flatten() {
                 Some((name, saved)) if !has_addresses(&saved, &named.value) => {
                     overrides(named, format!("the current context {name}"));
@@ -95,9 +97,11 @@ impl ContextFlag {
     }
 }
 
+/// A context's name and its client settings.
 type Context = (String, Vec<(String, String)>);
 
-/// The refusal of a variable that does not belong to the context that the user named.
+/// The error for an environment variable that contradicts the context that the user named. `what`
+/// describes the variable's value, such as "a login".
 pub(crate) fn conflict(variable: &str, what: &str, context: &str) -> Failure {
     Failure::Usage(format!(
         "{variable} names {}, which is not that of context {context}; unset {variable}",
@@ -105,6 +109,8 @@ pub(crate) fn conflict(variable: &str, what: &str, context: &str) -> Failure {
     ))
 }
 
+/// Loads the context that the user named, and fails if an environment variable contradicts it.
+/// `named` is the bootstrap list that a flag, a variable or the client settings give.
 fn requested(
     name: &str,
     named: Option<&Sourced<String>>,
@@ -129,7 +135,8 @@ fn requested(
     {
         return Err(conflict(variable, "a schema registry", &name));
     }
-    // Without an address, nothing shows that the file is meant for this cluster.
+    // A settings file that a variable names may bring a different login only if it has an address,
+    // because nothing else shows that it is meant for this cluster.
     if let Some((variable, file)) = unmerged.file_from_variable()
         && in_file.is_none()
         && file.iter().any(|entry| Security::is_key(&entry.0) && !settings.contains(entry))
@@ -155,6 +162,7 @@ pub(super) fn overlap(first: &str, second: &str) -> bool {
     first.iter().any(|address| second.contains(address))
 }
 
+/// Whether every address in `list` is among the bootstrap addresses of `settings`.
 fn has_addresses(settings: &[(String, String)], list: &str) -> bool {
     let configured =
         bootstrap_of(settings).and_then(|configured| Address::parse_list(configured).ok());

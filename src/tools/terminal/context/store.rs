@@ -1,4 +1,6 @@
-//! The saved contexts: `contexts/NAME.properties`, and `current-context` with one name.
+//! Stores contexts, which are the named addresses and logins of clusters, in the user's
+//! configuration directory. Each is a file `contexts/NAME.properties`, and the file
+//! `current-context` has the name of the default one.
 
 use crate::failure::Failure;
 use purlin_base::ordered::SortDyn as _;
@@ -33,7 +35,8 @@ fn failed(path: &Path, error: &io::Error) -> Failure {
 }
 
 impl Store {
-    /// Follows the XDG base directory specification, which ignores relative paths.
+    /// Finds the directory by the XDG base directory specification, which ignores relative paths.
+    /// Returns `None` if neither `XDG_CONFIG_HOME` nor `HOME` is usable.
     pub(super) fn of_user() -> Option<Self> {
         let absolute =
             |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
@@ -99,7 +102,8 @@ impl Store {
         fs::remove_file(self.file(name)).map_err(|error| failed(&self.file(name), &error))
     }
 
-    /// A home directory that this user may not enter, as after `su`, has no current context.
+    /// The name of the current context, if any. A home directory that this user may not enter, as
+    /// after `su`, counts as having none.
     pub(super) fn current(&self) -> Result<Option<String>, Failure> {
         if !self.current_context_file().exists() {
             return Ok(None);

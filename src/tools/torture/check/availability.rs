@@ -1,5 +1,6 @@
-//! Checks that every partition accepts writes during a minority fault, and that the health report
-//! agrees with what the clients saw.
+//! Checks a torture run's history: every partition accepts writes while a fault affects only a
+//! minority of the nodes, and `purlin cluster health` agrees with what the clients saw. A key is a
+//! partition of the test's topics.
 
 use super::results::{Anomaly, CheckResults};
 use super::starvation::{OverdueWait, Starvation};
@@ -7,10 +8,11 @@ use crate::history::{Action, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Marks a window in which clients keep writing to every partition, and must succeed.
+/// The name of the history entries that begin and end a window in which clients keep writing to
+/// every partition, and must succeed.
 pub(crate) const SERVING: &str = "serving";
 
-/// An entry whose text is a [`HealthSample`] in JSON.
+/// The name of a history entry whose text is a `HealthSample` in JSON.
 pub(crate) const HEALTH: &str = "health";
 
 /// The time that the cluster has to react to a fault.
@@ -19,10 +21,10 @@ const REACTION: Duration = Duration::from_secs(10);
 /// The time that a client may need to notice a change: a request timeout and a metadata refresh.
 const CLIENT_LAG: Duration = Duration::from_secs(5);
 
-/// The time that health may need to notice a recovery.
+/// The time that the health report may need to notice a recovery.
 const REPORT_LAG: Duration = Duration::from_secs(2);
 
-/// The longest gap between two acknowledgements of a partition.
+/// The longest allowed gap between two acknowledged writes to a partition.
 pub(crate) const STALL_MAX: Duration = REACTION.saturating_add(CLIENT_LAG);
 
 /// One result of `purlin cluster health`.
@@ -59,7 +61,8 @@ fn check_window(window: &[Op], fault: &str, starvation: &Starvation, results: &m
     let mut acks: BTreeMap<Key, Vec<&Op>> = BTreeMap::new();
     let mut samples: Vec<(&Op, HealthSample)> = Vec::new();
     for op in window {
-        // A transaction may end long after its writes were acknowledged.
+        // Only plain sends count. Transactions are skipped, because one may end long after its
+        // writes were acknowledged.
         let steps = if let Action::Steps(steps) = &op.action { steps.as_slice() } else { &[] };
         for (key, _, _) in steps.iter().filter_map(Step::sent) {
             acks.entry(key).or_default().extend((op.kind == Kind::Ok).then_some(op));
@@ -82,6 +85,8 @@ fn check_window(window: &[Op], fault: &str, starvation: &Starvation, results: &m
     }
 }
 
+/// Reports a gap without acknowledged writes to `key` that exceeds `STALL_MAX`, unless a lack of
+/// CPU explains it. Also reports a health result that called the cluster healthy during the gap.
 fn check_gap(
     key: Key,
     [from, to]: [&Op; 2],
@@ -120,7 +125,8 @@ fn check_false_alarms(
 ) {
     for alarm in samples.split(|(_, sample)| !sample.unwritable.contains(&key.0)) {
         let [(from, _), .., (to, last)] = alarm else { continue };
-        // Earlier acknowledgements may be of writes from before the first report.
+        // Only acknowledgements well inside the series of reports count. Earlier ones may be of
+        // writes from before the first report, and later ones may follow a recovery.
         let span = time(from) + CLIENT_LAG
             ..time(to).saturating_sub(Duration::from_millis(last.took_ms) + REPORT_LAG);
         if let Some(ack) = acks.iter().find(|ack| span.contains(&time(ack))) {

@@ -1,4 +1,7 @@
 //! Finds cycles in the write-write, write-read and real-time dependencies between operations.
+//!
+//! The input is the history of a torture run, in which an operation has one entry for its
+//! invocation and one for its completion. A key is a partition.
 
 use super::graph::{Graph, short_cycles};
 use super::records::Records;
@@ -8,8 +11,11 @@ use std::collections::BTreeMap;
 
 /// An operation that sends or reads.
 struct Node {
+    /// The position in the history of the operation's invocation.
     invoked: usize,
+    /// The position of its completion, if it succeeded.
     ended: Option<usize>,
+    /// Whether it is a transaction.
     is_atomic: bool,
 }
 
@@ -83,7 +89,8 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
 /// Checks that a record that is known to be stored precedes every record that is sent later.
 fn check_log_against_time(records: &Records, results: &mut CheckResults) {
     for (key, versions) in &records.versions {
-        // Among the lower offsets, the record that was sent last.
+        // Of the records at lower offsets, this is the one that was sent last: the entry that sent
+        // it, its offset and its value.
         let mut latest: Option<(u64, i64, u64)> = None;
         let at: Vec<_> = versions.at.keys().collect();
         for same_offset in at.chunk_by(|left, other| left.0 == other.0) {
@@ -141,8 +148,9 @@ fn reads(records: &Records, nodes: &Nodes) -> Vec<(usize, usize)> {
 
 /// Finds cycles with real-time edges: an operation that ended before another began precedes it.
 ///
-/// Time is a chain of moments, one for each end: an operation leads to the moment of its end, and the
-/// last moment before its beginning leads to it.
+/// To avoid an edge for each such pair, the graph gets a chain of extra nodes, called moments, one
+/// for each completion. An operation has an edge to the moment of its completion, and an edge from
+/// the last moment before its invocation.
 fn real_time_cycles(ops: &[Op], nodes: &Nodes, reads: &[(usize, usize)]) -> Vec<Vec<usize>> {
     let count = nodes.all.len();
     let ends = nodes.all.iter().filter(|node| node.ended.is_some()).count();

@@ -1,15 +1,20 @@
-//! The entries of the workload `state`. Each is a mark whose text is JSON. Times are milliseconds
-//! since the start of the run.
+//! The events that the torture workload `state` records in the run's history. That workload tests
+//! compaction, transactions, deletion and backups, and reads every replica.
+//!
+//! Each event is stored as JSON in a mark: a history entry that has the form of a fault, but
+//! records an observation. Times are milliseconds since the start of the run. An incarnation of a
+//! topic lasts from its creation to its deletion. An `observer` names the reader in findings.
 
 use serde::{Deserialize, Serialize};
 
 /// The name of a mark whose text is an [`Event`].
 pub(crate) const STATE: &str = "state";
 
-/// The name of a mark whose text names a rare state that the run has reached.
+/// The name of a mark that says that the run has reached a rare state: an unusual situation, such
+/// as an expired tombstone, which the report counts to show what was tested.
 pub(crate) const REACHED: &str = "reached";
 
-/// The rare state that every run with a bucket reaches.
+/// The rare state that every run with tiered storage reaches.
 pub(crate) const TIERED: &str = "tiered topic created";
 
 /// A partition of one incarnation of a topic. Stored events have it in a field called `place`.
@@ -28,11 +33,12 @@ pub(crate) type Row = (i64, u64, u64, bool);
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Source {
     Follower,
-    /// A follower of a tiered partition, from the local start.
+    /// A follower of a tiered partition, read from the first offset that is still on its disk.
     Local,
     Leader,
     /// Any replica, after the last write.
     Final,
+    /// A restored backup.
     Backup,
 }
 
@@ -44,12 +50,14 @@ pub(crate) struct Reading {
     pub(crate) place: PartitionIncarnation,
     pub(crate) began: i64,
     pub(crate) ended: i64,
+    /// The log start offset, where reading began.
     pub(crate) start: i64,
+    /// The offset after the last one that was read or skipped.
     pub(crate) end: i64,
     pub(crate) records: Vec<Row>,
 }
 
-/// What a tiered partition's leader reported, as the model's `TierRead` defines it.
+/// The offsets that the leader of a tiered partition reported.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TierOffsets {
     pub(crate) place: PartitionIncarnation,
@@ -57,10 +65,15 @@ pub(crate) struct TierOffsets {
     pub(crate) leader_epoch: i32,
     pub(crate) began: i64,
     pub(crate) log_start: i64,
+    /// The first offset that is still on the leader's disk.
     pub(crate) local_start: i64,
+    /// The first offset that is not uploaded, or -1 before the first upload.
     pub(crate) pending: i64,
+    /// The last offset that is uploaded, or -1 before the first upload.
     pub(crate) tiered: i64,
+    /// The last stable offset.
     pub(crate) stable: i64,
+    /// The log start offset, requested again after the other offsets.
     pub(crate) later_log_start: i64,
 }
 
@@ -85,9 +98,11 @@ pub(crate) enum Event {
         id: u64,
         offset: i64,
     },
+    /// A client asked to commit the transaction with this number.
     Committing(u64),
     Committed(u64),
     Aborted(u64),
+    /// A client asked to delete the records before `offset`.
     Deleting {
         place: PartitionIncarnation,
         offset: i64,
@@ -97,15 +112,19 @@ pub(crate) enum Event {
         place: PartitionIncarnation,
         offset: i64,
     },
-    /// The log start of a restored topic or a protected copy, as the model's `CopyStart` defines it.
+    /// The log start offset of a copy that applies its own retention: a restored topic, or a
+    /// mirror's copy that is protected from deletions at the source.
     CopyStarts {
         observer: String,
         place: PartitionIncarnation,
         offset: i64,
+        /// The copy may follow the deletions that clients sent until this time.
         follows_until: i64,
         retention_ms: Option<i64>,
+        /// The time that the records spent in a backup, which does not count towards retention.
         paused_ms: i64,
     },
+    /// A client asked to commit a group's offset. `OffsetAcknowledged` refers to it by `id`.
     OffsetSent {
         id: u64,
         group: String,
@@ -133,8 +152,10 @@ pub(crate) enum Event {
         found: i64,
         records: Vec<(i64, i64)>,
     },
-    /// A restored snapshot. Each reading ends at the first transaction that the restore aborted.
+    /// A backup snapshot was restored and read. Each reading ends at the first transaction that the
+    /// restore aborted.
     Restored {
+        /// Whether the snapshot claims to hold each transaction wholly or not at all.
         atomic: bool,
         readings: Vec<Reading>,
         /// The ids of the visible records after those ends.

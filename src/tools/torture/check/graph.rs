@@ -25,7 +25,7 @@ impl Graph {
         self.0.add_node(()).index()
     }
 
-    /// `from` comes before `to`.
+    /// Adds an edge that says that `from` comes before `to`. An edge to the same node is ignored.
     pub(super) fn add(&mut self, from: usize, to: usize) {
         if from != to {
             self.0.add_edge(from.into(), to.into(), ());
@@ -57,7 +57,8 @@ fn cycle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
 
 /// The strongly connected components with more than one node.
 pub(super) fn cyclic_components(graph: &Graph) -> Vec<Vec<usize>> {
-    // Unlike petgraph's Tarjan, this is iterative: a long history would overflow the stack.
+    // Kosaraju's algorithm is used because petgraph implements it iteratively. Its recursive
+    // Tarjan's algorithm would overflow the stack on a long history.
     let components = kosaraju_scc(&graph.0).into_iter().filter(|nodes| nodes.len() > 1);
     let sorted = |mut nodes: Vec<NodeIndex<usize>>| {
         nodes.sort_dyn();

@@ -1,5 +1,8 @@
 //! Checks consumer groups: committed offsets do not regress, a partition has one owner, and no
 //! record is skipped.
+//!
+//! The input is the history of a torture run. A key is a partition, and an entry is one event of
+//! the history, which findings cite by its index.
 
 use super::increasing_attempts::IncreasingAttempts;
 use super::records::Records;
@@ -20,10 +23,12 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     check_handled(ops, records, &known, results);
 }
 
-/// A partition belongs to one member in each epoch, and no other member can commit its offset.
+/// Checks that a partition belongs to one member in each epoch, and that no other member commits
+/// its offset.
 fn check_owners(ops: &[Op], results: &mut CheckResults) {
     let mut owners: BTreeMap<(&str, i32, Key), (&str, u64)> = BTreeMap::new();
-    // The owner of each key in its highest epoch so far. An older owner may report late.
+    // This holds the owner of each key in the highest epoch so far. It goes by epoch, because an
+    // older owner's entry may come later in the history.
     let mut latest: BTreeMap<(&str, Key), (i32, Process, u64)> = BTreeMap::new();
     let mut committing: BTreeMap<Process, (Key, u64)> = BTreeMap::new();
     for op in ops {
@@ -75,13 +80,15 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
 #[derive(Default)]
 struct Commits {
     known: KnownCommits,
+    /// The rising offsets that members tried to commit, whatever the outcome.
     attempted: BTreeMap<GroupPartition, IncreasingAttempts<LogOffset>>,
     /// The commits whose outcome is unknown.
     unknown: BTreeSet<(GroupPartition, LogOffset)>,
+    /// The commit that each process has sent and that has not completed yet.
     open: BTreeMap<Process, Vec<(GroupPartition, LogOffset)>>,
     /// The offsets that were fetched, each with the first entry that showed it.
     observed: BTreeMap<(GroupPartition, LogOffset), u64>,
-    /// What the owners of each epoch committed.
+    /// The highest offset that the partition's owner committed in each epoch, and its entry.
     by_epoch: BTreeMap<GroupPartition, BTreeMap<i32, (LogOffset, u64)>>,
 }
 
@@ -90,6 +97,7 @@ fn partition_offsets(of: &Offsets) -> impl Iterator<Item = (GroupPartition, LogO
 }
 
 impl Commits {
+    /// Raises the known commits to the offsets in `of`, which the entry `op` proves.
     fn raise(&mut self, of: &Offsets, op: u64) {
         for (group_partition, offset) in partition_offsets(of) {
             let latest_known = self.known.entry(group_partition).or_insert((offset, op));
@@ -113,7 +121,8 @@ impl Commits {
         }
     }
 
-    /// Records a commit by the key's owner in an epoch. It precedes the owners of later epochs.
+    /// Records a commit under the epoch in which the member owns the keys. Owners in later epochs
+    /// must not start before it.
     fn raise_in_epoch(&mut self, of: &Offsets, owned: &Ownership, op: u64) {
         for (group_partition, offset) in partition_offsets(of)
             .filter(|(group_partition, _)| owned.from.contains_key(&group_partition.1))
@@ -133,7 +142,8 @@ impl Commits {
         self.by_epoch.get(group_partition)?.range(..epoch).map(|(_, at)| *at).max()
     }
 
-    /// Whether an offset may be a commit that took effect after a later one.
+    /// Whether a commit of `offset`, still open or of unknown outcome, may have taken effect after
+    /// a higher one. Seeing that offset is then no regression.
     fn may_be_late(&self, group_partition: &GroupPartition, offset: LogOffset) -> bool {
         let key = (group_partition.clone(), offset);
         let is_unknown =
@@ -149,9 +159,10 @@ impl Commits {
 /// A member's last assignment, and the commits that were known at that time.
 type LastAssignment<'a> = (Option<&'a Ownership>, KnownCommits);
 
-/// Checks that an offset fetch returns at least what was acknowledged or fetched before it began. A
-/// key's new owner must start at or after that and the commits of earlier owners, and not beyond
-/// the highest attempted commit. Returns the commits that are known at the end.
+/// Checks that an offset fetch returns at least the offset that was acknowledged or fetched before
+/// it began. Also checks that a key's new owner starts neither before the known commits, including
+/// those of earlier owners, nor beyond the highest attempted commit. Returns the commits that are
+/// known at the end.
 fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> KnownCommits {
     let mut commits = Commits::default();
     let mut requested: BTreeMap<Process, KnownCommits> = BTreeMap::new();
@@ -258,7 +269,7 @@ fn check_start(
     }
 }
 
-/// Every record before a committed offset was shown to a member of the group.
+/// Checks that every record before a committed offset was delivered to a member of the group.
 fn check_handled(ops: &[Op], records: &Records, known: &KnownCommits, results: &mut CheckResults) {
     let mut members: BTreeMap<&str, BTreeSet<Process>> = BTreeMap::new();
     for op in ops {

@@ -1,4 +1,8 @@
-//! Checks the HTTP clients of the growing topic. Its offsets have no gaps, and nothing expires.
+//! Checks what the HTTP clients of a torture run saw of the "growing topic", which gains partitions
+//! during the run. Its offsets have no gaps, and none of its records expires.
+//!
+//! The "v2 consumer" is the client that reads the topic in a consumer group, through the v2 REST
+//! API.
 
 use super::results::{Anomaly, CheckResults};
 use super::state::marks;
@@ -6,10 +10,11 @@ use crate::history::Op;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The name of a mark whose text is an [`Event`].
+/// The name of the history entries whose text is an `Event` in JSON.
 pub(crate) const HTTP: &str = "http";
 
-/// Rare states that are listed even if a run never reaches them.
+/// The unusual situations that this workload should reach. The report says how often each occurred,
+/// even if that is never.
 pub(super) const EXPECTED: [&str; 5] = [
     "HTTP request abandoned",
     "partitions added",
@@ -39,14 +44,16 @@ pub(crate) enum Event {
     Read { reader: u32, rows: Vec<Row> },
     /// The v2 consumer has received a whole response.
     Delivered(Vec<Row>),
-    /// Its group has committed these offsets.
+    /// The v2 consumer's group has committed these offsets.
     Committed(Offsets),
 }
 
 /// Collects what the HTTP clients saw, with the index of the entry that first showed each record.
 #[derive(Default)]
 struct HttpChecker {
+    /// The value at each partition and offset, and its entry.
     values: BTreeMap<(i32, i64), (u64, u64)>,
+    /// The partition and offset of each value, and its entry.
     positions: BTreeMap<u64, ((i32, i64), u64)>,
     /// The next offset of each reader and partition.
     cursors: BTreeMap<(u32, i32), i64>,
@@ -82,7 +89,8 @@ impl HttpChecker {
         }
     }
 
-    /// All clients must see one value at each offset, and each value at one offset.
+    /// Checks a record against those seen before: each offset has one value, and each value one
+    /// offset.
     fn compare(&mut self, entry: u64, row: &Row, results: &mut CheckResults) {
         let Row { partition, offset, value } = *row;
         let (other, first) = *self.values.entry((partition, offset)).or_insert((value, entry));

@@ -1,4 +1,5 @@
-//! Helps to decide whether an indeterminate write may have taken effect after a later one.
+//! Helps to decide whether a write of unknown outcome, such as an offset commit that timed out, may
+//! have taken effect after a later write. An entry is one event in a torture run's history.
 
 /// Each attempted value that exceeded all earlier ones, with the index of its entry.
 #[derive(Debug, Default)]

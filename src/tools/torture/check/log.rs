@@ -1,4 +1,5 @@
-//! Checks that each offset has one value, and each value one offset.
+//! Checks that in each partition of a torture run, clients saw only one value at each offset, and
+//! each value at only one offset. A partition is called a key, and no value is sent to it twice.
 
 use super::records::Records;
 use super::results::{Anomaly, CheckResults};

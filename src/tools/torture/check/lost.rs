@@ -1,4 +1,7 @@
 //! Checks that acknowledged writes are read, and that failed writes are not.
+//!
+//! The input is the history of a torture run, whose entries are cited by index. A key is a
+//! partition. An offset's rank is its position among the offsets of its key that clients saw.
 
 use super::records::Records;
 use super::results::{Anomaly, CheckResults};
@@ -6,6 +9,8 @@ use crate::history::{Action, Key, Kind, Op, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Reports lost writes, and reads of records that failed or were never sent. `was_all_read` is
+/// whether the run's final read of all partitions was complete.
 pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckResults) {
     let bounds = read_bounds(records);
     let visible = visible_transactions(records);
@@ -16,7 +21,8 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
             });
         }
     }
-    // Only the first few findings are shown, and a torn transaction is the most informative.
+    // Records of torn transactions, of which only a part was read, are checked first. They are the
+    // most informative, and only the first few findings are shown.
     let sends = records.sent.iter().map(|(record, sent)| {
         (record, sent, !records.readers.contains_key(record) && visible.contains(&sent.invoked))
     });
@@ -64,7 +70,8 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
     }
 }
 
-/// Checks that the final read, which the entry `last` began, has every value that was ever read.
+/// Checks that the run's final read of all partitions has every value that was ever read. `last` is
+/// the entry that began that read.
 pub(super) fn check_final_read(records: &Records, last: &Op, results: &mut CheckResults) {
     let Action::Assign(assign) = &last.action else { return };
     let seen = records.seen.iter().filter(|seen| seen.process == last.process);

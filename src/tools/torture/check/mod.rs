@@ -1,4 +1,5 @@
-//! Checks a history.
+//! Checks the history of a torture run, which lists what clients did and saw and which faults were
+//! injected, for anomalies.
 //!
 //! The anomalies are those of Jepsen's Kafka workload (`jepsen.tests.kafka`), with more for groups,
 //! registers, high watermarks and service after healing. A mark is an entry in the form of a fault

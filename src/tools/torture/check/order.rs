@@ -1,4 +1,8 @@
 //! Checks that records are read and stored in order, within an operation and between operations.
+//!
+//! The input is the history of a torture run. A key is a partition, and a row is a record that a
+//! poll returned. An offset's rank is its position among the offsets of its key that clients saw,
+//! so gaps such as transaction markers do not count as skipped records.
 
 use super::records::{KeyLog, Records};
 use super::results::{Anomaly, CheckResults};
@@ -12,7 +16,8 @@ type ExpectedRank = (usize, u64);
 pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     let mut next: BTreeMap<(Process, Key), ExpectedRank> = BTreeMap::new();
     let mut last_sent: BTreeMap<(Process, Key), (LogOffset, u64)> = BTreeMap::new();
-    // The members whose assignment is unknown, as after Jepsen's `subscribe`.
+    // These group members have subscribed, but the history shows no assignment for them yet, so
+    // their position is not checked between operations.
     let mut unknown_assignment = BTreeSet::new();
     for op in ops {
         match &op.action {
@@ -106,6 +111,7 @@ fn check_rows(
     }
 }
 
+/// Checks that the records that one process sends to a key are stored at rising offsets.
 fn check_sends(
     op: &Op,
     steps: &[Step],
@@ -123,7 +129,7 @@ fn check_sends(
         return;
     }
     for (key, value, offset) in steps.iter().filter_map(Step::sent) {
-        // If the broker returned no offset, a reader may have seen it.
+        // If the broker returned no offset, the offset at which a reader saw the value is used.
         let read = || records.versions.get(&key)?.value_offsets(value).next();
         let Some(offset) = offset.or_else(read) else { continue };
         let before = last_sent.insert((op.process, key), (offset, op.index));
@@ -139,7 +145,7 @@ fn check_sends(
     }
 }
 
-/// A transaction does not see its own writes before it has committed them.
+/// Checks that a transaction does not read its own writes before it has committed them.
 fn check_own_writes(op: &Op, steps: &[Step], results: &mut CheckResults) {
     let own: BTreeSet<(Key, Value)> =
         steps.iter().filter_map(Step::sent).map(|(key, value, _)| (key, value)).collect_tree();

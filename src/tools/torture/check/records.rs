@@ -1,4 +1,7 @@
 //! Indexes the records of a history by their sends, outcomes, offsets and reads.
+//!
+//! The history is that of a torture run, and its entries are referred to by index. A key is a
+//! partition, and a value identifies a record in it.
 
 use super::injection;
 use super::results::Totals;
@@ -21,6 +24,7 @@ pub(super) struct SentRecord {
 /// A record that was read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadRecord {
+    /// The index of the entry that read it.
     pub(super) op: u64,
     pub(super) process: Process,
     pub(super) key: Key,
@@ -47,7 +51,9 @@ pub(super) struct KeyLog {
 #[derive(Debug, Default)]
 pub(super) struct Records {
     pub(super) sent: BTreeMap<(Key, Value), SentRecord>,
+    /// Every read of a record, in the order of the history.
     pub(super) seen: Vec<ReadRecord>,
+    /// What acknowledgements and reads showed of each key's log.
     pub(super) versions: BTreeMap<Key, KeyLog>,
     /// The first entry that read each value.
     pub(super) readers: BTreeMap<(Key, Value), u64>,
@@ -142,7 +148,8 @@ impl KeyLog {
             .map(|(_, at)| *at)
     }
 
-    /// The rank of an offset among those that are known, or of the next one.
+    /// The number of known offsets below `offset`. That is its rank if it is known, and otherwise
+    /// the rank of the next known offset.
     pub(super) fn rank(&self, offset: LogOffset) -> usize {
         self.ranks.partition_point(|known| *known < offset)
     }

@@ -1,4 +1,5 @@
-//! Checks registers (settings, topics, the last value of a compacted key) and high watermarks.
+//! Checks the registers and high watermarks in a torture run's history. A register is anything that
+//! has one value at a time: a setting, a topic, or the last value of a compacted key.
 //!
 //! No value is written twice to one register. Value A precedes value B if a write or read of A
 //! ended before a write or read of B began. The register is linearizable if this order has no
@@ -11,7 +12,8 @@ use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
-/// How many leader epochs of a key are tracked separately. Older ones are merged.
+/// For how many leader epochs of a partition the highest watermark is tracked separately. Older
+/// ones are merged.
 const EPOCHS_KEPT: usize = 8;
 
 /// The most values of a register that a finding names.
@@ -48,12 +50,12 @@ fn writes(ops: &[Op]) -> BTreeMap<&str, BTreeMap<u64, Write>> {
 /// values follow it, and then nodes for points in time, called moments.
 struct ValueOrder {
     values: Vec<Option<u64>>,
-    /// For each value the entries that show it: its write, the first read, the last.
+    /// For each value, the history entries that show it: its write, and its first and last read.
     evidence: Vec<Vec<u64>>,
     graph: Graph,
     /// The moment at which the latest operation ended.
     now: usize,
-    /// The last moment of each node's reads.
+    /// For each broker, the moment at which the latest read from it ended.
     on_node: BTreeMap<i32, usize>,
 }
 
@@ -108,7 +110,8 @@ impl ValueOrder {
         evidence.push(op);
     }
 
-    /// Reports cycles of two or more values. A cycle of one value is only a read after its write.
+    /// Reports cycles of two or more values. A cycle with one value is harmless, because it only
+    /// means that the value was read after its write ended.
     fn validate(&self, name: &str, results: &mut CheckResults) {
         for cycle in cyclic_components(&self.graph) {
             let mut graph_nodes: Vec<usize> =

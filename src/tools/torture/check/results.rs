@@ -1,4 +1,5 @@
-//! The anomalies that the checks look for, and the results that they add their findings to.
+//! The anomalies that the checks look for in a torture run's history, and the results that they add
+//! their findings to. An entry is one event of the history, and a key is a partition.
 
 use std::collections::BTreeMap;
 
@@ -169,6 +170,8 @@ impl CheckResults {
         faults.map(|(_, count)| count).sum()
     }
 
+    /// Counts an anomaly that the entries `ops` show. Only the first `FINDINGS_KEPT` of each
+    /// anomaly are stored, with the description that `what` builds.
     pub(super) fn add_finding(
         &mut self,
         anomaly: Anomaly,

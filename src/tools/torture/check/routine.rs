@@ -1,4 +1,8 @@
-//! Checks that planned work causes no error, stall or alarm. The usual checks find lost records.
+//! Checks the history of a routine torture run, which does planned maintenance instead of injecting
+//! faults. That work must cause no error, stall or alarm. Other modules check for lost records.
+//!
+//! A chore is one maintenance task, such as a restart. A key is a partition. A `role` names a
+//! client application.
 
 use super::injection;
 use super::results::{Anomaly, CheckResults, FINDINGS_KEPT, Finding};
@@ -10,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The name of a mark whose text is an [`Event`] in JSON.
+/// The name of the history entries whose text is an `Event` in JSON.
 pub(crate) const ROUTINE: &str = "routine";
 
 /// How much longer a group may stall than a writer: the three heartbeats of a rebalance.
@@ -37,11 +41,13 @@ const ALARM_WORDS: [&str; 10] = [
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
-    /// Opens a period in which a majority runs, so the applications must make progress.
+    /// Opens a period in which a majority of the nodes runs, so the applications must make progress
+    /// on all `keys` partitions, with no stall longer than `stall_ms_max`.
     Open { keys: u32, stall_ms_max: u64 },
     /// Closes that period.
     Closed,
-    /// From here until the next such event, these keys must accept writes, whether open or closed.
+    /// From here until the next `Owed`, these keys must accept writes, even outside an `Open`
+    /// period.
     Owed { keys: Vec<u32>, stall_ms_max: u64 },
     /// An error reached an application.
     Error { role: String, retriable: bool, text: String },
@@ -49,17 +55,18 @@ pub(crate) enum Event {
     PassedOn { role: String, text: String },
     /// An HTTP client has made no progress for the time `waited`.
     Waited { role: String, waited: Duration },
-    /// Health reported a finding.
+    /// `purlin cluster health` reported a finding.
     Finding { node: i64, code: String, message: String },
     /// A node logged a warning or an error.
     Logged { file: String, message: String },
-    /// A topic has `found` replicas instead of the expected `due`.
+    /// A topic has `found` replicas instead of the expected `due`. `is_chosen` is whether the
+    /// operator set its replication factor explicitly.
     Factor { topic: String, is_chosen: bool, found: usize, due: usize },
     /// The operator could not finish a chore.
     Stuck(String),
 }
 
-/// Something that the applications do all the time.
+/// A kind of work that the applications do continuously, and that must not stall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Flow {
     Writes(Key),
@@ -74,6 +81,7 @@ impl Flow {
         of_keys.chain([Self::Transactions, Self::Commits])
     }
 
+    /// The flows in which this history entry shows progress.
     fn advanced_by(op: &Op) -> Vec<Self> {
         let of_step = |step: &Step| match step {
             Step::Send { key, .. } => vec![Self::Writes(*key)],
@@ -107,7 +115,7 @@ pub(crate) fn are_all_keys_written(ops: &[Op], keys: &[Key]) -> bool {
 fn alarm_in(message: &str) -> Option<String> {
     let words: Vec<&str> = message.split(' ').take_while(|word| !word.contains('=')).collect();
     let text = words.join(" ");
-    // Every stop loses connections.
+    // A lost connection is no alarm, because every planned stop of a node causes some.
     let is_alarm =
         |word: &&str| text.contains(word) && !(*word == "lost" && text.contains("connection"));
     ALARM_WORDS.iter().any(is_alarm).then_some(text)
@@ -127,14 +135,15 @@ struct RoutineChecker<'a> {
     pending_findings: Vec<PendingFinding<'a>>,
 }
 
-/// A finding, unless starvation explains it or it repeats another.
+/// A possible finding. It is dropped if a lack of CPU explains it, or if it repeats another.
 struct PendingFinding<'a> {
     chore: &'a str,
     kind: &'static str,
+    /// What the finding is about, such as a role or a health code. It identifies repeats.
     cause: String,
     ops: Vec<u64>,
     text: String,
-    /// Set if a timeout may be all that went wrong.
+    /// The wait that took too long, if a lack of CPU could explain the finding.
     wait: Option<OverdueWait>,
 }
 
@@ -163,7 +172,7 @@ impl<'a> RoutineChecker<'a> {
         });
     }
 
-    /// Whether a majority runs, and everything has recovered from the last time that none did.
+    /// Whether an `Open` period is in progress, and every flow has advanced since it began.
     fn is_serving(&self) -> bool {
         !self.latest.is_empty()
             && self.latest.values().all(|op| !matches!(op.action, Action::Fault(_)))
@@ -270,7 +279,8 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResu
             }
         }
     }
-    // Each cause is reported once for each chore, and by kind, so that many of one kind hide no other.
+    // Each cause is reported once for each chore. The findings are grouped by kind and limited for
+    // each kind, so that many of one kind do not hide the others.
     let mut reported = BTreeSet::new();
     let mut by_kind: BTreeMap<&str, Vec<Finding>> = BTreeMap::new();
     for PendingFinding { chore, kind, cause, ops, text: what, wait } in checker.pending_findings {

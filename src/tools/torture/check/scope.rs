@@ -1,4 +1,5 @@
-//! Finds the anomalies that a history could not have revealed, which are reported as unchecked.
+//! Finds the anomalies that a torture run's history could not have revealed, because it lacks the
+//! operations that would show them. They are reported as unchecked.
 
 use super::results::Anomaly;
 use super::{ALL, WATCHED};
@@ -13,11 +14,15 @@ struct HistoryContents {
     /// Whether records were read before the faults ended, and not only in the final read.
     has_polls: bool,
     has_transactions: bool,
+    /// Whether a consumer group member recorded an assignment.
     has_owners: bool,
     has_commits: bool,
+    /// Whether a register, which is a single value such as a setting, was read.
     has_registers: bool,
     has_watermarks: bool,
+    /// Whether the run reached the point at which all faults end.
     is_healed: bool,
+    /// Whether the run watched the nodes' processes, and so would notice if one ended.
     is_watched: bool,
     /// Whether everything was read back in the end.
     was_all_read: bool,

@@ -1,5 +1,8 @@
-//! Checks that a healed cluster serves: every process runs, and every partition accepts writes. It
-//! also names the marks, which are entries in the form of a fault that record an observation.
+//! Checks that a torture run's cluster serves once it is healed, which means that all faults have
+//! ended: every process runs, and every partition (called a key) accepts writes.
+//!
+//! This file also has the names of marks. A mark is a history entry that has the form of a fault,
+//! but records an observation.
 
 use super::http::HTTP;
 use super::results::{Anomaly, Bounds, CheckResults, Totals};
@@ -23,7 +26,8 @@ pub(crate) const UNREADABLE: &str = "unreadable";
 /// Marks that replicas of a healed cluster did not catch up.
 pub(crate) const UNSYNCED: &str = "unsynced";
 
-/// Marks that the cluster did not recover from a composed fault, or did not report it.
+/// Marks that the cluster did not recover from a composed fault (several faults in a fixed order),
+/// or that its health report did not show the fault.
 pub(crate) const UNHEALTHY: &str = "unhealthy";
 
 /// Marks that a client stayed on an isolated minority, although it could reach the majority.
@@ -75,7 +79,7 @@ pub(crate) const NOT_STOPPED: &str = "did not stop in time after SIGTERM";
 
 /// Whether a mark says only that something took too long.
 fn is_timeout(mark: &Fault) -> bool {
-    // The other lines quote the node's log.
+    // Only the first line is examined, because the others quote the node's log.
     let claim = mark.what.lines().next().unwrap_or_default();
     match mark.name.as_str() {
         UNREADABLE | UNSYNCED | UNHEALTHY | STRANDED => true,
@@ -84,7 +88,7 @@ fn is_timeout(mark: &Fault) -> bool {
     }
 }
 
-/// An entry that only the report reads.
+/// The name of a mark that the HTML report shows, and the checks ignore.
 pub(crate) const NOTE: &str = "note";
 
 /// Marks that the final read of an external cluster failed, so missing records prove nothing.
@@ -126,7 +130,8 @@ fn is_truncated(ops: &[Op]) -> bool {
     ops.iter().rev().find_map(begins).unwrap_or_default()
 }
 
-/// Collects the caveats of the history. Returns whether everything was read back.
+/// Adds to `results` the caveats of the history: the reasons why it is inconclusive. Returns
+/// whether the final read of all partitions was complete.
 pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
     let mut was_all_read = true;
     let is_unfinished = is_truncated(ops);

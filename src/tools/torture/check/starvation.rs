@@ -1,4 +1,6 @@
-//! A deadline that was missed on a starved machine proves nothing about the cluster.
+//! Decides whether a deadline in a torture run was missed because the machine was starved of CPU.
+//! Such a miss proves nothing about the cluster, so it becomes a caveat, which makes the run
+//! inconclusive, instead of a finding, which fails it.
 //!
 //! The evidence is the run's own wait for a CPU, which `cpu_probe` records. A missed deadline
 //! becomes a caveat instead of a finding only if both of these hold:
@@ -12,10 +14,11 @@ use crate::history::{Action, Op};
 use std::ops::Range;
 use std::time::Duration;
 
-/// An entry whose text is a [`CpuWait`] in JSON.
+/// The name of a history entry whose text is a `CpuWait` in JSON.
 pub(crate) const CPU_WAIT: &str = "cpu-wait";
 
-/// A sample with at least this wait is starved: its 5 ms of work got a twentieth of a core.
+/// The machine counts as starved during a sample in which the probe waited this long. The probe's 5
+/// ms of work then got at most a twentieth of a core.
 const STARVED_WAIT_MS: u64 = 100;
 
 /// The assumed length of a wait whose beginning is not recorded.
@@ -23,7 +26,7 @@ const LOOK_BACK: Duration = Duration::from_secs(30);
 
 const CAVEAT_PREFIX: &str = "the machine was starved of CPU";
 
-/// A sample that ends at the time of its entry.
+/// One measurement of the CPU probe. It covers the `span_ms` before the time of its entry.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct CpuWait {
     pub(crate) span_ms: u64,
@@ -43,13 +46,13 @@ impl OverdueWait {
         Self { span_ns: from.time_ns..to.time_ns, bound }
     }
 
-    /// A wait from this entry on, which the run gave up soon after its bound.
+    /// A wait that began at `op` and has no recorded end. It is taken to have lasted for `bound`.
     pub(super) fn after(op: &Op, bound: Duration) -> Self {
         let bound_ns = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
         Self { span_ns: op.time_ns..op.time_ns.saturating_add(bound_ns), bound }
     }
 
-    /// A wait that the run gave up at this entry.
+    /// A wait that the run gave up at `op`. It is taken to have begun `LOOK_BACK` earlier.
     pub(super) fn until(op: &Op) -> Self {
         let from_ns = Duration::from_nanos(op.time_ns).saturating_sub(LOOK_BACK).as_nanos() as u64;
         Self { span_ns: from_ns..op.time_ns, bound: LOOK_BACK }
@@ -84,6 +87,7 @@ impl Starvation {
         &self.spans_ns
     }
 
+    /// For how long the machine was starved during this span of time.
     fn within(&self, wait_ns: &Range<u64>) -> Duration {
         let first = self.spans_ns.partition_point(|span| span.end <= wait_ns.start);
         let spans = self.spans_ns[first..].iter().take_while(|span| span.start < wait_ns.end);

@@ -1,4 +1,9 @@
-//! Replays the entries of the workload `state` into the reference model, and counts rare states.
+//! Checks the torture workload `state`, which tests compaction, transactions, deletion and backups.
+//! Its history entries are replayed into the reference model, which knows what a reader may see.
+//!
+//! A reading, or view, is what one replica or restored backup showed of a partition, and its
+//! observer is the name of that reader. This file also counts rare states: unusual situations that
+//! a run records when it reaches them, so that the report shows what was tested.
 
 use super::events::{Event, PartitionIncarnation, REACHED, Reading, Row, STATE, Source, TIERED};
 use super::results::{Anomaly, CheckResults};
@@ -37,7 +42,7 @@ const EXPECTED: [&str; 21] = [
     "write indeterminate",
 ];
 
-/// Further such states in a run with a bucket.
+/// Further rare states that are listed in a run with tiered storage.
 const EXPECTED_TIERED: [&str; 22] = [
     "bucket fault hit a DELETE",
     "bucket fault hit a GET",
@@ -94,6 +99,8 @@ fn anomaly_of(kind: Kind) -> Anomaly {
     }
 }
 
+/// The history entries with this `name`, each with its text. Such entries, called marks, have the
+/// form of a fault but record an observation.
 pub(super) fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&'a Op, &'a str)> {
     ops.iter().filter_map(move |op| match &op.action {
         Action::Fault(mark) if mark.name == name => Some((op, mark.what.as_str())),
@@ -126,10 +133,12 @@ struct Replay {
     uncommitted: Vec<View>,
     tier_reads: Vec<TierRead>,
     seeks: Vec<Seek>,
+    /// The log start offsets of restored topics and of mirrored copies.
     copies: Vec<CopyStart>,
     /// The entry and the source of each observer.
     observers: BTreeMap<String, (u64, Source)>,
-    /// The entries, readings and later records of snapshots that claim whole transactions.
+    /// The restored snapshots that claim to hold only whole transactions. Each has its entry's
+    /// index, its readings, and the ids of the records that are visible after the readings' ends.
     atomic: Vec<(u64, Vec<Reading>, Vec<u64>)>,
 }
 
@@ -191,7 +200,8 @@ impl Replay {
                 retention_ms,
                 paused_ms,
             } => {
-                // Its findings are counted with those of the backups, apart from the source's.
+                // The copy is registered as a backup, so that its findings are not dropped as
+                // repeats of those about the source topic.
                 let observer = self.observer(op, &observer, Source::Backup);
                 self.copies.push(CopyStart {
                     observer,
@@ -287,7 +297,8 @@ impl Replay {
                 results.add_finding(Anomaly::LostWrite, &[*entry], || what);
             }
         }
-        // `check_all` validates each of these again, against what all the others showed.
+        // The model first learns all observations. `check_all` then validates each one against what
+        // all the others showed.
         for view in self.views {
             self.model.observe(view);
         }
@@ -303,7 +314,8 @@ impl Replay {
         for (index, read) in self.tier_reads.iter().enumerate() {
             all.extend(self.model.validate_tier(read, &self.tier_reads[..index]));
         }
-        // A wrong replica stays wrong, and is read many times.
+        // Each kind of anomaly is reported once for a topic and once for its backups, because a
+        // wrong replica stays wrong and is read many times.
         let mut reported = BTreeSet::new();
         for found in all {
             let observer = self.observers.get(&found.observer);
@@ -315,7 +327,9 @@ impl Replay {
         }
     }
 
-    /// Finds a transaction of which a snapshot shows one record, and lacks one after a reading's end.
+    /// Finds a transaction of which a restored snapshot shows one record but lacks another. Only
+    /// records after a reading's end are examined, and `later` has the ids of those that are
+    /// visible.
     fn find_torn_transaction(&self, readings: &[Reading], later: &[u64]) -> Option<String> {
         let rows = readings.iter().flat_map(|reading| &reading.records);
         let ids = rows.map(|row| row.1).chain(later.iter().copied());

@@ -1,8 +1,9 @@
 //! The content of one simulated file: its current bytes, in a backing file, and an undo log back to
 //! the last sync.
 //!
-//! Each unsynced change keeps what it replaced. A power cut undoes all of them, last first, learns
-//! the new bytes on the way, and redoes those that survive.
+//! Each unsynced change keeps the bytes that it replaced. A simulated power cut undoes all changes,
+//! newest first, and reads each one's new bytes just before undoing it. It then redoes the changes
+//! that survive.
 
 use super::volume::SECTOR_BYTES;
 use purlin_base::env::rng::Seeded;
@@ -210,6 +211,8 @@ impl Content {
         }
     }
 
+    /// Writes each sector's part of `bytes` with a chance of one half. Returns whether all were
+    /// written.
     fn write_random_sectors(
         &mut self,
         at: u64,
@@ -234,6 +237,7 @@ impl Content {
         Ok(is_intact)
     }
 
+    /// Writes to the backing file without recording the change in the undo log.
     fn write_raw(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
         if !bytes.is_empty() {
             self.file.write_all_at(bytes, position)?;

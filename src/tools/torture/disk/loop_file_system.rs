@@ -1,6 +1,7 @@
-//! A real file system on the simulated disk. Its blocks are in one file there, behind a loop
-//! device. A flush of the device arrives as a sync of that file, and after a power cut the file
-//! system recovers as it would on a real machine.
+//! A real file system on the torture tests' simulated disk, whose power can be cut. The file
+//! system's blocks are in one image file on that disk, behind a loop device. A flush of the device
+//! arrives as a sync of that file, and after a power cut the file system recovers as it would on a
+//! real machine.
 
 use super::BUSY_MAX;
 use std::fs::File;
@@ -100,7 +101,8 @@ impl LoopFileSystem {
         run(mount.arg(&self.image).arg(&self.mount_point))
     }
 
-    /// Unmounts it once nobody uses it. The device below may fail meanwhile.
+    /// Unmounts the file system, and retries for up to `BUSY_MAX` while it is in use. The simulated
+    /// disk may already be without power.
     pub(super) fn unmount(&self) -> io::Result<()> {
         let deadline = Instant::now() + BUSY_MAX;
         loop {

@@ -52,6 +52,7 @@ pub struct PowerDisk {
     volume: SharedVolume,
     at: PathBuf,
     session: Option<fuser::BackgroundSession>,
+    /// The real file system that `format` has put on the disk, if any.
     above: Option<loop_file_system::LoopFileSystem>,
 }
 
@@ -59,7 +60,8 @@ pub struct PowerDisk {
 type SharedVolume = Arc<Mutex<Volume>>;
 
 fn lock(volume: &SharedVolume) -> MutexGuard<'_, Volume> {
-    // A panic elsewhere has failed the test; the volume itself is never half changed.
+    // The lock is usable even after another thread panicked, because the volume is never left half
+    // changed.
     volume.lock()
 }
 
@@ -94,12 +96,14 @@ impl PowerDisk {
     /// # Errors
     /// When the programs for that are missing, or mounting fails.
     pub fn format(&mut self, kind: FileSystem, at: &Path) -> io::Result<()> {
-        // The file system's superblock must not be torn, which no current disk would do.
+        // Writes are torn only between whole blocks from now on, because no current disk would tear
+        // the file system's superblock.
         lock(&self.volume).sector_bytes = BLOCK_BYTES;
         self.above = Some(loop_file_system::LoopFileSystem::make(kind, &self.at, at)?);
         Ok(())
     }
 
+    /// Mounts the volume, and serves its FUSE requests in the background.
     fn serve(&self) -> io::Result<fuser::BackgroundSession> {
         let mut config = fuser::Config::default();
         config.mount_options = vec![
@@ -163,9 +167,9 @@ impl PowerDisk {
         }
     }
 
-    /// Unmounts once nobody uses it, and says whether that worked. A process that was killed a moment ago
-    /// may still be closing its files, and one that another test has just forked holds copies of ours
-    /// until it becomes another program.
+    /// Unmounts the disk, and returns whether that worked. It retries while the disk is busy: a
+    /// process that was just killed may still be closing its files, and a child that another test
+    /// has just forked holds copies of this process's descriptors until it calls exec.
     fn umount_when_idle(&self) -> io::Result<bool> {
         let deadline = Instant::now() + BUSY_MAX;
         loop {

@@ -1,4 +1,5 @@
-//! The FUSE adapter, which passes the kernel's requests to the volume.
+//! The FUSE adapter of the torture tests' simulated disk. It passes the kernel's requests to the
+//! `Volume`, which holds the disk's files and directories.
 
 use super::volume::{Attributes, ROOT};
 use super::{SharedVolume, lock};
@@ -16,7 +17,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// How long the kernel may cache entries and attributes. All changes go through it.
+/// How long the kernel may cache entries and attributes. It can be long, because all changes go
+/// through the kernel.
 const CACHE_TTL: Duration = Duration::from_secs(3600);
 
 /// How often a hung sync checks whether it was released.
@@ -62,7 +64,8 @@ impl FuseAdapter {
             }
             sync();
         };
-        // Without a thread the request is dropped, and answered with an error.
+        // If the thread cannot be started, the sync's reply is dropped, which sends the kernel an
+        // error.
         let _ = spawn::thread("slow-sync", delayed_sync);
     }
 }

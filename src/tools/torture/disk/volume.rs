@@ -1,8 +1,8 @@
 //! The state of the simulated disk: its files, and its directories' current and durable names.
 //!
 //! A directory has two lists of names: the current one, and the durable one that a power cut
-//! restores, with the changes that lead from the second to the first. A file or directory lives as
-//! long as one of the two lists, or an open handle, leads to it.
+//! restores. It also keeps the unsynced changes that turn the durable list into the current one. A
+//! file or directory lives as long as one of the two lists, or an open handle, leads to it.
 
 use super::PowerCut;
 use super::content::{Content, SurvivalPicker};
@@ -99,7 +99,8 @@ enum Change {
         to: OsString,
         ino: Ino,
     },
-    /// One half of a move between directories; `other` has the other half.
+    /// The source directory's half of a move between directories. The directory `other` has the
+    /// `MoveIn` with the same `id`.
     MoveOut {
         name: OsString,
         ino: Ino,
@@ -135,6 +136,7 @@ struct Inode {
     /// The directory that held it last, from which the path for matching faults is built.
     parent: Ino,
     name: OsString,
+    /// The number of open handles.
     open: u64,
     /// The position up to which space is reserved.
     reserved: u64,
@@ -164,6 +166,7 @@ pub(super) struct Volume {
     store: PathBuf,
     inodes: BTreeMap<Ino, Inode>,
     next: Ino,
+    /// The number of moves between directories so far, which gives each its id.
     moves: u64,
     is_powered_off: bool,
     /// Whether syncs report success but make nothing durable.
@@ -246,7 +249,7 @@ impl Volume {
         }
     }
 
-    /// The path below the mount, as it was last.
+    /// The last path that the inode had below the mount point, even if it has been removed since.
     fn path(&self, mut ino: Ino) -> PathBuf {
         let mut names = Vec::new();
         while let Some(inode) = self.inodes.get(&ino).filter(|_| ino != ROOT) {
@@ -485,6 +488,8 @@ impl Volume {
         Ok(())
     }
 
+    /// Fails with `ENOSPC` if growing the file to `end` would exceed `bytes_max`. It changes
+    /// nothing.
     fn reserve_space(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         let Some(bytes_max) = self.bytes_max else { return Ok(()) };
         let more = end.saturating_sub(self.content(ino)?.len().max(self.inode(ino)?.reserved));
@@ -542,7 +547,8 @@ impl Volume {
         self.forget_unreachable()
     }
 
-    /// Makes the other half of a move durable.
+    /// When one directory of a move is synced, makes the half in the directory `other` durable too.
+    /// `wanted` is the move's id.
     fn finish_move(&mut self, other: Ino, wanted: u64) {
         let Ok(dir) = self.dir(other) else { return };
         let is_other_half = |change: &Change| matches!(change, Change::MoveOut { id, .. } | Change::MoveIn { id, .. } if *id == wanted);

@@ -3,7 +3,9 @@
 //! That checker knows `send`, `poll`, `txn`, `assign`, `subscribe`, `crash` and the nemesis. Other
 //! entries are left out, and the rest are renumbered. It allows one outcome for an operation, so
 //! each indeterminate record of a burst becomes an operation of a new process. The keys that a
-//! group member may have gained or lost are listed with its next poll, as `:rebalance-log`.
+//! group member may have gained or lost are listed with its next poll, as `:rebalance-log`. A key
+//! is a partition. A burst is an operation that sends several records, and a record is
+//! indeterminate if its outcome is unknown.
 
 use super::{Action, Assign, Key, Kind, Op, Process, Step};
 use purlin_base::ordered::CollectTree as _;
@@ -59,7 +61,9 @@ struct Writer<'a, Out> {
     index: u64,
     /// The next unused process number, for an indeterminate record.
     next_unused_process: u32,
+    /// The epoch and the keys of each group member's latest assignment.
     owned: BTreeMap<Process, (i32, BTreeSet<Key>)>,
+    /// The keys that each member may have gained or lost since its last poll.
     moved: BTreeMap<Process, BTreeSet<Key>>,
 }
 
@@ -91,7 +95,8 @@ impl<Out: Write> Writer<'_, Out> {
                 let now: BTreeSet<Key> = own.from.keys().copied().collect_tree();
                 let (epoch, before) =
                     self.owned.insert(op.process, (own.epoch, now.clone())).unwrap_or_default();
-                // A key may have gone and come back between two epochs.
+                // After a change of epoch every key counts as moved, because it may have been
+                // revoked and assigned again in between.
                 let may_have_moved =
                     |key: &&Key| epoch != own.epoch || !before.contains(key) || !now.contains(key);
                 let moved = before.union(&now).filter(may_have_moved).copied();

@@ -1,4 +1,5 @@
-//! The JSON form of one operation, which follows Jepsen's.
+//! The JSON form of one entry in a torture run's history, which follows Jepsen's. A key is a
+//! partition, and the types named `…Row` are the forms of the `value` field or its parts.
 
 use super::{
     Action, Assign, Fault, Key, Kind, LogOffset, Offsets, Op, Ownership, Process, Register, Step,
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 pub(super) struct Line {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// Jepsen's "function": the name of the action, such as `send` or `poll`.
     f: String,
     index: u64,
     process: Who,
@@ -70,6 +72,7 @@ enum PollTag {
     Poll,
 }
 
+/// A group member's assignment. `from` has the offset from which it reads each key.
 #[derive(Serialize, Deserialize)]
 struct OwnRow {
     group: String,

@@ -23,6 +23,7 @@ impl fmt::Display for Op {
     }
 }
 
+/// Describes an action, without the entry's index, time and process.
 pub(crate) fn words(action: &Action) -> String {
     let keys = |keys: &[Key]| keys.iter().map(Key::to_string).collect::<Vec<_>>().join(" ");
     match action {
@@ -54,7 +55,8 @@ pub(crate) fn words(action: &Action) -> String {
             }
             None => format!("high watermark of {}", mark.key),
         },
-        // A reading of the workload `state` ends with all its records.
+        // The text is an observation in JSON. It is cut before its `records` field, which may list
+        // all records of a replica.
         Action::Fault(fault) if fault.what.starts_with('{') => {
             let head = fault.what.split(",\"records\"").next().unwrap_or_default();
             format!("{}: {head}", fault.name)

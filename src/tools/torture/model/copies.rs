@@ -1,19 +1,21 @@
-//! The rule for copies that apply their own retention: a restored topic, and a mirror's protected
-//! copy.
+//! The reference model's rule for copies of a topic that apply their own retention: a topic
+//! restored from a backup, and a mirror's copy that is protected from deletions at the source.
 //!
-//! Neither follows what clients delete at the source, so only a record's age lets the log start pass
-//! it. This is checked once all facts and views are known.
+//! Neither copy follows what clients later delete at the source, so its log start may pass a record
+//! only once the record has expired. This is checked after the model has learned all writes and
+//! reads.
 
 use super::{Anomaly, Kind, Model, Partition, Time};
 
 /// The log start of such a copy.
 #[derive(Debug, Clone)]
 pub struct CopyStart {
+    /// Names the reader of the copy in anomalies.
     pub observer: String,
     /// The source's partition.
     pub partition: Partition,
     pub start: i64,
-    /// The time at which `start` had been read.
+    /// The time by which `start`, the copy's log start offset, had been read.
     pub at: Time,
     /// The copy may follow the deletions that clients sent until this time.
     pub follows_until: Time,

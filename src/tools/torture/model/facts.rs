@@ -1,4 +1,5 @@
-//! The model's inputs and its results.
+//! The inputs and results of the reference model, which decides what a reader may see, given what
+//! clients were told. A view is what one reader, the observer, saw of one partition.
 
 use std::fmt;
 
@@ -21,7 +22,8 @@ pub struct Policy {
     pub compaction: Option<Time>,
     /// `retention.ms`, if finite. Zero for retention by size, which may delete any prefix.
     pub retention: Option<Time>,
-    /// The end of a pause that began with the run. No record ages before it.
+    /// If set, retention is paused from the start of the run until this time, so no record ages
+    /// before it.
     pub paused_until: Option<Time>,
     /// A retry may be stored twice, because the producer is not idempotent or its state expires.
     pub duplicates: bool,
@@ -71,7 +73,8 @@ pub enum Reach {
     Local,
     /// A read from the leader that may stop early. Its log start is current.
     Prefix,
-    /// Also holds everything acknowledged before it began, up to a transaction that may be open.
+    /// Like `Prefix`, but it also holds everything acknowledged before it began, up to the first
+    /// transaction that may be open.
     Stable,
     /// Holds everything acknowledged before it began: no transaction is open.
     Final,
@@ -146,9 +149,10 @@ pub enum Kind {
     TornTransaction,
     /// A group's offset was never committed, or was overwritten.
     WrongGroupOffset,
-    /// The local start is not between the log start and the first pending upload.
+    /// In a tiered partition, the first offset on the leader's disk is not between the log start
+    /// and the first offset that is still to be uploaded.
     EvictedEarly,
-    /// The tier reaches past the last stable offset.
+    /// Records beyond the last stable offset were uploaded to tiered storage.
     UploadedEarly,
     /// The last tiered offset went back.
     TierRegressed,

@@ -1,8 +1,10 @@
-//! The rule for group offsets: each is a register, whose reads never go back.
+//! The reference model's rule for a group's committed offset: it is a linearizable register, so a
+//! fetch never returns a commit that is known to have been overwritten.
 
 use super::{Anomaly, Commit, Kind, Model, OffsetRead, Outcome, Time};
 
 impl Model {
+    /// Returns an anomaly if no commit can explain the offset that `read` returned.
     pub(super) fn validate_offset(&self, read: &OffsetRead) -> Option<Anomaly> {
         let commits: Vec<&(Commit, Outcome)> = (self.commits.values())
             .filter(|(commit, _)| commit.group == read.group && commit.partition == read.partition)
@@ -17,7 +19,8 @@ impl Model {
                 .chain(self.first_read(commit).filter(|_| is_unique_offset))
                 .min()
         };
-        // Whatever was applied before this commit was sent is overwritten.
+        // `newest` is the last one sent of the commits that had taken effect before the read began.
+        // It overwrites every commit that took effect before it was sent.
         let newest = (commits.iter().copied())
             .filter(|commit| applied(commit).is_some_and(|at| at < read.began))
             .map(|(commit, _)| commit)

@@ -1,9 +1,14 @@
-//! Checks the guarantees of a share group against what its clients saw.
+//! Checks the guarantees of a share group against what its clients saw in a torture run.
 //!
-//! Invariant: a rule fires only on certain knowledge. An acknowledgement without a definite outcome
-//! may have applied. A lock is known to be held only while its time has not run out, its session is
-//! known to live, and one leader epoch is known to last or the lock is stored. A receipt's lock
-//! needs only its time.
+//! A queue is a topic with its share group and dead-letter topic, and a job is one of its records.
+//! A dead letter (or letter) is the record that a failed job leaves in the dead-letter topic, and a
+//! redrive writes such jobs to the queue again. A receipt is the token with which an HTTP worker
+//! holds a job's lock. An acknowledgement is confirmed once the broker has reported its success.
+//!
+//! Invariant: a violation is reported only if it is certain. An acknowledgement without a definite
+//! outcome may have applied. A lock is known to be held only while it has not expired, its session
+//! is known to be alive, and either the leader epoch is known not to have changed or the cluster
+//! stores the lock durably. A lock with a receipt is held until it expires.
 
 use super::events::{Ack, Event, Job, Queue, RecordPosition, Session};
 use purlin_base::ordered::CollectTree as _;
@@ -12,7 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The tolerance for the rounding of timers, in microseconds.
 const TIMER_SLACK: u64 = 50_000;
 
-/// A leader's delivery state may follow its epoch by this much.
+/// How long after the start of its epoch a leader may still be setting up its delivery state, in
+/// microseconds.
 const EPOCH_SLACK: u64 = 500_000;
 
 /// The rule that a history violates.
@@ -20,11 +26,13 @@ const EPOCH_SLACK: u64 = 500_000;
 pub(crate) enum Kind {
     /// The group passed a record that was neither accepted nor dead-lettered.
     Unfinished,
+    /// Two deliveries of a record held its lock at the same time.
     TwoOwners,
-    /// A receipt failed within the time of its lock.
+    /// A receipt was refused although its lock had not expired.
     ReceiptLost,
     /// A record was delivered after a confirmed accept or reject.
     Returned,
+    /// Records with the same key were delivered out of order, or at the same time.
     KeyOrder,
     /// A record was delivered within its back-off, or beyond the delivery limit.
     BadRetry,
@@ -63,6 +71,7 @@ struct Acknowledgement {
     ack: Ack,
     session: Session,
     sent: u64,
+    /// When the client learned that it succeeded.
     confirmed: Option<u64>,
     is_refused: bool,
     /// When its receipt was reported as lost.
@@ -78,8 +87,8 @@ struct Drained {
 }
 
 impl Drained {
-    /// After a last redrive, a job is in its topic once, and once more for each of its dead
-    /// letters.
+    /// Checks that, after the final redrive, each job is in its topic once, and once more for each
+    /// of its dead letters.
     fn check_redriven(&self, report_violation: &mut impl FnMut(Kind, &[u64], String)) {
         let mut jobs = BTreeMap::<u64, (RecordPosition, usize, usize)>::new();
         for &(at, id, _) in self.records.values() {
@@ -111,7 +120,7 @@ pub(crate) struct History {
     queues: BTreeMap<u8, Queue>,
     written: BTreeMap<RecordPosition, (u64, Job)>,
     aborted: BTreeSet<u64>,
-    /// The delivery times, by id.
+    /// The time at which each delayed job is due, by its id.
     delays: BTreeMap<u64, u64>,
     deliveries: BTreeMap<RecordPosition, Vec<Delivery>>,
     acks: BTreeMap<RecordPosition, Vec<Acknowledgement>>,
@@ -240,7 +249,8 @@ impl History {
         self.deliveries.get(&at).into_iter().flatten()
     }
 
-    /// The earliest time at which such an acknowledgement may have applied.
+    /// The earliest time at which an acknowledgement of the kind `ack` may have applied to the
+    /// record.
     fn earliest_possible_ack(&self, at: RecordPosition, ack: Ack) -> Option<u64> {
         self.acks_of(at)
             .filter(|acknowledgement| acknowledgement.ack == ack && !acknowledgement.is_refused)
@@ -263,8 +273,9 @@ impl History {
         self.receipt_users.contains(&current.session.0)
     }
 
-    /// Finds an accept or a renewal whose receipt was reported lost before its lock expired. That
-    /// report is correct for a repeated release or reject, and for a renewal after an accept.
+    /// Finds an accept or a renewal of the delivery `current` whose receipt was reported lost
+    /// before its lock expired. Releases, rejects and renewals after an accept are skipped, because
+    /// an earlier attempt or that accept may have ended the lock.
     fn find_early_receipt_loss(
         &self,
         queue: &Queue,
@@ -286,7 +297,8 @@ impl History {
         })
     }
 
-    /// Until when a delivery certainly kept its lock, if the leader stayed.
+    /// The time until which a delivery certainly kept its lock, provided that the leader did not
+    /// change.
     fn held_until(&self, queue: &Queue, current: &Delivery) -> u64 {
         let expiry = (current.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK);
         let session_acks = self.acks_of(current.job.0).filter(|ack| ack.session == current.session);
@@ -301,7 +313,8 @@ impl History {
     fn overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
         let both_received = a.received.max(b.received);
         let is_stored = queue.has_waiting_jobs && queue.is_ordered && a.job.2.is_some();
-        // A deposed leader may still serve a member's fetch that came before the receipt.
+        // A lock with a receipt excludes an ordinary member's delivery only if that member fetched
+        // after the receipt was received. A deposed leader may still serve an earlier fetch.
         let excludes = |first: &Delivery, second: &Delivery| {
             self.has_receipt(first)
                 && (self.has_receipt(second) || first.received < second.requested)
@@ -408,6 +421,8 @@ impl History {
         all.into_keys().collect_tree()
     }
 
+    /// Checks that each committed job was accepted or dead-lettered, unless compaction may have
+    /// removed it.
     fn check_finished(
         &self,
         queue: &Queue,
@@ -449,7 +464,9 @@ impl History {
                 report(Kind::DeadLetterTwice, &format!("has {} dead letters", letters.len()));
                 continue;
             };
-            // The key of a job whose write was not confirmed is unknown once the job is gone.
+            // A job that compaction may have removed can be dead-lettered without a reject. Any job
+            // that is gone from a compacted topic counts, because `replaced` lacks those whose
+            // write was never acknowledged.
             let is_removed =
                 replaced.contains(at) || (queue.is_compacted && !drained.records.contains_key(at));
             if count < queue.delivery_limit
@@ -466,7 +483,8 @@ impl History {
             if id.is_some() && copy != id && (copy.is_some() || must_copy) {
                 report(Kind::WrongDeadLetter, "has a dead letter without its value");
             }
-            // A late accept is confirmed too, once the group has left the record behind.
+            // Only an accept that was confirmed while its lock was held contradicts a dead letter,
+            // because the broker also confirms a late accept of a record that the group has passed.
             let is_in_time = |ack: &Acknowledgement| {
                 let Some(confirmed) = ack.confirmed else { return false };
                 self.deliveries_of(*at).any(|current| {
@@ -484,7 +502,8 @@ impl History {
         }
     }
 
-    /// Compares each keyed record with the one before it.
+    /// Checks that each keyed record is delivered only after the previous record with its key in
+    /// that partition is finished.
     fn check_order(
         &self,
         queue: &Queue,
@@ -523,7 +542,8 @@ impl History {
                 report(&entries, "was in flight together with");
                 continue;
             }
-            // One replica may have compacted the earlier record, and its successor not.
+            // The order of deliveries is not checked in a compacted queue, because one leader may
+            // have compacted the earlier record away while the next leader still has it.
             let first = self.deliveries_of(at).min_by_key(|current| current.received);
             let Some(first) = first.filter(|_| !queue.is_compacted) else { continue };
             let is_finished = drained

@@ -1,5 +1,9 @@
-//! The entries of the workload `share`, each a mark whose text is JSON. Times are microseconds on
-//! the clients' clock.
+//! The events that the torture workload `share` records in the run's history, as JSON. Times are
+//! microseconds on the clients' clock.
+//!
+//! The workload uses share groups as queues, whose records are called jobs. A dead letter is the
+//! record that a failed job leaves in the dead-letter topic, and a redrive writes such jobs to the
+//! queue again. A receipt is the token with which an HTTP worker holds and acknowledges a job.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,11 +23,13 @@ pub(crate) struct Queue {
     pub(crate) lock_ms: u64,
     pub(crate) delivery_limit: i16,
     pub(crate) backoff_ms: u64,
+    /// Whether jobs with the same key are delivered one at a time, in order.
     pub(crate) is_ordered: bool,
     pub(crate) is_compacted: bool,
     pub(crate) has_transactions: bool,
+    /// Whether a dead letter carries the value of its job.
     pub(crate) copies_records: bool,
-    /// Whether the cluster delays jobs, stores the locks of keyed ones, and is asked to redrive.
+    /// Whether the run also tests delayed jobs, durably stored locks of keyed jobs, and redrives.
     #[serde(default)]
     pub(crate) has_waiting_jobs: bool,
 }
@@ -41,16 +47,17 @@ pub(crate) enum Ack {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
     Created(Queue),
-    /// Acknowledged records, after the commit if they have a transaction.
+    /// These jobs were written: their producer got an acknowledgement, and any transaction
+    /// committed.
     Written(Vec<Job>),
     /// The ids of records whose transaction never asked to commit.
     Aborted(Vec<u64>),
-    /// The record with this id is not due before then.
+    /// The record with this id must not be delivered before the time `until`.
     Delayed {
         id: u64,
         until: u64,
     },
-    /// One fetch, with delivery counts.
+    /// One fetch acquired these jobs, each with its delivery count.
     Acquired {
         session: Session,
         node: i32,
@@ -64,16 +71,19 @@ pub(crate) enum Event {
         sent: u64,
         acks: Vec<(RecordPosition, Ack)>,
     },
-    /// The definite outcomes of the session's last acknowledgements. The others may have applied.
+    /// The broker confirmed or refused these of the session's last acknowledgements. Those in
+    /// neither list may or may not have applied.
     Acknowledged {
         session: Session,
         received: u64,
         confirmed: Vec<RecordPosition>,
         refused: Vec<RecordPosition>,
     },
-    /// This process works over HTTP. Its locks are stored, and its fetches name no node.
+    /// This process works over HTTP, with receipts. The cluster stores its locks durably, and its
+    /// `Acquired` events name no node.
     UsesReceipts(u32),
-    /// These receipts no longer held their jobs. An earlier attempt may have applied.
+    /// The session's acknowledgements failed, because its receipts no longer held these jobs. An
+    /// earlier attempt to send them may have applied.
     Lost {
         session: Session,
         received: u64,
@@ -88,8 +98,9 @@ pub(crate) enum Event {
         asked: u64,
         received: u64,
     },
-    /// After the group's lag reached zero at the start offsets `ends`: the committed records, and the
-    /// dead letters with their source, delivery count and copied id.
+    /// The final state of a queue, after its group's lag reached zero. `ends` has the group's start
+    /// offset in each partition, and `records` the committed records. Each dead letter has its
+    /// job's position, the delivery count, and the job's id if the value was copied.
     Drained {
         queue: u8,
         ends: Vec<i64>,

@@ -1,4 +1,5 @@
-//! Checks the entries of the workload `share`.
+//! Checks the history entries of the torture workload `share`, which uses share groups as job
+//! queues, and reports each violation as one of the general anomalies.
 
 mod checker;
 pub(crate) mod events;
@@ -8,10 +9,11 @@ use super::state::marks;
 use crate::history::Op;
 use checker::{History, Kind};
 
-/// The name of a mark whose text is an [`events::Event`].
+/// The name of the history entries whose text is an `events::Event` in JSON.
 pub(crate) const SHARE: &str = "share";
 
-/// Rare states that are listed even if a run never reaches them.
+/// The unusual situations that this workload should reach. The report says how often each occurred,
+/// even if that is never.
 pub(super) const EXPECTED: [&str; 10] = [
     "acknowledgement indeterminate",
     "dead letters redriven",
@@ -25,7 +27,7 @@ pub(super) const EXPECTED: [&str; 10] = [
     "transaction aborted",
 ];
 
-/// The anomalies that its entries can show.
+/// The anomalies that this workload can reveal.
 const COVERED: [Anomaly; 7] = [
     Anomaly::Unhandled,
     Anomaly::OwnedTwice,
