@@ -1,4 +1,5 @@
-//! Runs [`Groups`] on the coordinator runtime.
+//! Runs [`Groups`], the group coordinator's state machine, on the coordinator runtime. A shard is
+//! the state of one partition of `__consumer_offsets`.
 
 use super::Settings;
 use super::error::Refusal;
@@ -27,6 +28,8 @@ use std::convert::Infallible;
 /// A request to a shard of groups.
 #[derive(Debug)]
 pub enum GroupRequest {
+    /// A request about a classic or consumer group, or about offsets. The `Viewer`, if any, says
+    /// which topics the caller's ACLs let it describe.
     Plain(Caller, Request, Option<Viewer>),
     /// TxnOffsetCommit of the given version. The response is [`Response::OffsetCommit`].
     TxnOffsetCommit {
@@ -34,10 +37,12 @@ pub enum GroupRequest {
         producer_id: ProducerId,
         request: OffsetCommitRequest,
     },
-    /// Stores offset 0 where a TxnOffsetCommit was refused for a position in a deleted topic.
+    /// Stores offset 0 for the partitions in which a TxnOffsetCommit was refused, because its
+    /// offsets came from a deleted topic of the same name.
     ResetRefusedOffsets(Str, Vec<OffsetCommitTopicResult>),
     Share(ShareRequest),
     Streams(Str, StreamsRequest),
+    /// Stores the offsets of a group that a mirror has copied from another cluster.
     Mirror {
         group: Str,
         offsets: Vec<CommittedOffset>,
@@ -53,6 +58,7 @@ pub enum GroupResponse {
     Share(ShareResponse),
     Streams(Result<StreamsResponse, Refusal>),
     Mirror(ErrorCode),
+    /// The response to `ResetRefusedOffsets`, which has no result.
     Started,
 }
 

@@ -1,11 +1,11 @@
 //! This crate coordinates Kafka's groups and transactions.
 //!
-//! State lives in two compacted, replicated topics. The leader of a partition coordinates
-//! the groups or transactional ids that hash to it. [`group`] and `txn` are the pure state
-//! machines. One [`runtime`] runs any state machine that implements [`machine::Machine`].
-//! `transactions` connects the two coordinators with partition leaders, on this node and, through
-//! `network`, on others. `share` keeps the delivery state of share groups, whose state machine is
-//! `share_state`.
+//! State lives in compacted, replicated internal topics. The leader of a partition coordinates the
+//! groups or transactional ids that hash to it, and that partition's state is called a shard.
+//! [`group`] and `txn` are the pure state machines. One [`runtime`] runs any state machine that
+//! implements [`machine::Machine`]. `transactions` connects the two coordinators with partition
+//! leaders, on this node and, through `network`, on others. `share` keeps the delivery state of
+//! share groups, whose state machine is `share_state`.
 //!
 //! ```text
 //! request → Shard: lock { state machine decides → one batch appended } → committed → response, effects
@@ -20,7 +20,7 @@
 //!   does not.
 //! - No lock is held across an await.
 //!
-//! Only its state machine decides about a group or a transaction.
+//! All decisions about a group or a transaction are made in its state machine.
 
 pub mod admission;
 mod changes;
@@ -201,7 +201,8 @@ impl Coordinators {
         response.into_plain().ok_or(Error::NotCoordinator)
     }
 
-    /// Stores the offsets of a mirror's source, unless the group has moved here.
+    /// Stores a group's offsets that a mirror has copied from another cluster. `mode` decides
+    /// whether they also replace those of a group that is already in use here.
     pub async fn copy_offsets(
         &self,
         group: &str,
@@ -219,8 +220,8 @@ impl Coordinators {
         }
     }
 
-    /// As [`Self::call`], for each shard of this node that serves. Those that are being loaded make
-    /// it fail, because half a list would pass for a whole one.
+    /// As [`Self::call`], for each shard of this node that serves. The call fails if any shard is
+    /// still loading, because the client would take a partial list for a complete one.
     ///
     /// # Errors
     /// See [`Error`].
@@ -253,7 +254,8 @@ impl Coordinators {
         all
     }
 
-    /// Lists about the first `count_max` of [`Self::committed`], by group and topic.
+    /// Lists the committed offsets in this node's shards, by group and topic. It stops at the first
+    /// topic boundary after `count_max` partitions.
     pub fn topic_offsets(&self, mut count_max: usize) -> Vec<group::TopicOffsets> {
         let mut all = Vec::new();
         for shard in self.groups.all() {
@@ -272,7 +274,8 @@ impl Coordinators {
         &self.admission
     }
 
-    /// False if a request adds to the stored state, and `owner` may add no more.
+    /// Returns false if a request would add to the stored state, memory is short, and `owner` (the
+    /// user or address that sent it) has lately created too much.
     pub fn admits_group(
         &self,
         group: &str,
@@ -290,7 +293,8 @@ impl Coordinators {
             .is_none_or(|(bytes, is_nearly_full)| self.admit(owner, bytes, is_nearly_full))
     }
 
-    /// Returns false if a transactional id is new, and `owner` may add no more stored state.
+    /// Returns false if a transactional id is new, and `owner` (a user or address) may add no more
+    /// stored state.
     pub fn admits_transactional_id(&self, id: &str, owner: &str) -> bool {
         self.transactions
             .runtime

@@ -1,4 +1,5 @@
-//! The limits that this crate uses.
+//! The limits of the coordinators. A shard is the state of one partition of an internal topic. A
+//! step is one call of its state machine, such as for a request or for the due timers.
 
 use purlin_base::limits::REQUEST_BYTES_MAX;
 pub mod backup;
@@ -27,8 +28,8 @@ pub const GROUP_STALLED_CHECK_MS: u64 = 100;
 /// The replication factor of internal topics, once the cluster has that many nodes.
 pub const INTERNAL_REPLICAS_MAX: usize = 3;
 
-/// The most members of one group, including pending ids, even if `group.max.size` or
-/// `group.consumer.max.size` is higher.
+/// The most members of one group, including member ids that were handed out but have not joined
+/// yet, even if `group.max.size` or `group.consumer.max.size` is higher.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
 
 /// The most bytes of one classic group's members: their names and protocol metadata.
@@ -47,8 +48,9 @@ pub const CONSUMER_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The most memory for the metadata of one member of a consumer group.
 pub const CONSUMER_BYTES_MAX: usize = 1024 * 1024;
 
-/// The work (bytes of names times states of patterns) after which a step of matching ends. It takes
-/// a few milliseconds, even for patterns that were made to be slow.
+/// The work after which a step stops matching subscription regexes against topic names, measured as
+/// bytes of names times NFA states. That much work takes a few milliseconds, even for patterns that
+/// were made to be slow.
 pub const GROUP_PATTERN_WORK_PER_STEP: usize = 200_000;
 
 /// The approximate limit on the response to a request that names several groups. The client must

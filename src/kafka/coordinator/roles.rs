@@ -1,7 +1,9 @@
-//! Holds a request until this node has taken a role for which its metadata names it.
+//! Delays ("holds") a request while the metadata names this node as a partition's leader, but the
+//! node has not yet taken up that leadership (a "role").
 //!
-//! Clients see a new image at once, but the node still has to open and assign its partitions. Every
-//! role is the leadership of a partition: that of a coordinator and of the schema registry too.
+//! Clients see new metadata at once, but the node still has to open its partitions and become their
+//! leader. Coordinators and the schema registry are covered too, because they run on the leaders of
+//! internal partitions.
 //!
 //! Invariants:
 //! - Nothing waits for a role that the metadata gives to another node, or that this node has tried

@@ -12,7 +12,8 @@ use std::sync::Arc;
 pub struct Settings {
     /// The settings of groups.
     pub groups: Arc<GroupConfig>,
-    /// Whether `group.initial.rebalance.delay.ms` was set; else the cluster decides.
+    /// Whether `group.initial.rebalance.delay.ms` was set. If not, the delay depends on the size of
+    /// the cluster.
     pub is_initial_delay_set: bool,
     /// How the offsets topic is created.
     pub topic: OffsetsTopic,
@@ -23,8 +24,8 @@ pub struct Settings {
 pub struct OffsetsTopic {
     /// `offsets.topic.num.partitions`, if it was set.
     pub partitions: Option<i32>,
-    /// `offsets.topic.replication.factor`, if it was set; else one per node, up to 3, also of nodes
-    /// that come later.
+    /// `offsets.topic.replication.factor`, if it was set. If not, there is one replica per node, up
+    /// to 3, and replicas are added as nodes join.
     pub replication_factor: Option<i16>,
     /// `offsets.topic.segment.bytes`.
     pub segment_bytes: i32,
@@ -49,7 +50,8 @@ impl Settings {
         }
     }
 
-    /// The group settings of a shard. An unset initial delay follows the cluster as it grows.
+    /// The settings for the groups' state machine. An unset initial rebalance delay becomes -1,
+    /// which makes the state machine choose it by the cluster's current size.
     #[must_use]
     pub(super) fn group_config(&self) -> Arc<GroupConfig> {
         if self.is_initial_delay_set {

@@ -1,4 +1,5 @@
-//! The sizes of stored things, from which a broker estimates a response before it asks for it.
+//! The sizes of stored groups, offsets and transactions, from which the broker estimates how large
+//! a response will be before it has a coordinator build it.
 //!
 //! What this node does not coordinate, or has not loaded yet, has the size zero.
 

@@ -1,4 +1,4 @@
-//! Carries the requests of streams groups to their shards.
+//! Passes the requests of streams groups (KIP-1071) to the group coordinator on this node.
 
 pub use super::group::streams::QUICK_HEARTBEAT_MS;
 
@@ -46,6 +46,7 @@ pub async fn heartbeat(
     }
 }
 
+/// Describes a group. `with_graph` also asks for the description that `set_graph` stored.
 pub async fn describe(
     coordinators: &Coordinators,
     group: &Str,
@@ -57,6 +58,7 @@ pub async fn describe(
     }
 }
 
+/// Stores a member's description of the application's processors (the graph), for tools to show.
 pub async fn set_graph(
     coordinators: &Coordinators,
     request: StreamsGroupTopologyDescriptionUpdateRequest,

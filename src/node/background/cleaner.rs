@@ -1,7 +1,9 @@
 //! The background cleaner: compacts logs one after another, the dirtiest first.
 //!
 //! The node runs one round at a time, so it needs memory for only one log's keys. The cleaner keeps
-//! to the configured I/O rate, and reads its settings again for each round.
+//! to the configured I/O rate, and reads its settings again for each round. An audit, which
+//! compares the replicas of a partition, pauses the compaction of that partition for a limited
+//! time.
 
 use crate::replicas::audit::Auditor;
 use crate::vitals::Vitals;
@@ -22,7 +24,8 @@ use purlin_storage::compact::CompactionStats;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Milliseconds that the cleaner waits for an audit, which runs at full speed meanwhile.
+/// The longest time that a due compaction waits for an audit of its partition, in milliseconds. The
+/// audit runs at full speed meanwhile, and is ended after this time.
 pub(crate) const COMPACTION_PAUSE_MS_MAX: i64 = 3_600_000;
 /// The cleaner's wait for an audit once `max.compaction.lag.ms` has passed.
 const OVERDUE_PAUSE_MS_MAX: i64 = 60_000;
@@ -74,6 +77,7 @@ pub(crate) struct Cleaner {
     pub(crate) vitals: Arc<Vitals>,
 }
 
+/// The memory that one round may use for its map of keys.
 pub(crate) fn keys_bytes_max(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> usize {
     Settings::look_up(reconciler, metadata).keys_bytes_max
 }

@@ -1,4 +1,5 @@
-//! Publishes this node's defaults for retention, cleanup and expiry, and the condition of its storage.
+//! Publishes two things in the cluster's metadata: this node's default settings for retention,
+//! cleanup and expiry, and whether its storage is slow or has failed.
 
 use crate::replicas::reconcile::{Fetchers, Reconciler};
 use crate::vitals::Vitals;
@@ -23,7 +24,8 @@ pub(crate) fn publication<F: Fetchers>(
     defaults::publication(image.state(), reconciler.node, &reconciler.statics())
 }
 
-/// Returns once the controller has responded. A refused publication is left to [`maintain`].
+/// Proposes this node's defaults if they have changed, and retries until the controller responds.
+/// If the controller refuses them, [`maintain`] tries again later.
 pub(crate) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
     loop {
         let Some(command) = publication(reconciler, &metadata.image()) else { return };
@@ -33,7 +35,8 @@ pub(crate) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata:
     }
 }
 
-/// Publishes again after a reload, until the shutdown.
+/// Keeps the published storage condition and defaults current, for example after the configuration
+/// is reloaded, until the shutdown.
 pub(crate) async fn maintain(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,

@@ -1,7 +1,9 @@
 //! Decides what this node's partitions discard: retention, and the expiry of tombstones and markers.
 //!
-//! A leader proposes, the metadata quorum commits, and every replica adopts (decision 050). The
-//! synchronous steps are shared with the simulation.
+//! A partition's leader proposes a new log start or horizon, the metadata quorum commits it, and
+//! every replica then adopts it (decision 050). The horizon is the offset below which compaction
+//! may drop tombstones and transaction markers. The synchronous steps are shared with the
+//! simulation.
 
 use crate::replicas::reconcile::Reconciler;
 use crate::vitals::Vitals;
@@ -82,7 +84,9 @@ async fn commit(
 }
 
 /// One retention pass: removes what was decided earlier, and returns this leader's new decisions.
-/// With `saved`, a topic that has snapshots loses only records that the bucket has.
+/// `saved` has the offset up to which each partition is backed up in object storage. If it is
+/// given, a topic with such backups (snapshots) loses no record beyond that offset. Nothing new is
+/// decided without `has_lease`, which says that this node is sure not to be fenced.
 pub(crate) fn retain<P>(
     node: &Reconciler<P>,
     image: &Image,
@@ -101,7 +105,9 @@ pub(crate) fn retain<P>(
         else {
             continue;
         };
-        // The log may have got its retention from a later image, whose pauses this one lacks.
+        // A topic that is being restored is skipped. Its log may already have its retention
+        // settings from a later image, while this image lacks the pauses that come with them: the
+        // periods that do not count towards a record's age.
         if image.running_restore(&topic.name).is_some() {
             continue;
         }
@@ -167,8 +173,8 @@ pub(crate) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
     AdvanceBounds::batches(table.all().into_iter().filter_map(proposal).collect())
 }
 
-/// Which tombstones and markers the next round may drop. While a replica is out of sync none
-/// expires, so that it can return without copying the log afresh.
+/// Which tombstones and markers the next round of compaction may drop. While a replica is out of
+/// sync, none are dropped, so that the replica can return without copying the log afresh.
 pub(crate) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     let partition_state = image.partition(partition.topic_partition());
     if partition_state
@@ -176,7 +182,8 @@ pub(crate) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     {
         return Expiry::Deferred;
     }
-    // The reconciler may not have seen this image yet.
+    // The bounds are passed to the partition here, because the task that normally applies metadata
+    // to partitions may not have seen this image yet.
     let bounds = bounds(image, partition);
     partition.history().set_bounds(bounds);
     Expiry::Below(bounds.horizon)

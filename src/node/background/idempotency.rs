@@ -1,6 +1,7 @@
 //! Expires the idempotency keys of HTTP writes, and divides their memory among the partitions.
 //!
-//! Every node runs this, since any node's port may write to its partitions.
+//! Every node runs this, even one without an HTTP port, since the HTTP port of any other node may
+//! write to its partitions.
 
 use super::producers::{fair_limit, producer_bytes};
 use crate::tasks::sleep;
@@ -19,10 +20,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of keys that a partition may always have.
 const KEYS_MIN: usize = 64;
 
-/// A partition may have one key for each this many bytes of the budget, because a snapshot unpacks them all.
+/// A partition may have one key for each this many bytes of the node's memory budget. This bounds
+/// the memory for taking a snapshot of the partition, which unpacks all its keys.
 const BUDGET_BYTES_PER_KEY: u64 = 2 * 1024;
 
-/// The result of the last round.
+/// The keys' memory and the partitions that are full, as of the last sweep.
 #[derive(Debug, Default)]
 pub(crate) struct State(Mutex<Usage>);
 
@@ -43,7 +45,7 @@ impl State {
     }
 }
 
-/// Runs until the shutdown.
+/// Expires keys and recomputes the partitions' key limit every second, until the shutdown.
 pub(crate) async fn watch(
     node: Arc<Handles>,
     logs: Arc<SharedResources>,
@@ -85,12 +87,13 @@ fn sweep(node: &Handles, logs: &SharedResources, keys: &State) {
     // pool.
     let spare = budget.share(Pool::PRODUCERS).saturating_sub(producer_bytes(&node.table));
     let bytes_max = budget.share(Pool::IDEMPOTENCY_KEYS).saturating_add(spare);
-    // The index takes less for each key if requests write to many partitions.
+    // The number of keys that fit is scaled from the measured usage if there is any, because the
+    // node's key index takes less memory per key when requests write to many partitions.
     let allowed = match total {
         0 => bytes_max / (Keys::BYTES_EACH + Keys::INDEX_BYTES_EACH),
         _ => (bytes_max as f64 / usage.bytes as f64 * total as f64) as usize,
     };
-    // While some memory is free, the largest table may take all of it.
+    // While some memory is free, the partition with the most keys may take all of it.
     let largest = counts.iter().max().unwrap_or(&0) + allowed.saturating_sub(total);
     let partition_max =
         usize::try_from(budget.bytes() / BUDGET_BYTES_PER_KEY).unwrap_or(usize::MAX);

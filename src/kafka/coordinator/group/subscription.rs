@@ -1,9 +1,9 @@
 //! The subscriptions and assignments that members of classic groups exchange under the protocol
 //! type `consumer`.
 //!
-//! The members own these bytes. The broker parses them only to learn which topics a group reads,
-//! and to serve classic members in a consumer group. Bytes that it cannot parse are not an error:
-//! they mean "unknown".
+//! The protocol treats these bytes as opaque to the broker. The broker parses them only to learn
+//! which topics a group reads, and to serve classic members in a consumer group. Bytes that it
+//! cannot parse are not an error: they mean "unknown".
 
 use bytes::Bytes;
 use purlin_base::protocol::schema::{request, schema};

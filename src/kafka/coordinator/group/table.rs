@@ -1,4 +1,5 @@
-//! The groups of one shard and their offsets, as the records of its log leave them.
+//! The groups and offsets of one shard (a partition of `__consumer_offsets`), as they result from
+//! replaying the records of its log.
 //!
 //! The table has no timers and no settings, so a replay gives the same state on every node. Each
 //! protocol applies its own records, in its own folder.
@@ -38,8 +39,9 @@ pub(super) enum Group {
 }
 
 impl GroupTable {
-    /// Whether the group has no members here, but may have some at a mirror's source. Such a member
-    /// rejoins after UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
+    /// Whether the group has no members here, but may have some that joined in a cluster which this
+    /// one has mirrored. If such a member arrives here, it should get UNKNOWN_MEMBER_ID, which
+    /// makes it rejoin, because it takes GROUP_ID_NOT_FOUND as fatal.
     pub(super) fn may_have_mirrored_members(&self, topics: &dyn Topics, group: &Str) -> bool {
         self.groups
             .get(group)
@@ -90,7 +92,8 @@ impl GroupTable {
         }
     }
 
-    /// Writes a record: encodes it, and replays what that gives.
+    /// Queues a record for the log, and applies it to the table as decoded from the written bytes,
+    /// exactly as a new coordinator would.
     ///
     /// Panics if the record does not decode, which is a bug that would also fail every later load.
     pub(super) fn write(&mut self, step: &mut Step<'_>, record: &Record) {

@@ -1,4 +1,5 @@
-//! The timers of a shard's groups. Each timer has one due time, and setting it again moves it.
+//! The group coordinator's timers for one shard (a partition of `__consumer_offsets`). Each timer
+//! has one due time, and setting it again moves it.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
@@ -31,7 +32,8 @@ pub(super) enum Timer {
         /// The group.
         group: Str,
     },
-    /// The patterns of a consumer group are to be looked up again.
+    /// The regular expressions that a consumer group subscribes with are to be matched against the
+    /// topic names again.
     Patterns {
         /// The group.
         group: Str,

@@ -1,4 +1,6 @@
-//! Limits of share groups: their members and their stored delivery state.
+//! Limits of share groups: their members and their stored delivery state. That state is a list of
+//! offset ranges for each share-partition. It is split into shards, the partitions of
+//! `__share_group_state`, on which other nodes run operations through calls.
 
 /// The most characters of a member id, as in Kafka.
 pub(crate) const MEMBER_ID_CHARS_MAX: usize = 36;
@@ -12,7 +14,8 @@ pub(crate) const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The most ranges in the state of one share-partition: two for each unfinished record.
 pub(crate) const RANGES_MAX: usize = 3_200_000;
 
-/// The most partitions that a member serves beyond its own. Every fetch examines all of them.
+/// The most extra partitions that a member is given besides the assignor's choice, so that it can
+/// take on other members' work. The number is small, because every fetch examines all of them.
 pub(crate) const SHARED_PARTITIONS_MAX: usize = 64;
 
 /// The most memory for the delivery state of one shard.
@@ -24,7 +27,7 @@ pub(crate) const STEP_BYTES: usize = 2 * 1024 * 1024;
 /// Delay before an operation is retried.
 pub(crate) const RETRY_MS: u64 = 25;
 
-/// How long a listing waits for another node.
+/// How long to wait for another node's list of share-partitions, or of partitions' offsets.
 pub(crate) const LISTING_WAIT_MS_MAX: u64 = 2_000;
 
 /// Bytes of the share-partitions that one node lists for another.

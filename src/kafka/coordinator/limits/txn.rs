@@ -17,7 +17,7 @@ pub(crate) const MARKER_COMMIT_MS: u64 = 5_000;
 pub(crate) const PEER_CALL_MS: u64 = 8_000;
 
 /// Calls of one kind (verification or markers) in flight to one node. They share a connection with
-/// heartbeats, which must always find a free slot.
+/// heartbeats, and must leave room for those within the connection's limit on calls in flight.
 pub(crate) const PEER_CALLS_MAX: usize = 96;
 
 const _: () = assert!(2 * PEER_CALLS_MAX + 32 <= purlin_rpc::limits::RPC_CALLS_PER_CONNECTION_MAX);

@@ -1,4 +1,7 @@
-//! What a step may look at besides its own state: the time, and the cluster's topics.
+//! What a coordinator's state machine may read during a step (one request or timer tick) besides
+//! its own state: the time, and the cluster's topics.
+//!
+//! A mirror copies topics into this cluster from another one, which is called the source.
 
 use purlin_base::protocol::Str;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
@@ -62,8 +65,8 @@ pub trait Topics {
         false
     }
     /// The part of the time from `since` to `now` that counts towards the expiry of a committed
-    /// offset. While a copy's source is gone, nothing refreshes the offsets that a failover will
-    /// need.
+    /// offset. For a mirrored topic, the time since its last sync does not count: while the source
+    /// is unreachable, nothing refreshes the copied offsets, which a failover will need.
     fn counted_ms(
         &self,
         _: TopicId,
@@ -73,12 +76,13 @@ pub trait Topics {
     ) -> i64 {
         now.since(since).0
     }
-    /// Whether the topic was promoted or failed over.
+    /// Whether the topic was mirrored, and has since been promoted or failed over to this cluster.
     fn is_cut_over(&self, _: TopicId) -> bool {
         false
     }
-    /// Where a mirror's copy of a partition ended, if a position with this leader epoch may be the
-    /// source's.
+    /// The offset at which the mirroring of a partition ended, after which the two clusters hold
+    /// different records. Returns `None` unless a committed offset with this leader epoch may refer
+    /// to the source's log.
     fn fork(&self, _: TopicId, _: PartitionIndex, _: LeaderEpoch) -> Option<Offset> {
         None
     }
@@ -86,12 +90,12 @@ pub trait Topics {
     fn first_epoch(&self, _: TopicId) -> LeaderEpoch {
         LeaderEpoch::ZERO
     }
-    /// Where a partition ended when it was restored. Up to there it has the offsets of its
-    /// original.
+    /// The end offset of a partition when it was restored from a backup. Up to there, its records
+    /// have the same offsets as in the topic that was backed up.
     fn restored_end(&self, _: TopicId, _: PartitionIndex) -> Option<Offset> {
         None
     }
-    /// The log start offset that the cluster has decided.
+    /// The partition's log start offset, as committed in the cluster's metadata.
     fn log_start(&self, _: TopicId, _: PartitionIndex) -> Offset {
         Offset::ZERO
     }

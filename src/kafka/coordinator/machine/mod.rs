@@ -13,8 +13,9 @@ use std::fmt::Debug;
 /// Why a record is malformed.
 pub type ReplayError = Box<dyn std::error::Error>;
 
-/// The state of one shard. A step changes it at once and returns the records that make the change
-/// durable; replaying those records gives the same stored state.
+/// The state of one shard, which is one partition of an internal topic. A step (a call that returns
+/// an `Output`) changes it at once and returns the records that make the change durable; replaying
+/// those records gives the same stored state.
 pub trait Machine: Debug + Send + Sized + 'static {
     /// The internal topic that holds the records.
     const TOPIC: &'static str;
@@ -26,7 +27,8 @@ pub trait Machine: Debug + Send + Sized + 'static {
     /// Applies one entry of the log. Unknown record types are skipped; malformed ones are errors.
     fn replay(&mut self, entry: Entry) -> Result<(), ReplayError>;
 
-    /// Gives [`Self::loaded`] a lower bound of the current time, or `None` if the time is unknown.
+    /// Passes a lower bound of the current time, or `None` if the time is unknown. It is called
+    /// before [`Self::loaded`], which computes the ages of stored timestamps from it.
     fn limit_ages(&mut self, _earliest: Option<TimestampMs>) {}
 
     /// Starts serving, after the whole log was replayed.
@@ -53,11 +55,11 @@ pub trait Machine: Debug + Send + Sized + 'static {
     /// Estimates the memory of the state.
     fn memory_bytes(&self) -> usize;
 
-    /// Reports that the shard could not write for `_by_ms`.
+    /// Reports that the shard could not write for `_by_ms`, so that timers can be delayed as much.
     fn postpone(&mut self, _by_ms: i64) {}
 
-    /// Tells the next [`Self::tick`] what it may expire. It follows the longest retention that any
-    /// node has in `cluster`, and expires nothing unless the clock is trusted.
+    /// Limits what the next [`Self::tick`] may expire. The machine must use the longest retention
+    /// that any node has in `cluster`, and expire nothing unless the wall clock is trusted.
     fn limit_expiry(&mut self, _cluster: &State, _is_clock_trusted: bool) {}
 
     /// Reports created, changed and deleted topics.

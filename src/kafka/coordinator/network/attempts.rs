@@ -1,4 +1,4 @@
-//! Fences marker calls that their sender has given up on.
+//! Fences calls that write transaction markers, once the sending coordinator has given up on them.
 //!
 //! A call without a response may still arrive after its retry has ended the transaction. A marker
 //! of transaction version 1 has the same epochs as the producer's next transaction, and would end
@@ -21,7 +21,7 @@ pub(crate) struct Attempt {
     abandoned: u64,
 }
 
-/// Both sides of the fence on one node.
+/// One node's state as a sender of markers (`abandoned`) and as their receiver (`highest`).
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     abandoned: AtomicU64,

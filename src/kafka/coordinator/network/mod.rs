@@ -28,10 +28,11 @@ const LIMIT: Duration = Duration::from_millis(PEER_CALL_MS);
 /// A call to another node. Errors travel as Kafka's codes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum PeerRequest {
-    /// From a partition leader to a coordinator, which names the partitions that are not in the
-    /// transaction.
+    /// A partition leader asks the transaction coordinator to add partitions to a transaction, or
+    /// to verify them. The reply lists the partitions that are not in the transaction.
     Enlist(Enlistment, Reply<Result<Vec<TopicPartition>, i16>>),
-    /// Replaced by `WriteFencedMarkers`. It keeps its index, and is refused.
+    /// Replaced by `WriteFencedMarkers`. The variant remains so that later ones keep their encoded
+    /// index, and such a call is refused.
     WriteMarkers {
         marker: Marker,
         partitions: Vec<TopicPartition>,
@@ -46,7 +47,7 @@ pub(crate) enum PeerRequest {
         reply: Reply<Vec<i16>>,
     },
     Share(ShareCall),
-    /// From the controller to a group coordinator.
+    /// The controller reads one page of a group coordinator's committed offsets, for a backup.
     Offsets {
         shard: PartitionIndex,
         from: OffsetsCursor,
@@ -74,17 +75,20 @@ pub(crate) struct Enlistment {
 /// A call about share groups. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ShareCall {
+    /// Applies operations to the share state in one partition of `__share_group_state`.
     Apply {
         shard: PartitionIndex,
         operations: Vec<Operation>,
         reply: Reply<Option<Outcomes>>,
     },
-    /// The share-partitions that `leader` serves.
+    /// Lists the stored share-partitions whose topic partitions the node `leader` leads.
     List {
         leader: NodeId,
         reply: Reply<Vec<ListedPartition>>,
     },
+    /// Asks a leader for the log start and high watermark of its partitions.
     Bounds(Vec<PartitionId>, Reply<Vec<Option<Bounds>>>),
+    /// Tells a group coordinator in which share-partitions the members do not keep up.
     Backlogs(Vec<Key>, Reply<()>),
 }
 
@@ -101,8 +105,9 @@ pub enum Network {
 #[derive(Debug)]
 pub struct Connections {
     peers: Peers,
-    /// Slots by node, and by whether the call enlists: enlistments wait for markers, so they must
-    /// not take their slots.
+    /// Limits the calls in flight to each node, separately for `Enlist` calls (`true`) and all
+    /// others. An `Enlist` may wait for markers, so it must not use up the permits that marker
+    /// calls need.
     slots: Mutex<BTreeMap<(NodeId, bool), Arc<Semaphore>>>,
 }
 

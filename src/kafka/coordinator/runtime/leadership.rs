@@ -1,4 +1,5 @@
-//! Begins and ends shards as leaderships come and go, and notifies them of topics that change.
+//! Starts and ends shards as leaderships come and go, and notifies them of topics that change. A
+//! shard is a coordinator's state machine for one internal partition that this node leads.
 
 use super::Runtime;
 use super::topics::change;
@@ -12,8 +13,8 @@ use tokio::time::timeout;
 const LEADERSHIP_CHECK_MS: u64 = 500;
 
 impl<M: Machine> Runtime<M> {
-    /// Starts and ends shards until the shutdown. A request starts its own shard, so this serves
-    /// the timers and effects of shards that get no requests.
+    /// Starts and ends shards until the shutdown. A request starts its shard on demand, but without
+    /// this loop a shard that gets no requests would never run its timers or background work.
     pub async fn run_shards(&self, mut shutdown: Shutdown) {
         let Some(mut updates) = self.local.metadata.subscribe() else { return };
         let interval = Duration::from_millis(LEADERSHIP_CHECK_MS);

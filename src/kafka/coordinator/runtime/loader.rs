@@ -1,8 +1,8 @@
-//! Reads a shard's state back from its partition.
+//! Rebuilds a coordinator's state (a shard) by replaying its partition of an internal topic.
 //!
 //! Invariant: everything that any earlier coordinator may have acknowledged is read. Those records
-//! were committed, and a new leader has all that was committed; it waits until it knows that for
-//! certain of its whole log.
+//! were committed, and a new leader's log has all committed records. The load waits until the high
+//! watermark reaches the log end, so that it can read them all.
 
 use super::batch::{Malformed, unpack};
 use crate::limits::GROUP_STALLED_CHECK_MS;
@@ -74,7 +74,8 @@ pub(crate) async fn load<M: Machine>(
                 was_replaced = false;
             }
             None if was_replaced => return Err(Error::Unreadable(next)),
-            // The log cleaner may have replaced the segment meanwhile, so the read is retried once.
+            // The read gave no whole batch. It is retried once, because the log cleaner may have
+            // replaced the segment meanwhile.
             None => was_replaced = true,
         }
     }

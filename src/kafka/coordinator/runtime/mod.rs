@@ -1,4 +1,5 @@
-//! The shards of one internal topic on this node, for any state machine.
+//! Runs a coordinator's state machine on this node, with one instance (a shard) for each partition
+//! of its internal topic that this node leads.
 //!
 //! `shard` joins a state machine to its partition, `loader` replays it, `leadership` follows
 //! leaderships, and `topic` creates the topic.
@@ -42,14 +43,17 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// As [`Roles::hold`]. The simulation takes its roles together with the metadata.
+    /// Waits while this node is about to become the leader of any of these partitions, and returns
+    /// false on a timeout (see [`Roles::hold`]). A simulated node never waits, because it takes up
+    /// leaderships together with the metadata change.
     pub(super) async fn hold(&self, roles: &[Role<'_>]) -> bool {
         let Source::Quorum(metadata) = &self.metadata else { return true };
         Roles::new(self.node_id, metadata, &self.partitions).hold(roles.iter().copied()).await
     }
 }
 
-/// Creates state machines and performs their effects.
+/// Creates state machines, and performs their effects: work outside the shard, such as writing
+/// transaction markers.
 pub trait Driver<M: Machine>: Debug + Send + Sync {
     /// An empty state machine.
     fn create(&self) -> M;
@@ -107,8 +111,8 @@ impl<M: Machine> Runtime<M> {
         Ok(shard)
     }
 
-    /// Calls every shard. One that is loading fails the call, because half a list would pass for a
-    /// whole one.
+    /// Calls every shard. The call fails if any shard is still loading, because the client would
+    /// take a partial list for a complete one.
     pub(super) async fn call_all(
         &self,
         request: impl Fn() -> M::Request,
@@ -129,7 +133,7 @@ impl<M: Machine> Runtime<M> {
             let response = async { self.loaded_shard(index).await?.call(request()).await };
             match response.await {
                 Ok(response) => responses.push(response),
-                // Another node lists this shard now.
+                // The shard is skipped, because another node now leads it and answers for it.
                 Err(Error::NotCoordinator) => {}
                 Err(error) => return Err(error),
             }
@@ -144,8 +148,8 @@ impl<M: Machine> Runtime<M> {
 
     /// Starts a shard for each new leadership, and ends those whose leadership is over.
     pub(super) fn follow_leaderships(&self) {
-        // A request may start a shard meanwhile, for a leadership that `led_partitions` does not
-        // show yet.
+        // Only shards that exist at this point may be ended below. A request may start another
+        // meanwhile, for a leadership that `led_partitions` does not show yet.
         let known = self.all();
         let led_partitions = self.led_partitions();
         for index in &led_partitions {

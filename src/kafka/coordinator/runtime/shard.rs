@@ -1,7 +1,10 @@
-//! One shard: a state machine and its partition, for as long as this node leads it in one epoch.
+//! One shard: a coordinator's state machine and its partition, for as long as this node leads the
+//! partition in one epoch. Each step of the machine yields records, responses and effects. An
+//! effect is work outside the shard, such as writing transaction markers.
 //!
 //! Invariants:
-//! - State, append and waiting tickets change together, under one lock; nobody awaits under it.
+//! - The state, the log and the set of waiting requests change together, under one lock; nobody
+//!   awaits under it.
 //! - Every waiting request gets its response, or an error when the shard ends.
 //! - While the partition can't commit, nothing is decided that would have to be stored.
 //! - An effect starts after its records are committed, and reports only to the shard that started
@@ -288,7 +291,8 @@ impl<M: Machine> Shard<M> {
         Some(Duration::ZERO)
     }
 
-    /// Checks that the partition can commit records now. After a stall, it postpones the timers.
+    /// Checks that the partition can commit records now. When it can again after a stall, the
+    /// machine's timers are postponed by the length of the stall.
     fn check(&self, serving: &mut ServingState<M>) -> Result<(), Error> {
         let now_ms = self.clock.monotonic_ms();
         match self
@@ -347,7 +351,8 @@ impl<M: Machine> Shard<M> {
         self.finish(reply, false).await.map_err(TxnWriteError::Shard)
     }
 
-    /// Appends a transaction marker, and applies it to the state machine.
+    /// Appends a transaction marker, and applies it to the state machine. `is_current` is given the
+    /// leader epoch, and says whether the call that brought the marker is still valid.
     pub(crate) fn append_marker(
         &self,
         marker: &Marker,
@@ -363,6 +368,7 @@ impl<M: Machine> Shard<M> {
         Ok(appended)
     }
 
+    /// Runs the step for a request, and returns the channel on which its response will arrive.
     fn begin(
         self: &Arc<Self>,
         state: &mut State<M>,
@@ -403,6 +409,8 @@ impl<M: Machine> Shard<M> {
         }
     }
 
+    /// Waits for a response, and until its records are committed. With `must_be_current`, a
+    /// response whose step wrote nothing fails unless this node is sure that it still leads.
     async fn finish(
         &self,
         reply: oneshot::Receiver<Reply<M>>,
@@ -478,7 +486,8 @@ impl<M: Machine> Shard<M> {
         });
     }
 
-    /// Performs an effect and reports back. Retries until the caller sees the shard end.
+    /// Performs an effect once `written` is committed, and reports its completion to the state
+    /// machine. It retries without limit, because `start_effect` cancels it when the shard ends.
     async fn perform(self: &Arc<Self>, effect: M::Effect, written: Option<Appended>) {
         while self.wait_until_committed(written).await.is_err() {
             tokio::time::sleep(STALLED_CHECK_INTERVAL).await;
@@ -489,7 +498,7 @@ impl<M: Machine> Shard<M> {
                 let mut state = self.lock();
                 if let Ok(serving) = self.admit(&mut state, false) {
                     let topics = self.metadata.image();
-                    // Nobody waits for this ticket.
+                    // The report needs no response, so it uses ticket 0, which no request has.
                     let output = serving.machine.handle(
                         self.now(),
                         &ImageTopics(&topics),

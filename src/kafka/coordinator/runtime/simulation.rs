@@ -28,6 +28,7 @@ pub struct SimulatedEnvironment {
 #[derive(Debug)]
 struct State {
     image: Arc<Image>,
+    /// Whether the node is sure that the controller has not fenced it.
     has_lease: bool,
     /// The outgoing calls, which the simulation takes after each step.
     calls: Vec<PeerCall>,

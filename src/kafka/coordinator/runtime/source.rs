@@ -26,7 +26,8 @@ impl Source {
         }
     }
 
-    /// `None` in the simulation, which delivers each change itself.
+    /// Subscribes to metadata changes. Returns `None` in the simulation, which passes each change
+    /// to the coordinators directly.
     pub(crate) fn subscribe(&self) -> Option<Subscription> {
         match self {
             Self::Quorum(handle) => Some(handle.subscribe()),

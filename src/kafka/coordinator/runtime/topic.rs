@@ -80,7 +80,8 @@ impl<M: Machine> Runtime<M> {
             partitions: wanted.partitions.unwrap_or(partitions),
             replication_factor: match wanted.replicas {
                 Replicas::Exactly(factor) => factor,
-                // -1 selects the controller's default, which would also count cordoned nodes.
+                // -1 selects the controller's default. That default also counts cordoned nodes, so
+                // it is used only if there are none.
                 Replicas::UpTo(INTERNAL_REPLICAS_MAX) if !has_cordon => -1,
                 Replicas::UpTo(factor_max) => achievable_replication_factor(&image, factor_max),
             },
@@ -98,12 +99,13 @@ impl<M: Machine> Runtime<M> {
         self.local.metadata.propose(command).await.map(drop)
     }
 
-    /// Gives the topic more replicas once there are more nodes. The controller's node does it.
+    /// Gives the topic more replicas once there are more nodes. Only the node that runs the
+    /// controller proposes this.
     pub(crate) async fn raise_replication_factor(&self) {
         let image = self.local.metadata.image();
         let factor_max = match self.spec.replicas {
             Replicas::UpTo(factor_max) => factor_max,
-            // The removal of a node may have lowered it.
+            // A fixed factor is restored too, because removing a node may have lowered it.
             Replicas::Exactly(factor) => usize::from(factor.unsigned_abs()),
         };
         if image.controller() != Some(self.local.node_id) {
@@ -127,7 +129,7 @@ impl<M: Machine> Runtime<M> {
     }
 }
 
-/// One replica per node that is alive, up to `most`.
+/// One replica per node that is alive, up to `factor_max`.
 fn achievable_replication_factor(image: &Image, factor_max: usize) -> i16 {
     // Draining and cordoned nodes do not count, because they are about to leave.
     let stays = |broker: &&Arc<Broker>| {

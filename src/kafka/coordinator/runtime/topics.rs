@@ -1,4 +1,5 @@
-//! Presents the topics of a metadata image to the state machines.
+//! Presents the topics of a metadata image to the coordinators' state machines. A mirror's link
+//! describes how a topic is copied from another cluster, the source.
 
 use crate::machine::{Topic, Topics, TopicsChange};
 use purlin_base::protocol::Str;
@@ -82,7 +83,8 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn first_epoch(&self, topic: TopicId) -> LeaderEpoch {
-        // The consumers of a mirror's source bring that cluster's epochs.
+        // A mirrored topic accepts every leader epoch, because consumers that move here from the
+        // source commit offsets with that cluster's epochs.
         let is_copy =
             self.0.state().mirrors().link(topic).is_some_and(|link| link.source_id.is_some());
         let local_topic = self.0.topic_by_id(topic).filter(|_| !is_copy);

@@ -1,7 +1,8 @@
-//! The requests that involve both a group's membership and its delivery state.
+//! The requests that involve both a share group's membership and its delivery state.
 //!
-//! The two are in different shards. A change of state therefore holds the empty group, which defers
-//! joins until the change is stored.
+//! The two are stored in different internal topics, possibly on different nodes. A request that
+//! changes the delivery state therefore first puts a hold on the empty group, which keeps members
+//! from joining until the change is stored.
 
 use super::Shares;
 use crate::error::Refusal;
@@ -43,7 +44,7 @@ pub struct Reset {
     pub partition: PartitionIndex,
     /// If negative, the next fetch applies `share.auto.offset.reset`.
     pub start: Offset,
-    /// Inclusive ranges to skip.
+    /// Inclusive ranges of offsets that count as finished, and so are not delivered.
     pub finished: Vec<(Offset, Offset)>,
     /// Whether offsets that are already finished stay finished.
     pub keeps_finished: bool,
@@ -97,7 +98,8 @@ impl Shares {
         }
     }
 
-    /// Handles a heartbeat. A member learns of a topic only once leaders can claim its partitions.
+    /// Handles a heartbeat. A member is sent an assignment only after the delivery state of its
+    /// topics is initialised, so that partition leaders can load that state.
     pub async fn heartbeat(
         self: &Arc<Self>,
         caller: Caller,
@@ -126,7 +128,8 @@ impl Shares {
                 self.ensure_topic().await?;
                 self.run(Operation::Initialize { group: group.as_str().into(), topics }).await
             };
-            // After an error the member repeats its previous epoch, and gets the assignment again.
+            // If the initialisation fails, a response with an assignment is replaced by the error.
+            // The member then repeats its previous epoch, and gets the assignment again.
             if let Err(error) = initialized.await
                 && response.assignment.is_some()
             {
@@ -150,8 +153,8 @@ impl Shares {
         }
     }
 
-    /// The group's progress in every partition of its topics, each with its lag where known.
-    /// The finished ranges are exact only `with_finished`.
+    /// The group's progress in every partition of its topics, each with its lag where known. Unless
+    /// `with_finished` is set, only the total length of the finished ranges is exact.
     pub async fn progress(
         self: &Arc<Self>,
         group: &str,
@@ -262,8 +265,8 @@ impl Shares {
         Ok(results)
     }
 
-    /// Deletes an empty group. Its state goes first, so that a failure leaves the group to retry
-    /// on.
+    /// Deletes an empty group. Its delivery state is deleted first, so that after a failure the
+    /// group still exists, and the deletion can be retried.
     pub(crate) async fn delete_group(self: &Arc<Self>, group: &Str) -> Result<(), Refusal> {
         self.send_request(group, ShareRequest::Hold { group: group.clone(), creates: false })
             .await?;
@@ -291,7 +294,8 @@ impl Shares {
     }
 
     async fn release(&self, group: &Str) {
-        // Errors are ignored, because a hold also ends on a timeout and with its shard.
+        // Errors are ignored, because a hold also ends after a timeout, or when the group's
+        // coordinator changes.
         let _ = self.send_request(group, ShareRequest::Release(group.clone())).await;
     }
 }

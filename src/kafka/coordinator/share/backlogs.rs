@@ -1,4 +1,5 @@
-//! The share-partitions whose members do not keep up, as their leaders have lately reported.
+//! The share-partitions whose members do not keep up, as their leaders have lately reported. The
+//! group coordinator assigns further members to these partitions.
 
 use crate::limits::share::SHARED_PARTITIONS_MAX;
 use crate::share_state::api::Key;
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a leader's report of a backlog holds. It is repeated every second.
+/// How long a leader's report of a backlog stays valid. Leaders repeat their reports every second.
 const BACKLOG_REPORT_MS: u64 = 2_000;
 
 /// The share-partitions that have a backlog, each with the time at which its report expires.
@@ -26,6 +27,7 @@ impl Backlogs {
         );
     }
 
+    /// The partitions in which the group has a backlog now, up to `SHARED_PARTITIONS_MAX`.
     pub(super) fn of(&self, group: &str) -> BTreeSet<PartitionId> {
         let all = self.0.lock();
         let now = Instant::now();

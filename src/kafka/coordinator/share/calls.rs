@@ -1,4 +1,5 @@
-//! Carries operations to their shard, on this node or another.
+//! Carries operations on share groups' delivery state to their shard (a partition of
+//! `__share_group_state`), on this node or another.
 //!
 //! A node has one call in flight per shard. Operations that arrive meanwhile form the next call,
 //! which the shard appends as one batch.
@@ -148,7 +149,8 @@ impl Shares {
         if node == local.node_id {
             return self.apply_local(shard, operations).await;
         }
-        // A call to a silent node would outlast the election of its successor.
+        // The call is abandoned once another node leads the shard. Otherwise a call to a silent
+        // node would wait for its timeout, long after a successor was elected.
         let deposed = async {
             loop {
                 sleep(Duration::from_millis(LEADER_CHECK_MS)).await;
@@ -200,7 +202,8 @@ impl Shares {
         let shards = self.runtime.all();
         let lists = shards.iter().filter_map(|shard| shard.inspect(|store| store.list(&is_led)));
         let mut listed: Vec<ListedPartition> = lists.flatten().collect();
-        // Dead letters make progress only if their leader learns of them.
+        // The list may be cut below, so share-partitions with records that wait to be copied to a
+        // dead-letter topic come first. Their leader copies them only if it learns of them.
         listed.sort_dyn_by_key(|row| !row.has_archiving);
         let mut bytes = 0;
         listed.retain(|row| {
@@ -210,7 +213,8 @@ impl Shares {
         listed
     }
 
-    /// The bounds of partitions that `node` leads; empty if it does not respond.
+    /// Asks `node` for the log start and high watermark of partitions that it leads. The result is
+    /// empty if it does not respond.
     pub(super) async fn bounds_from(
         &self,
         node: NodeId,
@@ -236,7 +240,8 @@ impl Shares {
         partitions.iter().map(bounds).collect()
     }
 
-    /// Asks the groups' coordinators to send more members to these share-partitions.
+    /// Asks the groups' coordinators to assign more members to these share-partitions, whose
+    /// current members do not keep up.
     pub async fn report_backlogs(&self, keys: Vec<Key>) {
         let image = self.runtime.local.metadata.image();
         let mut by_node = BTreeMap::<_, Vec<_>>::new();

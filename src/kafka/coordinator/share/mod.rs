@@ -3,6 +3,11 @@
 //! State is sharded by group. `share_state` is the pure state machine, `calls` reaches it from any
 //! node, and `admin` combines it with the membership in `crate::group`.
 //!
+//! A partition leader claims a share-partition to become its owner, and gets a token that its
+//! writes must carry. A dead letter is a record that the group has given up on, and that is copied
+//! to a dead-letter topic. The job index stores the key hashes and delivery times of waiting
+//! records, in pages, so that a new leader need not read them from the log.
+//!
 //! Invariants:
 //! - A share-partition has one owner. A claim, a reset or a deletion fences every earlier token.
 //! - An owner's writes apply in the order of their sequence numbers, so a late one undoes nothing.
@@ -136,7 +141,9 @@ impl Shares {
         Ok(all)
     }
 
-    /// Stores a change. `Ok` means that it is replicated, and says whether all pages had space.
+    /// Stores a change. `Ok` means that it is replicated, and says whether the job index had space
+    /// for all `pages`. `expired` counts the records that left the log before the group finished
+    /// them.
     pub async fn write(
         self: &Arc<Self>,
         write: Write,
@@ -173,8 +180,9 @@ impl Shares {
         }
     }
 
-    /// Reads from each shard the dead-letter offsets that are still needed. Returns `None` unless
-    /// all shards respond. The caller bounds the wait.
+    /// Asks each shard for the lowest offset in each dead-letter partition that must not be deleted
+    /// yet, because a new leader may search from there for dead letters that were already written.
+    /// Returns `None` unless all shards respond. The caller bounds the wait.
     pub async fn holds(self: &Arc<Self>) -> Option<Vec<Holds>> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Some(Vec::new()) };

@@ -1,5 +1,9 @@
-//! The operations on stored delivery state, and their outcomes. They travel between nodes, so
-//! variants are only ever appended.
+//! The operations on the stored delivery state of share groups (KIP-932), and their outcomes. They
+//! travel between nodes, so variants are only ever appended, and obsolete ones keep their index.
+//!
+//! A job is a record to deliver, and is finished once it is acknowledged or archived. Its (dead)
+//! letter is the copy that goes to a dead-letter topic if the group gives up on it. A partition
+//! leader claims a share-partition to become its owner, the only writer of its state.
 
 use super::ranges::Ranges;
 use bytes::Bytes;
@@ -11,7 +15,7 @@ use std::sync::Arc;
 /// Bytes that a range takes at most, in memory or encoded.
 pub(crate) const RANGE_BYTES: usize = 32;
 
-/// About the bytes of a stored range, with its share of a block.
+/// The approximate bytes of a range in the store's packed form, including overhead.
 pub(crate) const STORED_RANGE_BYTES: usize = 6;
 
 /// Bytes of an operation or a row, besides its group's name and its ranges.
@@ -37,7 +41,8 @@ pub enum RecordState {
     Acquired([u8; 8]),
     /// Like `Archiving`, for a job that left the log while it waited.
     Removed,
-    /// Locked to the receipts with this holder.
+    /// Locked for an HTTP caller, which acknowledges it with a token called a receipt. The bytes
+    /// identify the holder that the receipt names.
     Held([u8; 8]),
 }
 
@@ -103,7 +108,8 @@ pub struct DeadLetterMark {
     pub is_sealed: bool,
 }
 
-/// By dead-letter partition, the lowest offset that a search may still need.
+/// For each partition of a dead-letter topic, the lowest offset from which a new leader may still
+/// search it (see `DeadLetterMark`). Records from there on must not be deleted.
 pub(crate) type Holds = BTreeMap<PartitionId, Offset>;
 
 /// The right to write one share-partition. A shard never issues a token twice.
@@ -134,17 +140,20 @@ pub struct ExpiredCount {
 pub struct Write {
     pub key: Key,
     pub token: Token,
-    /// Counts a token's writes from 1. One at or below the last applied succeeds without effect.
+    /// Numbers a token's writes from 1. A write whose number is not above that of the last applied
+    /// write succeeds without effect.
     pub sequence: u64,
     /// The new start offset, which is ignored if it is below the stored one.
     pub start: Offset,
     /// The changed ranges, which overlay the stored ones in order.
     pub ranges: Vec<Range>,
-    /// Replaces the stored mark.
+    /// The new position from which to search for dead letters. It replaces the stored one.
     pub mark: Option<DeadLetterMark>,
 }
 
-/// A part of a share-partition's job index. Only the partition's leaders interpret its bytes.
+/// A page of a share-partition's job index, which stores the key hashes and delivery times of
+/// waiting jobs, so that a new leader need not read them from the log. Only the partition's leaders
+/// interpret its bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexPage {
     pub first: Offset,
@@ -163,6 +172,7 @@ impl IndexPage {
 pub struct ListedPartition {
     pub key: Key,
     pub(crate) start: Offset,
+    /// Whether any of its records waits for its dead letter to be written.
     pub has_archiving: bool,
 }
 
@@ -261,9 +271,10 @@ pub enum Operation {
     },
     /// A write that also replaces the count of expired records.
     Expire(Write, ExpiredCount),
-    /// Like `Expire`, and replaces pages too. [`Outcome::Unfinished`] means that some had no space.
+    /// Like `Expire`, and replaces pages of the job index too. [`Outcome::Unfinished`] means that
+    /// some had no space.
     WriteIndex(Write, ExpiredCount, Vec<IndexPage>),
-    /// Reads some of the pages from an offset on.
+    /// Reads a bounded number of job index pages, from an offset on.
     ReadIndex {
         key: Key,
         token: Token,
@@ -279,6 +290,8 @@ pub enum Operation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Done,
+    /// The operation was applied in part: a `Delete` has more to delete, or some pages of a
+    /// `WriteIndex` did not fit.
     Unfinished,
     /// No operation has this outcome. It keeps the indexes of the later ones.
     ClaimedState,

@@ -1,4 +1,6 @@
-//! The pages of one shard's job indexes.
+//! Stores the job indexes of the share-partitions in one partition of `__share_group_state` (a
+//! shard). A job is a record that a share group delivers. The index has the key hashes and delivery
+//! times of waiting jobs, in pages that are keyed by their first offset.
 //!
 //! A page only saves a new leader from reading the log. So pages have a budget of their own, and
 //! one that does not fit is dropped instead of failing the acknowledgements that came with it.
@@ -34,7 +36,8 @@ impl Indexes {
         let page_key = (key.clone(), first);
         self.bytes -= self.pages.remove(&page_key).map_or(0, |old| old.size());
         if !bytes.is_empty() {
-            // A slice would keep a whole request or read in memory.
+            // The bytes are copied, because a slice would keep the whole request or log read that
+            // they came from in memory.
             let page = IndexPage { first, bytes: Bytes::copy_from_slice(bytes) };
             self.bytes += page.size();
             self.pages.insert(page_key, page);

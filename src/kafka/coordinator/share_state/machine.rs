@@ -1,4 +1,5 @@
-//! Runs [`Store`] on the coordinator runtime. A request is a batch of operations.
+//! Runs [`Store`], the stored delivery state of share groups, on the coordinator runtime. A request
+//! is a batch of operations.
 
 use super::api::{Operation, Outcome, StateError};
 use super::store::{Batch, Store};
@@ -62,7 +63,8 @@ impl Machine for Store {
     }
 
     fn access(operations: &Vec<Operation>) -> Access {
-        // A deposed shard would report a reset state as current, or a new one as missing.
+        // Every response needs proof that this node still leads. A deposed leader could report
+        // state that has since been reset as current, or newly created state as missing.
         Access { is_read: operations.iter().all(Operation::is_read), must_be_current: true }
     }
 

@@ -1,6 +1,8 @@
-//! The stored ranges of one share-partition, packed into a few bytes each.
+//! The delivery state of one share-partition, as ranges of consecutive offsets with the same state
+//! and delivery count. Each range is packed into a few bytes.
 //!
-//! A block is a sequence of ranges, and its offsets count from 0. FORMAT.md has the layout.
+//! Ranges are packed in blocks. Each range stores its distance from the previous one, and the first
+//! of a block its distance from offset 0. FORMAT.md has the layout.
 
 use super::api::{Range, RecordState};
 use purlin_base::types::Offset;
@@ -14,7 +16,8 @@ const STATE_BITS: u8 = 0b111;
 const HAS_GAP: u8 = 1 << 3;
 const HAS_LENGTH: u8 = 1 << 4;
 const DELIVERIES_SHIFT: u8 = 5;
-/// In the three highest bits of a range's first byte, this value means that the count follows.
+/// In the three highest bits of a range's first byte, which hold the delivery count, this value
+/// means that the count follows as a varint.
 const MANY_DELIVERIES: u16 = 7;
 
 /// Sorted, disjoint ranges. A change costs only the blocks that it touches.
@@ -29,8 +32,9 @@ pub struct Ranges {
 struct Block {
     last: Offset,
     len: usize,
-    /// Offsets in finished ranges.
+    /// The number of offsets that are acknowledged or archived.
     finished: i64,
+    /// Whether any record in the block waits to be copied to a dead-letter topic.
     has_archiving: bool,
     bytes: Arc<[u8]>,
 }
@@ -133,7 +137,7 @@ impl Ranges {
         self.blocks.iter().map(|block| block.finished).sum()
     }
 
-    /// The ranges in Archiving that end at or above `from`.
+    /// The ranges that wait to be copied to a dead-letter topic, and end at or above `from`.
     pub(crate) fn archiving(&self, from: Offset) -> impl Iterator<Item = Range> {
         let blocks =
             self.blocks[self.block_index(from)..].iter().filter(|block| block.has_archiving);
@@ -151,7 +155,8 @@ impl Ranges {
     pub(crate) fn overlay(&mut self, changes: &[Range], mut start: Offset) -> Offset {
         for mut sorted in changes.chunk_by(|before, after| before.last < after.first) {
             while let Some(change) = sorted.first() {
-                // The rewrite includes both neighbours' blocks, so that equal ranges always merge.
+                // The rewrite includes the blocks of the offsets just before and after the changes,
+                // so that adjacent ranges with the same state always merge.
                 let first = self
                     .block_index(change.first.plus(-1))
                     .min(self.blocks.len().saturating_sub(1));

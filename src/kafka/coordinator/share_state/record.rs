@@ -1,6 +1,11 @@
 //! The records of `__share_group_state`. Their kinds start at 100, so that Kafka's tools skip them.
 //!
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
+//!
+//! A share-partition is stored as a snapshot and later updates, whose keys are numbered by slot.
+//! Its owner is the partition leader that holds the latest fencing token. Its job index has the key
+//! hashes and delivery times of waiting records. Dead letters are the records that the group has
+//! given up on, and a receipt is the token with which an HTTP caller acknowledges a record.
 
 use super::api::{DeadLetterMark, Key, Range, RecordState};
 use crate::machine::{EncodedRecord, versioned};
@@ -118,6 +123,7 @@ impl KeyLayout {
         Self { group, topic, partition, slot, ..Default::default() }
     }
 
+    /// Builds the record of this kind that has this key and `value`.
     pub(crate) fn with(&self, kind: i16, value: &impl Message) -> EncodedRecord {
         EncodedRecord { key: versioned(kind, self), value: Some(versioned(0, value)) }
     }

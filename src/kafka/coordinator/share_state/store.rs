@@ -1,5 +1,9 @@
-//! The delivery state of one shard. Pure: an operation changes it, and returns the records whose
-//! replay gives the same state, with or without compaction.
+//! The delivery state of the share groups in one shard (a partition of `__share_group_state`). It
+//! is pure: an operation changes it, and returns the records whose replay gives the same state,
+//! with or without compaction.
+//!
+//! A share-partition's state is a list of offset ranges, stored as a snapshot and later updates. A
+//! partition leader claims the share-partition to become its owner, and gets a fencing token.
 
 use super::api::{
     ClaimedState, DeadLetterMark, ExpiredCount, Holds, IndexPage, Key, ListedPartition, Operation,
@@ -18,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Ranges that a record lists one by one. A record with more has them packed.
+/// The most ranges that a record lists one by one. A record with more stores them in a compact
+/// binary ("packed") form.
 const PLAIN_RANGES_MAX: usize = 32_768;
 /// Bytes of the packed ranges of one share-partition, which a snapshot has in one record.
 const PACKED_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -39,8 +44,8 @@ pub struct Store {
     last_token: i64,
     /// An estimate of the memory that `topics` takes.
     bytes: usize,
-    /// The job indexes. A reset keeps them, because they describe the log and not the group's
-    /// progress.
+    /// The job indexes, which have the key hashes and delivery times of waiting records. A reset
+    /// keeps them, because they describe the log and not the group's progress.
     indexes: Indexes,
     /// Entries of `topics` whose topic was deleted.
     obsolete: BTreeSet<(Arc<str>, TopicId)>,
@@ -63,13 +68,16 @@ struct SharePartitionState {
     sequence: u64,
     start: Option<Offset>,
     ranges: Ranges,
+    /// Where in the dead-letter topic a new leader starts to search for records that were already
+    /// copied there.
     mark: Option<DeadLetterMark>,
     expired: ExpiredCount,
     /// Updates since the snapshot.
     updates: i16,
     /// Ranges in those updates.
     updated_ranges: usize,
-    /// Update slots that have been used, and that a deletion must clear.
+    /// How many update keys have ever been used. Updates are keyed by their position (slot) after
+    /// the snapshot, and a deletion must write a tombstone for each slot.
     slots: i16,
 }
 
@@ -283,7 +291,8 @@ impl Store {
                 Outcome::Holds(self.holds())
             }
         };
-        // Responses are bounded together with the records.
+        // The outcome counts towards the batch's size, so that one limit bounds both the response
+        // and the records.
         batch.bytes += outcome.bytes();
         Ok(outcome)
     }
@@ -335,7 +344,8 @@ impl Store {
             ClaimedState { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
         let mut new = SharePartitionState { token, leader_epoch, sequence: 0, ..old };
         self.check_capacity(key, &new)?;
-        // This may be an update, because deliveries wait for it and a snapshot may have megabytes.
+        // The claim is written as a small update where possible, because deliveries wait for it,
+        // and a snapshot may have megabytes.
         batch.push(new.record(key, &[]));
         self.put(key, new);
         self.last_token = token.0;
@@ -343,6 +353,7 @@ impl Store {
         Ok(claimed)
     }
 
+    /// Returns the ranges within `offsets` that the owner may now copy to the dead-letter `topic`.
     fn due_letters(
         &self,
         key: &Key,
@@ -367,6 +378,8 @@ impl Store {
         batch.push(KeyLayout::default().with(record::TOKENS, &value));
     }
 
+    /// For each dead-letter partition, the lowest offset from which a new leader may still search
+    /// it.
     fn holds(&self) -> Holds {
         let mut holds = Holds::new();
         for stored in self.topics.values().flat_map(|topic| topic.partitions.values()) {
@@ -380,6 +393,7 @@ impl Store {
         holds
     }
 
+    /// Returns the share-partition's state if `token` is its current owner's.
     fn owned(&self, key: &Key, token: Token) -> Result<&SharePartitionState, StateError> {
         let topic = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?;
         let stored = topic.partitions.get(&key.partition);
@@ -401,7 +415,8 @@ impl Store {
         let start = write.start.max(old.start.unwrap_or(Offset(0)));
         let mut changes = write.ranges.clone();
         changes.retain(|range| range.first <= range.last);
-        // A change adds at most two ranges. Only near a limit is it worth trying on a copy.
+        // If the write could exceed a limit, it is first tried on a copy, so that a refusal leaves
+        // the state unchanged. Each change adds at most two ranges.
         let added = 2 * changes.len();
         if self.bytes >= SHARD_BYTES_MAX
             || old.ranges.len() + added > RANGES_MAX
@@ -638,7 +653,8 @@ impl Store {
             (record::UPDATE, Some(value)) => {
                 let (update, mut changes) = SharePartitionState::parse(read_value(value)?)?;
                 changes.extend(update.ranges.iter());
-                // Without a snapshot before it, the update is older than the one that follows.
+                // An update without a snapshot before it is skipped. Compaction has removed its
+                // snapshot, so a newer snapshot follows in the log.
                 if let Some(SharePartitionState { mut ranges, updated_ranges, .. }) =
                     self.remove(&key)
                 {

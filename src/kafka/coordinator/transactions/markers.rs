@@ -70,8 +70,8 @@ impl Markers {
             let image = self.groups.local.metadata.image();
             let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
             for name in std::mem::take(&mut partitions) {
-                // This image is newer than the coordinator's election, so a missing topic was
-                // deleted.
+                // A partition that the metadata lacks needs no marker. This image is newer than the
+                // coordinator's election, so the topic must have been deleted.
                 match image.partition(&name).map(|state| state.leader) {
                     Some(Some(leader)) => by_leader.entry(leader).or_default().push(name),
                     Some(None) => partitions.push(name),
@@ -100,7 +100,8 @@ impl Markers {
             join_all(names.iter().map(|name| self.write_local(marker, name, None))).await
         } else {
             let Some(network) = &self.network else { return names };
-            // A node that was removed coordinates nothing, and is about to unload its shards.
+            // If this node was removed from the cluster, it sends nothing, because it is about to
+            // stop coordinating.
             let Some(local_broker) = image.broker(self.groups.local.node_id) else { return names };
             let with_epoch = |name: &TopicPartition| {
                 let state = image.partition(name);
@@ -139,8 +140,9 @@ impl Markers {
         }
     }
 
-    /// Appends a marker to a partition that this node leads, and waits until it is replicated.
-    /// One from another node comes with its attempt, and the leader epoch that it was sent to.
+    /// Appends a marker to a partition that this node leads, and waits until it is replicated. For
+    /// a marker from another node, `sent` has the call's attempt number and the leader epoch that
+    /// it was sent to. They let the append reject a late call that was retried since.
     pub(super) async fn write_local(
         &self,
         marker: &Marker,
@@ -155,7 +157,8 @@ impl Markers {
         let Some(topic) = topic.filter(|topic| topic.partition(name.partition).is_some()) else {
             return ErrorCode::UnknownTopicOrPartition;
         };
-        // The transaction is from before a failback, and the source has ended it.
+        // A topic that is mirrored from another cluster needs no marker. The transaction is from
+        // before the topic became a mirror again (a failback), and the other cluster has ended it.
         if image.state().mirrors().is_mirrored(topic.id) {
             return ErrorCode::None;
         }

@@ -107,7 +107,8 @@ impl Transactions {
         self.runtime.partition_of(id)
     }
 
-    /// A page of the offsets in another node's shard.
+    /// Reads one page of the committed offsets in a partition of `__consumer_offsets` that `node`
+    /// leads.
     pub(crate) async fn offsets_from(
         &self,
         node: NodeId,
@@ -126,6 +127,7 @@ impl Transactions {
 
     /// Runs an operation on an id that this node coordinates. Never returns
     /// [`txn::Response::Failed`] or [`txn::Response::Late`]. `connection` is the producer's.
+    /// `fresh` is an unused producer id, for a repeated call after the response `NeedsProducerId`.
     pub async fn call(
         &self,
         id: &Str,
@@ -168,7 +170,9 @@ impl Transactions {
                     return Err(ErrorCode::CoordinatorLoadInProgress);
                 }
                 response => {
-                    // A repeated EndTxn succeeds on an abandoned connection too.
+                    // A successful request is noted as proof that the client still uses this
+                    // connection. EndTxn is no proof, because a late repeat of it succeeds on an
+                    // abandoned connection too.
                     let is_end = matches!(operation, Operation::End { .. });
                     if let (Some(connection), txn::Response::Done(_), false) =
                         (connection, &response, is_end)
@@ -181,8 +185,9 @@ impl Transactions {
         }
     }
 
-    /// Holds back commits for a restore point. Returns whether those under way have completed,
-    /// except for those that write to a `lagging` topic.
+    /// Holds back transaction commits while the backup with the id `point` (a restore point) reads
+    /// its offsets. Returns whether the commits under way have completed, except for those that
+    /// write to a `lagging` topic, which the restore point leaves out.
     pub async fn pause_commits(
         &self,
         point: u64,
@@ -192,7 +197,7 @@ impl Transactions {
         self.commits.pause(point, &self.runtime, shards, lagging).await
     }
 
-    /// Returns whether commits were held back until now.
+    /// Ends the pause for this restore point. Returns whether commits were held back until now.
     pub fn resume_commits(&self, point: u64) -> bool {
         self.commits.resume(point)
     }
@@ -295,8 +300,9 @@ impl Transactions {
                 Err(error) => return Err(error),
             }
         }
-        // Whichever node took this transaction's first offsets has made sure that they were not
-        // late.
+        // This commit is not compared with the write that opened the transaction here. The node
+        // that accepted that write has checked that it was no delayed request of an earlier
+        // transaction.
         if version >= COMMIT_RETRIABLE_FROM {
             guard.trust_opening();
         }
@@ -382,7 +388,8 @@ impl Writer {
         partition.transactions().guard((id, epoch), sequence, self.adds_partitions)
     }
 
-    /// Fails if the verified write may be a delayed request of an earlier transaction.
+    /// Fails if the verified write may be a delayed request of an earlier transaction. `repeats`
+    /// says whether the write has the contents of a given stored batch.
     pub fn screen(
         &self,
         partition: &Partition,
@@ -396,8 +403,8 @@ impl Writer {
     }
 }
 
-/// Stores offset 0 for the group wherever a position in a deleted topic was refused. That needs a
-/// separate write, because the transaction will abort.
+/// Stores offset 0 for the partitions whose offsets were refused because they came from a deleted
+/// topic of the same name. That needs a separate write, because the transaction will abort.
 async fn reset_refused_partitions(
     shard: &Arc<Shard<Groups>>,
     group: Str,
@@ -415,7 +422,8 @@ async fn reset_refused_partitions(
     Ok(response)
 }
 
-/// Whether a commit replaces every offset of a stored batch, so that a late one does no harm.
+/// Whether a commit replaces every offset of a stored batch, so that the batch does no harm even if
+/// it came from a delayed request.
 fn repeats(request: &OffsetCommitRequest, stored: &Bytes) -> bool {
     let rows = request
         .topics

@@ -1,8 +1,9 @@
-//! Holds back commits while a restore point reads its offsets (decision 082).
+//! Holds back transaction commits while a restore point (a consistent backup of the cluster) reads
+//! its offsets (decision 082).
 //!
 //! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards had a
 //! commit marker in only some of its partitions at any time since the pause returned, unless it
-//! writes to a topic that the point leaves out.
+//! writes to a topic that the restore point leaves out (a `lagging` topic).
 
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
 use crate::runtime::Runtime;
@@ -36,7 +37,9 @@ impl CommitGate {
         self.lock.read().await
     }
 
-    /// Closes the gate for a limited time, once the decided commits of these shards are complete.
+    /// Closes the gate for at most `PAUSE_MS_MAX`, and waits until the decided commits of these
+    /// shards are complete. Returns false, with the gate open again, if they do not complete in
+    /// time.
     pub(super) async fn pause(
         self: &Arc<Self>,
         id: u64,

@@ -36,9 +36,11 @@ pub(crate) enum Request {
     Id {
         id: Str,
         operation: Operation,
-        /// An unused producer id, after [`Response::NeedsProducerId`].
+        /// An unused producer id, supplied when the request is repeated after
+        /// [`Response::NeedsProducerId`].
         fresh: Option<ProducerId>,
-        /// The producer's connection, unless a node or a tool asks.
+        /// The connection on which the producer sent the request. It is `None` if the request comes
+        /// from another node or a tool.
         sender: Option<Sender>,
     },
     List(Arc<Filter>),
@@ -68,7 +70,8 @@ pub enum Response {
     Listed(Vec<(Str, ProducerId, State)>),
     /// Nothing changed. Repeat the request with an unused producer id.
     NeedsProducerId,
-    /// Nothing changed, because the request may belong to an earlier transaction.
+    /// Nothing changed, because the request may have been delayed and belong to an earlier
+    /// transaction.
     Late(LateRequest),
     Failed(ErrorCode),
 }

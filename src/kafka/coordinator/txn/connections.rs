@@ -1,4 +1,6 @@
-//! Keeps the late requests of one transactional id from acting on a later transaction.
+//! Keeps the late requests of one transactional id from acting on a later transaction. A late
+//! request is one that arrives on a connection which the producer has abandoned. A `RetryChallenge`
+//! detects it by refusing a request once: only a live client repeats it.
 //!
 //! Only a request that would change the state is refused. A fenced producer and a repeated EndTxn
 //! get their usual responses, on any connection.
@@ -42,9 +44,12 @@ impl Connections {
         operation: &Operation,
         Sender { opened, confirmed }: Sender,
     ) -> Result<(), LateRequest> {
-        // A client may send EndTxn behind AddPartitionsToTxn, without waiting.
+        // `position` tells the challenge whether a request is a repeat. EndTxn has a higher one
+        // than AddPartitionsToTxn, because a client may send it right behind, without waiting.
         let (producer, changes_state, position) = match operation {
-            // A connection that has served before belongs to a pool of producers, as in Flink.
+            // InitProducerId is challenged only if no coordinator has acted on its connection yet
+            // (`confirmed == opened`). A connection that was used before belongs to a pool of
+            // producers, as in Flink.
             Operation::Init { held: None, .. } if confirmed == opened => {
                 return self.init.check(opened, opened, 0);
             }

@@ -89,7 +89,8 @@ pub(super) struct TxnShard {
     timers: BTreeSet<(i64, Str)>,
     /// Estimated memory.
     bytes: usize,
-    /// The longest expiration of any node; `None` while the wall clock is not trusted.
+    /// A lower bound for the expiration of ids: the longest that any node is set to. It is `None`
+    /// while the wall clock is not trusted, and then no id expires.
     expiration_ms_min: Option<i64>,
     /// A lower bound of the current time, from which a load computes the age of stored times. A
     /// clock that is ahead would otherwise abort transactions early.
@@ -104,6 +105,7 @@ struct TxnEntry {
     due_ms: Option<i64>,
     /// When this shard wrote or loaded it, on the monotonic clock.
     touched_ms: i64,
+    /// What is known of the producer's connections, by which delayed requests are refused.
     connections: Connections,
 }
 
@@ -284,7 +286,8 @@ impl Machine for TxnShard {
         let left_ms = |stored: &Transaction, limit_ms: i64| {
             let since =
                 if stored.state == State::Ongoing { stored.started } else { stored.updated };
-            // The previous coordinator's clock may have been ahead of this one.
+            // A negative age counts as 0, because the previous coordinator's clock may have been
+            // ahead of this node's.
             let age_ms = earliest.map_or(0, |time| time.0.saturating_sub(since.0).max(0));
             limit_ms.saturating_sub(age_ms)
         };
@@ -367,8 +370,8 @@ impl Machine for TxnShard {
             Request::List(_)
                 | Request::Id { operation: Operation::Verify { .. } | Operation::Describe, .. }
         );
-        // A stale "fenced" makes Flink drop a commit, and a stale "verified" leaves a transaction
-        // hanging.
+        // Every response needs proof that this node still leads. A deposed coordinator's "fenced"
+        // would make Flink drop a commit, and its "verified" would leave a transaction hanging.
         Access { is_read, must_be_current: true }
     }
 }

@@ -84,7 +84,7 @@ pub struct Transaction {
     pub epoch: ProducerEpoch,
     /// The epoch before the last bump, if its holder may still claim the current one (KIP-360).
     pub last_epoch: ProducerEpoch,
-    /// The producer id whose epochs ran out.
+    /// The producer id before the current one, which was replaced because its epochs ran out.
     pub previous_producer_id: ProducerId,
     /// The producer id that takes over once the markers are written.
     pub next_producer_id: ProducerId,
@@ -98,7 +98,7 @@ pub struct Transaction {
     pub updated: TimestampMs,
     /// When the latest transaction started.
     pub started: TimestampMs,
-    /// 2 if the latest decision bumped the epoch (KIP-890).
+    /// The transaction version: 2 if the latest commit or abort bumped the epoch (KIP-890).
     pub version: i16,
 }
 

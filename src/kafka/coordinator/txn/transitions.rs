@@ -1,4 +1,8 @@
-//! The operations on one transactional id.
+//! The transaction coordinator's state changes for one transactional id: InitProducerId, adding and
+//! verifying partitions, EndTxn, fencing and completion.
+//!
+//! A `fresh` argument is an unused producer id. An operation that needs one and has none responds
+//! with `NeedsProducerId`, and is repeated with one.
 
 use super::record::{State, Transaction};
 use super::{Operation, Producer, Response, Step, TxnShard};
@@ -21,7 +25,8 @@ impl Transaction {
         Producer { id: self.producer_id, epoch: self.epoch }
     }
 
-    /// Whether `producer` is one bump behind, including a bump that changed the producer id.
+    /// Whether `producer` is exactly one epoch bump behind the stored producer, including a bump
+    /// that changed the producer id.
     fn follows(&self, producer: Producer) -> bool {
         if producer.id == self.producer_id {
             return producer.epoch.is_known()
@@ -190,7 +195,8 @@ impl TxnShard {
     /// The id's state, if `producer` may write now.
     fn writable(&self, id: &str, producer: Producer) -> Result<&Transaction, ErrorCode> {
         let stored = self.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        // The next producer id is not fenced, because EndTxn has already handed it out.
+        // While markers are being written, a producer that uses `next_producer_id` gets a retriable
+        // error instead of being fenced, because EndTxn has already handed out that id.
         if stored.next_producer_id != producer.id || !stored.state.is_prepared() {
             stored.check_current(producer)?;
         }
@@ -213,7 +219,8 @@ impl TxnShard {
         if partitions.is_empty() {
             return Ok(Response::Done(producer));
         }
-        // Markers skip unknown partitions, so one that this node has not heard of must wait.
+        // A partition that this node's metadata does not have yet is refused with a retriable
+        // error, because the delivery of markers would skip it as deleted.
         let exists = |name: &TopicPartition| {
             topics.by_name(name.topic.as_str()).is_some_and(|topic| topic.has(name.partition))
         };
@@ -270,7 +277,8 @@ impl TxnShard {
                 return Err(ErrorCode::ProducerFenced);
             }
             repeated_end_response(&next, commit)?;
-            // The coordinator aborted the transaction at the last epoch, without a new producer id.
+            // If the coordinator's own abort used up the last epoch, the producer has no new id
+            // yet, so it gets one now.
             if next.epoch > EPOCH_MAX {
                 let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
                 next.rotate(fresh);
@@ -279,7 +287,8 @@ impl TxnShard {
             return Ok(Response::Done(next.producer()));
         }
         self.writable(id, producer)?;
-        // A producer may abort without knowing whether any of its writes arrived.
+        // Only a commit needs an open transaction. A producer may abort without knowing whether any
+        // of its writes arrived.
         if commit && next.state != State::Ongoing {
             return Err(ErrorCode::InvalidTxnState);
         }

@@ -1,4 +1,6 @@
-//! The calls by which a group coordinator gets offsets and timestamps from partition leaders.
+//! The calls by which a group coordinator gets offsets and timestamps from partition leaders, to
+//! measure its groups' lag. One call asks for the offset range of each log (its extent). The other
+//! asks for the next record after each committed offset, whose timestamp gives the lag in time.
 
 use super::Extents;
 use bytes::Bytes;
@@ -23,8 +25,10 @@ use tokio::time::{Instant, timeout_at};
 const CALL_PARTITIONS_MAX: usize = 2_000;
 /// The most offsets whose next record one call asks for. The next measurement asks for the rest.
 const CALL_OFFSETS_MAX: usize = 10_000;
-/// The timeout of a call. Both calls together fit into the console's wait for a node.
+/// The timeout of a call. It is short enough that both calls end before the web console stops
+/// waiting for this node.
 const CALL_MAX: Duration = Duration::from_millis(1_200);
+/// How long a leader reads next records for one call. Those not found by then are left out.
 const READING_MAX: Duration = Duration::from_millis(1_000);
 const READS_AT_ONCE: usize = 8;
 const READ_BYTES: usize = 16 * 1024;
@@ -222,7 +226,8 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
             return Some(Next::Nothing);
         }
         if offset >= read.last_stable_offset && isolation == Isolation::ReadCommitted {
-            // A group that waits for an open transaction falls behind too.
+            // Records of an open transaction are read too, because a group that waits for that
+            // transaction is falling behind as well.
             isolation = Isolation::ReadUncommitted;
             continue;
         }
@@ -247,7 +252,8 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
     skipped
 }
 
-/// Whether no `read_committed` consumer sees the batch. A marker ends its producer's transaction in `aborted`.
+/// Whether no `read_committed` consumer sees the batch. If the batch is a marker, the transaction
+/// that it ends is removed from `aborted`.
 fn is_skipped(header: &BatchHeader, aborted: &mut Vec<(ProducerId, Offset)>) -> bool {
     let covers = |(producer, first): &(ProducerId, Offset)| {
         *producer == header.producer_id && *first <= header.base_offset

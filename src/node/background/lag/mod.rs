@@ -1,13 +1,12 @@
-//! The positions of the groups that this node coordinates, for metrics, health and Purlin's tools.
+//! Measures the lag, in offsets and in time, of the groups that this node coordinates, for metrics,
+//! health and Purlin's tools.
 //!
 //! Metrics and health show the last measurement, so a scrape reads no log. A value that cannot be
 //! measured is reported as unknown.
 //!
-//! | where | what |
-//! |---|---|
-//! | `leader` | what a partition's leader responds |
-//! | `next_records` | the cache of each offset's next record |
-//! | `retention_risk` | whether retention is about to overtake a group |
+//! | where | what | |---|---| | `leader` | the calls that get offsets and timestamps from partition
+//! leaders | | `next_records` | the cache of each offset's next record | | `retention_risk` |
+//! whether retention is about to overtake a group |
 
 mod leader;
 mod next_records;
@@ -41,9 +40,10 @@ const GROUP_LAG_INTERVAL_MS: u64 = 10_000;
 /// A group without members is active for this long after a commit, so that a daily job counts.
 const ACTIVE_MS: i64 = 25 * 3_600_000;
 
-/// How long health reports a loss.
+/// How long the health report shows a loss: records that were deleted before a group read them.
 const LOSS_REPORT_MS: i64 = 3_600_000;
 
+/// The offset range and size of each partition's log, as its leader reported them.
 type Extents = BTreeMap<PartitionId, Extent>;
 
 /// The measured lag of one group in one topic.
@@ -55,6 +55,7 @@ pub(crate) struct GroupLag {
     /// The retention limit that the group is close to. It and `has_lost_recently` are only set for
     /// an active group.
     pub(crate) retention_risk: Option<RetentionRisk>,
+    /// Whether records were deleted before the group read them, within the last `LOSS_REPORT_MS`.
     pub(crate) has_lost_recently: bool,
     lost_at: TimestampMs,
 }
@@ -88,6 +89,7 @@ impl Lags {
         offsets.iter().map(age).collect()
     }
 
+    /// Asks the leaders for the next records that the cache lacks, and adds them to it.
     async fn read_missing(
         &self,
         node: &Handles,
@@ -100,7 +102,8 @@ impl Lags {
     }
 
     async fn measure(&self, node: &Handles) {
-        // The number of offsets is capped for cost. Tools compute the lag for one group at a time.
+        // The number of measured offsets is capped to bound the cost. Tools are not affected,
+        // because they compute the lag of one group at a time on request.
         let mut group_offsets = node.coordinators.topic_offsets(GROUP_LAG_OFFSETS_MAX);
         let image = node.metadata.image();
         group_offsets.retain_mut(|offsets| {
@@ -214,7 +217,8 @@ impl LagInputs<'_> {
     }
 }
 
-/// Compares in both directions, because an earlier coordinator's clock may have been ahead.
+/// Whether `time` is less than `span_ms` before or after `now`. Later times count too, because an
+/// earlier coordinator's clock may have been ahead.
 fn is_within(time: TimestampMs, now: TimestampMs, span_ms: i64) -> bool {
     now.since(time).0.saturating_abs() < span_ms
 }

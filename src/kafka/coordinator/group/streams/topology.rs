@@ -1,4 +1,5 @@
-//! Checks a topology, and derives its tasks and internal topics from the partitions of its sources.
+//! Checks the topology of a streams group (KIP-1071), and derives its tasks and internal topics
+//! from the partitions of its sources.
 
 use super::limits::{ID_BYTES_MAX, PARTITIONS_MAX, SUBTOPOLOGIES_MAX, TASKS_MAX, TOPICS_MAX};
 use crate::group::Topics;
@@ -10,13 +11,15 @@ use purlin_base::protocol::messages::streams_group_heartbeat::{
 use purlin_base::types::TopicName;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Partition counts by topic name, or task counts by subtopology id.
 type Counts = BTreeMap<Str, i32>;
 
-/// A topology, applied to the topics that exist.
+/// The partition and task counts that follow from a topology and the topics that exist.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     partitions: Counts,
     tasks: Counts,
+    /// The internal topics that have yet to be created.
     missing: Vec<InternalTopic>,
     problem: Option<Status>,
 }
@@ -35,7 +38,7 @@ fn summarize_names(names: impl IntoIterator<Item = impl ToString>) -> String {
     }
 }
 
-/// Finds the faults that no change of topics could mend.
+/// Rejects a topology that is invalid or too large, whichever topics exist.
 pub(super) fn check(topology: &Topology) -> Result<(), String> {
     let parts = &topology.subtopologies;
     let copartitioned: usize = parts
@@ -131,8 +134,10 @@ fn max_input_partitions(part: &Subtopology, counts: &Counts) -> Option<i32> {
     part.inputs().filter_map(|topic| counts.get(topic)).max().copied()
 }
 
-/// Gives each repartition topic the count of its writer, or `least` if that is more. One known
-/// input suffices, because a foreign-key join is a cycle.
+/// Gives each repartition topic without a fixed partition count the task count of the subtopology
+/// that writes it, or `min_partitions` if that is more. A subtopology is resolved as soon as the
+/// count of one of its inputs is known, because a foreign-key join makes the inputs depend on each
+/// other in a cycle.
 fn propagate(parts: &[Subtopology], counts: &mut Counts, min_partitions: &dyn Fn(&Str) -> i32) {
     let fixed = parts
         .iter()
@@ -153,6 +158,8 @@ fn propagate(parts: &[Subtopology], counts: &mut Counts, min_partitions: &dyn Fn
     }
 }
 
+/// Gives the topics of a copartition group the same partition count. Fails if those whose count is
+/// fixed (the `bool`) disagree.
 fn copartition(copartitioned: &[(&Str, bool)], counts: &mut Counts) -> Result<(), String> {
     let count = |name: &Str| counts.get(name).copied().unwrap_or(0);
     let fixed =
@@ -175,8 +182,9 @@ fn copartition(copartitioned: &[(&Str, bool)], counts: &mut Counts) -> Result<()
 impl Layout {
     pub(super) fn of(topology: &Topology, topics: &dyn Topics) -> Self {
         let parts = &topology.subtopologies;
-        // The classic protocol visits subtopologies in another order, and may have made wider
-        // repartition topics.
+        // If the first attempt fails, the second takes the partition counts of existing repartition
+        // topics as minimums. The classic protocol visits subtopologies in another order, and may
+        // have created those topics with more partitions.
         let existing = |name: &Str| topics.by_name(name).map_or(0, |topic| topic.partition_count);
         Self::derive(parts, topics, &|_| 0)
             .or_else(|problem| Self::derive(parts, topics, &existing).map_err(|_| problem))
