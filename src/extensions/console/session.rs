@@ -69,9 +69,9 @@ struct Key {
 }
 
 impl PartialEq for Key {
-    fn eq(&self, right: &Self) -> bool {
-        match (&self.login, &right.login) {
-            _ if self.address != right.address => false,
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.login, &other.login) {
+            _ if self.address != other.address => false,
             (Some(left), Some(right)) => left.user == right.user && left.password == right.password,
             (left, right) => left.is_none() && right.is_none(),
         }

@@ -11,18 +11,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
     /// A request of the REST API.
-    Api {
-        caller: Caller,
-        request: Request,
-    },
+    Api { caller: Caller, request: Request },
     /// A question about a schema id, from the validation of produced records.
     Lookup(Lookup),
     /// As `Api`, with the caller's token groups, from a node that applies the ACLs of groups.
-    ApiWithGroups {
-        caller: Caller,
-        request: Request,
-        groups: TokenGroups,
-    },
+    ApiWithGroups { caller: Caller, request: Request, groups: TokenGroups },
 }
 
 impl Call {

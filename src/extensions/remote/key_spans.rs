@@ -81,7 +81,7 @@ mod tests {
         assert_eq!(spans.0.len(), SPANS_MAX);
         for age in [1, 60, 600, 3600, end] {
             let found: Vec<_> = spans.since(TimestampMs((end - age) * 1000)).collect();
-            assert!(found.is_sorted_by(|left, next| left.end == next.start));
+            assert!(found.is_sorted_by(|span, next| span.end == next.start));
             let blocks = end - found[0].start.0;
             assert!((age..=2 * age).contains(&blocks), "{blocks} blocks for {age} s");
         }

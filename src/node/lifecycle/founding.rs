@@ -38,7 +38,8 @@ pub(crate) struct FounderPorts {
 /// Returns once this node may found a cluster, however long that takes. The last `uncounted` seeds
 /// are asked too, but the majority does not include them.
 ///
-/// # Errors When a seed is a member of a cluster, or is not a Purlin node.
+/// # Errors
+/// When a seed is a member of a cluster, or is not a Purlin node.
 pub(crate) async fn await_majority(
     config: &NodeConfig,
     uncounted: usize,

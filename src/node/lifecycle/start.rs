@@ -35,7 +35,8 @@ use startup::{Host, Outcome, Startup};
 ///
 /// Must not be called from within an async task: it builds the node's own runtimes.
 ///
-/// # Errors Any failure to start, with its cause and the next step.
+/// # Errors
+/// Any failure to start, with its cause and the next step.
 pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
     start_with(config, Options::default())
 }

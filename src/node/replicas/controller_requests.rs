@@ -80,7 +80,10 @@ struct Batch {
 #[derive(Debug)]
 pub(crate) enum Request {
     /// Reports replicas. With `usable` they only lack records, and otherwise their storage failed.
-    Failures { partition_ids: Vec<PartitionId>, usable: bool },
+    Failures {
+        partition_ids: Vec<PartitionId>,
+        usable: bool,
+    },
     Isrs(Vec<(PartitionId, IsrProposal)>),
 }
 

@@ -314,7 +314,7 @@ mod tests {
         let all: Vec<Vec<NodeId>> =
             (0..600).flat_map(|seed| created(&candidates, seed, 1, 3)).collect();
         let replicas = count_by_broker(all.iter().flatten().copied());
-        let near = |(count, virtual_time): (&usize, usize)| count.abs_diff(virtual_time) <= 35;
+        let near = |(count, expected): (&usize, usize)| count.abs_diff(expected) <= 35;
         assert!(replicas.iter().zip([200, 200, 200, 300, 300, 600]).all(near), "{replicas:?}");
         let leaders = count_by_broker(all.iter().map(|ids| ids[0]));
         assert!(leaders.iter().zip([100; 6]).all(near), "{leaders:?}");
@@ -410,7 +410,7 @@ mod tests {
         for seed in 0..20 {
             let placed = place(&with_disks(&[200, 200, 100, 100]), seed, 0, 60, 2).unwrap();
             let counts = count_by_broker(placed.iter().flatten().copied());
-            let near = |(count, virtual_time): (&usize, usize)| count.abs_diff(virtual_time) <= 1;
+            let near = |(count, expected): (&usize, usize)| count.abs_diff(expected) <= 1;
             assert!(counts.iter().zip([40, 40, 20, 20]).all(near), "seed {seed}: {counts:?}");
             let leaders = count_by_broker(placed.iter().map(|ids| ids[0]));
             assert!(leaders.iter().all(|count| (11..=19).contains(count)), "{leaders:?}");

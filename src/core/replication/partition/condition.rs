@@ -20,7 +20,11 @@ enum StorageState {
     Working,
     /// The replica has stopped. `is_disk_healthy` says that the disk was not the cause, and
     /// `is_report_due` that the node has yet to be told.
-    Failed { reason: String, is_disk_healthy: bool, is_report_due: bool },
+    Failed {
+        reason: String,
+        is_disk_healthy: bool,
+        is_report_due: bool,
+    },
 }
 
 impl ReplicaCondition {

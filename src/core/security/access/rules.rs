@@ -18,10 +18,20 @@ use std::net::IpAddr;
 pub enum Change {
     AddAcl(Acl),
     RemoveAcl(Acl),
-    SetCredential { user: String, mechanism: ScramMechanism, credential: ScramCredential },
-    RemoveCredential { user: String, mechanism: ScramMechanism },
+    SetCredential {
+        user: String,
+        mechanism: ScramMechanism,
+        credential: ScramCredential,
+    },
+    RemoveCredential {
+        user: String,
+        mechanism: ScramMechanism,
+    },
     SetQuota(Quota),
-    RemoveQuota { entity: Entity, kind: QuotaKind },
+    RemoveQuota {
+        entity: Entity,
+        kind: QuotaKind,
+    },
     /// Sets or clears the key from which the fake SCRAM salts of unknown users are derived.
     SetDecoyKey(Option<DecoyKey>),
     AddMembership(Membership),

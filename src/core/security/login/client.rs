@@ -7,10 +7,20 @@ use crate::tls::Secret;
 /// What a client logs in with.
 #[derive(Debug, Clone)]
 pub enum Credentials {
-    Scram { mechanism: ScramMechanism, user: String, password: Secret },
-    Plain { user: String, password: Secret },
+    Scram {
+        mechanism: ScramMechanism,
+        user: String,
+        password: Secret,
+    },
+    Plain {
+        user: String,
+        password: Secret,
+    },
     /// An OAUTHBEARER login, with the source of its token and its SASL extensions.
-    Token { source: TokenSource, extensions: Vec<String> },
+    Token {
+        source: TokenSource,
+        extensions: Vec<String>,
+    },
 }
 
 /// The state between two messages of the server.

@@ -10,7 +10,8 @@ const KEYS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519",
 
 /// Treats `data` as the messages of a client, separated by `0xff`.
 ///
-/// # Panics If a login succeeds, which is a bug because there are no users and no valid tokens.
+/// # Panics
+/// If a login succeeds, which is a bug because there are no users and no valid tokens.
 pub fn sasl(data: &[u8]) {
     let settings = TokenSettings {
         jwks: Location::File("unused".into()),

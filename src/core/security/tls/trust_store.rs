@@ -156,7 +156,7 @@ pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) 
     }
     let host = name.to_str();
     let common =
-        leaf.subject().iter_common_name().last().and_then(|candidate| candidate.as_str().ok());
+        leaf.subject().iter_common_name().last().and_then(|attribute| attribute.as_str().ok());
     common.is_some_and(|common| match (common.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => {
             is_dns && domain.contains('.') && domain.eq_ignore_ascii_case(rest)

@@ -107,8 +107,8 @@ mod tests {
         ] {
             let cause = compile(code, &[]).err().expect(code);
             assert!(cause.contains(&format!("write `{other}`, or `{jq_reading}` for")), "{cause}");
-            for text_options in [other, jq_reading] {
-                assert_eq!(compile(text_options, &[]).err(), None);
+            for rewritten in [other, jq_reading] {
+                assert_eq!(compile(rewritten, &[]).err(), None);
             }
         }
     }

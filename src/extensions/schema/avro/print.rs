@@ -139,7 +139,7 @@ impl Printer {
 /// The shortest spelling of a type's name within `namespace`.
 fn relative(name: &str, namespace: &str) -> String {
     match split_name(name, namespace) {
-        (declared, short) if declared == namespace && !PRIMITIVES.contains(&short) => {
+        (own_namespace, short) if own_namespace == namespace && !PRIMITIVES.contains(&short) => {
             short.to_owned()
         }
         parts => full_name(parts),

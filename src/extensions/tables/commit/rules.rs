@@ -151,22 +151,11 @@ impl Position {
 #[derive(Debug)]
 pub(crate) enum Proposal {
     /// Takes the next epoch, unless another instance gets beyond the epoch `seen_epoch` first.
-    Claim {
-        owner: u64,
-        commit: i64,
-        seen_epoch: u64,
-    },
+    Claim { owner: u64, commit: i64, seen_epoch: u64 },
     /// Takes the next epoch, drops the offsets, and drops the sink's state unless `keeps_state`.
-    Forget {
-        owner: u64,
-        commit: i64,
-        keeps_state: bool,
-    },
+    Forget { owner: u64, commit: i64, keeps_state: bool },
     /// Moves the offsets within an epoch, provided that `from` is still the stored position.
-    Advance {
-        from: Position,
-        to: Position,
-    },
+    Advance { from: Position, to: Position },
 }
 
 /// What a writer does next.

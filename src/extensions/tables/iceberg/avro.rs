@@ -45,8 +45,8 @@ impl Datum {
     /// Removes a record's field.
     pub(super) fn take(&mut self, id: i32) -> Self {
         let Self::Record(fields) = self else { return Self::Null };
-        let candidate = fields.iter_mut().find(|(field, _)| *field == id);
-        candidate.map_or(Self::Null, |(_, value)| std::mem::replace(value, Self::Null))
+        let entry = fields.iter_mut().find(|(field, _)| *field == id);
+        entry.map_or(Self::Null, |(_, value)| std::mem::replace(value, Self::Null))
     }
 
     pub(super) fn set(&mut self, id: i32, value: Self) {
@@ -440,8 +440,8 @@ mod tests {
         for _ in 0..500 {
             let mut container = Container::new(SCHEMA, &[]);
             container.push(&corrupt(encoded.clone()));
-            let candidate = records(corrupt(container.finish().into()).into());
-            assert!(candidate.is_none_or(|all| all.len() == 1), "PURLIN_TEST_SEED={seed}");
+            let decoded = records(corrupt(container.finish().into()).into());
+            assert!(decoded.is_none_or(|all| all.len() == 1), "PURLIN_TEST_SEED={seed}");
         }
     }
 }

@@ -168,11 +168,11 @@ mod tests {
 
     #[test]
     fn an_author_is_stored_with_the_groups_of_a_token() {
-        let parse_plain = Session::new(Principal::user("a b"), [10, 0, 0, 1].into(), "".into());
-        let session = Session { groups: TokenGroups::new(["c d"], false), ..parse_plain.clone() };
+        let plain = Session::new(Principal::user("a b"), [10, 0, 0, 1].into(), "".into());
+        let session = Session { groups: TokenGroups::new(["c d"], false), ..plain.clone() };
         let author = Author(Some(session.clone()));
-        assert_eq!(Author::of(&parse_plain).encode(), "10.0.0.1 a b");
-        assert_eq!(Author::decode("10.0.0.1 a b"), Some(parse_plain));
+        assert_eq!(Author::of(&plain).encode(), "10.0.0.1 a b");
+        assert_eq!(Author::decode("10.0.0.1 a b"), Some(plain));
         assert_eq!(Author::decode(&author.encode()), Some(session));
         assert_eq!(Author::decode(""), None);
     }

@@ -313,7 +313,8 @@ impl GroupConsumer {
     /// first commits all processed offsets. Ends after [`limits::CLIENT_LEAVE_MS_MAX`] at the
     /// latest.
     ///
-    /// # Errors Those of [`Self::commit`]. A failure to notify the coordinator is not an error,
+    /// # Errors
+    /// Those of [`Self::commit`]. A failure to notify the coordinator is not an error,
     /// since the session will expire.
     pub async fn close(mut self) -> Result<(), Error> {
         let deadline = Instant::now() + Duration::from_millis(limits::CLIENT_LEAVE_MS_MAX);

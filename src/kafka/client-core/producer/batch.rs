@@ -149,7 +149,8 @@ impl Batch {
 
     /// Splits the batch into two halves, in which every record keeps its sequence number.
     ///
-    /// # Errors Returns the batch with the error to report if it has only one record.
+    /// # Errors
+    /// Returns the batch with the error to report if it has only one record.
     pub(super) fn split(mut self) -> Result<(Self, Self), Box<(Self, Error)>> {
         let bytes = self.pack();
         let records = BatchHeader::parse(&bytes).and_then(|header| {

@@ -76,16 +76,9 @@ pub(crate) struct Enlistment {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ShareCall {
     /// Applies operations to the share state in one partition of `__share_group_state`.
-    Apply {
-        shard: PartitionIndex,
-        operations: Vec<Operation>,
-        reply: Reply<Option<Outcomes>>,
-    },
+    Apply { shard: PartitionIndex, operations: Vec<Operation>, reply: Reply<Option<Outcomes>> },
     /// Lists the stored share-partitions whose topic partitions the node `leader` leads.
-    List {
-        leader: NodeId,
-        reply: Reply<Vec<ListedPartition>>,
-    },
+    List { leader: NodeId, reply: Reply<Vec<ListedPartition>> },
     /// Asks a leader for the log start and high watermark of its partitions.
     Bounds(Vec<PartitionId>, Reply<Vec<Option<Bounds>>>),
     /// Tells a group coordinator in which share-partitions the members do not keep up.

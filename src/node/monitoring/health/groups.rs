@@ -9,12 +9,8 @@ pub(super) fn findings(lags: &Lags) -> Vec<Finding> {
     let readings = lags.readings();
     let of_groups = |code, what, reason_of: fn(&GroupLag) -> Option<String>, advice| {
         let item = |reading: &GroupLag| {
-            let reason_of = reason_of(reading)?;
-            Some(format!(
-                "group {} on {} ({reason_of})",
-                reading.group.escape_debug(),
-                reading.topic
-            ))
+            let reason = reason_of(reading)?;
+            Some(format!("group {} on {} ({reason})", reading.group.escape_debug(), reading.topic))
         };
         listing(code, what, readings.iter().filter_map(item).collect(), advice)
     };

@@ -23,8 +23,8 @@ pub(super) fn findings(
     let of_queues = |code, what, reason_of: fn(&QueueFigures) -> Option<String>, advice| {
         let item = |queue: &QueueFigures| {
             let group = queue.group.escape_debug();
-            let reason_of = reason_of(queue)?;
-            Some(format!("group {group} on {}-{} ({reason_of})", queue.topic, queue.partition))
+            let reason = reason_of(queue)?;
+            Some(format!("group {group} on {}-{} ({reason})", queue.topic, queue.partition))
         };
         listing(code, what, queues.iter().filter_map(item).collect(), advice)
     };

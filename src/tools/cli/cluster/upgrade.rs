@@ -120,14 +120,14 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
             .await
             .map_err(|e| Failure::of_change(e, STATUS_COMMAND))?;
         if args.dry_run {
-            let settings_to_store = setting_lines("finalising would store", &status.kept);
+            let settings_text = setting_lines("finalising would store", &status.kept);
             format!(
-                "every node supports metadata version {target}; nothing was changed\n{settings_to_store}"
+                "every node supports metadata version {target}; nothing was changed\n{settings_text}"
             )
         } else {
             status.finalized = target;
-            let settings_to_store = setting_lines("stored", &status.kept);
-            format!("finalised metadata version {target} (was {current})\n{settings_to_store}")
+            let settings_text = setting_lines("stored", &status.kept);
+            format!("finalised metadata version {target} (was {current})\n{settings_text}")
         }
     };
     args.cluster.output.one(&status, |_| Ok(text))
@@ -142,7 +142,7 @@ fn setting_lines(verb: &str, settings_to_store: &[String]) -> String {
 
 fn as_text(status: &Status) -> Result<String, Failure> {
     let Status { finalized, latest, nodes, kept: settings_to_store } = status;
-    let settings_to_store = setting_lines("finalising will store", settings_to_store);
+    let settings_text = setting_lines("finalising will store", settings_to_store);
     let behind = nodes.iter().filter(|row| row.versions.max < Some(*latest));
     let behind: Vec<String> = behind.map(|row| format!("node {}", row.versions.node)).collect();
     let next = if finalized == latest {
@@ -153,7 +153,5 @@ fn as_text(status: &Status) -> Result<String, Failure> {
         format!("next: restart with the new binary: {}", join_first_names(&behind))
     };
     let nodes = table(&["node", "min", "max", "reachable"], nodes)?;
-    Ok(format!(
-        "metadata version {finalized}, latest {latest}\n\n{nodes}\n{settings_to_store}{next}\n"
-    ))
+    Ok(format!("metadata version {finalized}, latest {latest}\n\n{nodes}\n{settings_text}{next}\n"))
 }

@@ -227,7 +227,7 @@ mod tests {
             ("dev --topic ", None),
         ] {
             let found = partial(line);
-            assert_eq!(found.as_ref().map(|arg| (arg.kind, &*arg.start)), expected, "{line}");
+            assert_eq!(found.as_ref().map(|name| (name.kind, &*name.start)), expected, "{line}");
         }
     }
 

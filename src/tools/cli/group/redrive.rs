@@ -126,8 +126,8 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
 fn warn_of_skipped(group: &str, report: &Report, is_discarding: bool) {
     let warn_of = |count, reason: &str, advice: &str| match counted(count, "dead letter") {
         _ if count == 0 => {}
-        dead_letters if is_discarding => warn(&format!("skipped {dead_letters} {reason}")),
-        dead_letters => warn(&format!("skipped {dead_letters} {reason}; {advice}")),
+        count_text if is_discarding => warn(&format!("skipped {count_text} {reason}")),
+        count_text => warn(&format!("skipped {count_text} {reason}; {advice}")),
     };
     let missing_advice = format!(
         "--discard-skipped gives up such letters, and purlin group alter {group} -c \

@@ -121,18 +121,18 @@ mod tests {
     #[test]
     fn a_throttle_changes_only_the_entries_of_its_partitions() {
         let throttle = Throttle::new(50);
-        let own_entry = BTreeSet::from([0, 1]);
+        let partitions = BTreeSet::from([0, 1]);
         let subtract = |entries: &str| ConfigChange::Subtract(LIST.to_string(), entries.to_owned());
         let append = ConfigChange::Append(LIST.to_string(), "0:50,1:50".to_owned());
-        assert_eq!(throttle.append_change(&own_entry), append);
-        assert_eq!(throttle.remove_old_rates_change("", &own_entry), None);
+        assert_eq!(throttle.append_change(&partitions), append);
+        assert_eq!(throttle.remove_old_rates_change("", &partitions), None);
         assert_eq!(
-            throttle.remove_old_rates_change("0:50,1:9,7:9", &own_entry),
+            throttle.remove_old_rates_change("0:50,1:9,7:9", &partitions),
             Some(subtract("1:9"))
         );
-        assert_eq!(throttle.remove_change("7:9,0:50,1:50", &own_entry), subtract("0:50,1:50"));
+        assert_eq!(throttle.remove_change("7:9,0:50,1:50", &partitions), subtract("0:50,1:50"));
         assert_eq!(
-            throttle.remove_change("0:50,1:50", &own_entry),
+            throttle.remove_change("0:50,1:50", &partitions),
             ConfigChange::Delete(LIST.to_string())
         );
     }

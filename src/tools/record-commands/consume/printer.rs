@@ -10,12 +10,17 @@ use std::io::{self, Write};
 #[derive(Debug)]
 pub(super) enum Printer {
     /// One JSON list of all records. `has_records` is whether the first one has been written.
-    Json { has_records: bool },
+    Json {
+        has_records: bool,
+    },
     Jsonl,
     Template(Template),
     /// The raw bytes of each value, delimited or length-prefixed as `framing` says. With a
     /// `key_delimiter`, the key and that delimiter come before the value.
-    Framed { framing: Framing, key_delimiter: Option<Vec<u8>> },
+    Framed {
+        framing: Framing,
+        key_delimiter: Option<Vec<u8>>,
+    },
 }
 
 impl Printer {

@@ -35,10 +35,10 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
         match (&op.action, op.kind) {
             (Action::Ownership(ownership), _) => {
                 for key in ownership.from.keys() {
-                    let latest_known = (ownership.epoch, op.process, op.index);
-                    let last = latest.entry((&ownership.group, *key)).or_insert(latest_known);
+                    let reported = (ownership.epoch, op.process, op.index);
+                    let last = latest.entry((&ownership.group, *key)).or_insert(reported);
                     if last.0 <= ownership.epoch {
-                        *last = latest_known;
+                        *last = reported;
                     }
                     let ownership_key = (ownership.group.as_str(), ownership.epoch, *key);
                     let (owner, evidence_entry) =

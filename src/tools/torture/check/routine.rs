@@ -373,21 +373,21 @@ mod tests {
 
     #[test]
     fn a_key_stalls_only_while_it_is_owed() {
-        let required_writes =
+        let require_keys =
             |keys: &[u32]| mark(&Event::Owed { keys: keys.to_vec(), stall_ms_max: 10_000 });
         let stalls = |mut entries: Vec<(u64, Action)>| {
             entries.extend([
-                (0, required_writes(&[8])),
+                (0, require_keys(&[8])),
                 (20, action(Flow::Writes(Key(8)))),
-                (21, required_writes(&[])),
+                (21, require_keys(&[])),
             ]);
             !findings(entries).is_empty()
         };
         assert!(stalls(Vec::new()));
-        assert!(stalls(vec![(10, required_writes(&[8]))]), "naming it again gives no more time");
-        assert!(stalls(vec![(11, required_writes(&[]))]));
+        assert!(stalls(vec![(10, require_keys(&[8]))]), "naming it again gives no more time");
+        assert!(stalls(vec![(11, require_keys(&[]))]));
         assert!(!stalls(vec![(10, action(Flow::Writes(Key(8))))]));
-        assert!(!stalls(vec![(10, required_writes(&[])), (12, required_writes(&[8]))]));
+        assert!(!stalls(vec![(10, require_keys(&[])), (12, require_keys(&[8]))]));
     }
 
     #[test]

@@ -61,8 +61,8 @@ impl Model {
             }
             let Some(Entry { write, outcome, offset }) = partition_facts.writes.get(&seen.id)
             else {
-                let facts_of_write = self.write_partitions.get(&seen.id);
-                return Some((Kind::Phantom, format!("was written to {facts_of_write:?}")));
+                let written_to = self.write_partitions.get(&seen.id);
+                return Some((Kind::Phantom, format!("was written to {written_to:?}")));
             };
             let repeated = !shown.insert(seen.id);
             let holder = partition_facts.offsets.get(&seen.offset).filter(|id| **id != seen.id);

@@ -162,11 +162,10 @@ mod tests {
         assert!(!is_refused(&mut script, topic("t"), "retention.ms=-1"));
         assert!(!is_refused(&mut script, cluster(), "log.retention.ms=5"));
 
-        let topic_configs =
-            StaticConfigs([("log.retention.bytes".to_owned(), "5".to_owned())].into());
-        script.apply(defaults::publication(&script.state, NodeId(1), &topic_configs).expect("new"));
+        let statics = StaticConfigs([("log.retention.bytes".to_owned(), "5".to_owned())].into());
+        script.apply(defaults::publication(&script.state, NodeId(1), &statics).expect("new"));
         assert_eq!(
-            defaults::publication(&script.state, NodeId(1), &topic_configs),
+            defaults::publication(&script.state, NodeId(1), &statics),
             None,
             "it was stored"
         );

@@ -341,13 +341,12 @@ impl Instance {
             // Positions that have no offset yet are looked up here and stored at once. The reader
             // must not do that, because a failed or abandoned poll discards its positions, and a
             // second lookup of the latest offset would skip the records in between.
-            let resolved_positions =
-                self.positions.pending().resolve_any_pending(caller, reset).boxed();
+            let resolution = self.positions.pending().resolve_any_pending(caller, reset).boxed();
             let first = tokio::select! {
                 biased;
                 error = caller.ended(&rights) => return Err(error),
                 () = self.rebalanced() => continue,
-                resolved = resolved_positions => {
+                resolved = resolution => {
                     resolved?.read_positions().for_each(|read_position| self.positions.set(read_position.clone()));
                     continue;
                 }

@@ -468,10 +468,11 @@ async fn look_back(
     let Some(since_ms) = key_scan.since_ms else { return Ok(starts) };
     let query = OffsetQuery::At(TimestampMs(since_ms));
     let isolation = Isolation::ReadCommitted;
-    let compared =
+    let offsets_at_time =
         list_offsets(scanner.attempt.cluster, scanner.topic, &open, query, isolation).await?;
     for index in open {
-        if let Some(offset) = compared.get(&index).filter(|offset| **offset >= Offset::ZERO) {
+        if let Some(offset) = offsets_at_time.get(&index).filter(|offset| **offset >= Offset::ZERO)
+        {
             let index = index as usize;
             starts[index] = (*offset).clamp(ordered_below[index], from[index]);
         }

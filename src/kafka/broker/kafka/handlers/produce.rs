@@ -68,7 +68,10 @@ enum Row {
     Done(Appended),
     /// The batch is appended, and waits for its commit. `sent` identifies it if its producer is
     /// idempotent.
-    Waiting { appended: Appended, sent: Option<ProducerBatch> },
+    Waiting {
+        appended: Appended,
+        sent: Option<ProducerBatch>,
+    },
     Failed(ProduceFailure),
 }
 

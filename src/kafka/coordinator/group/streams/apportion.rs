@@ -51,8 +51,8 @@ pub(super) fn divide(
             }
         }
     }
-    for (stage, remainders) in remainders.into_iter().enumerate() {
-        (0..remainders).for_each(|_| matching.augment(stage));
+    for (stage, remainder) in remainders.into_iter().enumerate() {
+        (0..remainder).for_each(|_| matching.augment(stage));
     }
     let cells =
         (0..sizes.len()).flat_map(|stage| (0..holders.len()).map(move |holder| (stage, holder)));

@@ -46,9 +46,15 @@ use purlin_base::protocol::{DecodeError, ErrorCode, Str};
 pub enum StreamsRequest {
     Heartbeat(Box<Heartbeat>),
     /// Describes the group. `with_graph` also asks for the description that `SetGraph` stored.
-    Describe { with_graph: bool },
+    Describe {
+        with_graph: bool,
+    },
     /// Stores a member's encoded description of the application's processors (the graph).
-    SetGraph { member: Str, topology_epoch: i32, graph: Bytes },
+    SetGraph {
+        member: Str,
+        topology_epoch: i32,
+        graph: Bytes,
+    },
 }
 
 #[derive(Debug)]

@@ -41,12 +41,13 @@ fn summarize_names(names: impl IntoIterator<Item = impl ToString>) -> String {
 /// Rejects a topology that is invalid or too large, whichever topics exist.
 pub(super) fn check(topology: &Topology) -> Result<(), String> {
     let parts = &topology.subtopologies;
-    let copartitioned: usize = parts
+    let copartitioned_count: usize = parts
         .iter()
         .flat_map(|subtopology| &subtopology.copartition_groups)
         .map(|group| 1 + group.source_topics.len() + group.repartition_source_topics.len())
         .sum();
-    if parts.len() > SUBTOPOLOGIES_MAX || topology.topics().count().max(copartitioned) > TOPICS_MAX
+    if parts.len() > SUBTOPOLOGIES_MAX
+        || topology.topics().count().max(copartitioned_count) > TOPICS_MAX
     {
         return Err(format!(
             "a topology has at most {SUBTOPOLOGIES_MAX} subtopologies and {TOPICS_MAX} topics"

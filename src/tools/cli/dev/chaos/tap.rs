@@ -142,11 +142,11 @@ impl TappedConnection for ClientConnection {
         let version = header.api_version;
         let inspect = move |response| {
             let mut exchange = Exchange { version, body, response, errors: Vec::new() };
-            let classify = exchange.classify(api);
-            let is_lost = matches!(classify, Some(ResponseKind::Progress))
+            let response_kind = exchange.classify(api);
+            let is_lost = matches!(response_kind, Some(ResponseKind::Progress))
                 && exchange.errors.is_empty()
                 && slot.is_some_and(|slot| tap.claim_drop(slot));
-            let event = match classify {
+            let event = match response_kind {
                 _ if is_lost => Event::Lost { api: api.name().to_owned(), client },
                 Some(ResponseKind::Membership(event)) => event,
                 _ if exchange.has_any_error(&REDIRECT_ERRORS) => Event::Redirected,

@@ -149,16 +149,16 @@ impl History {
             Event::Acquired { session, node, requested, received, jobs } => {
                 self.record_session_alive(session, requested);
                 for (job, count) in jobs {
-                    let current =
+                    let delivery =
                         Delivery { entry, job, count, session, node, requested, received };
-                    self.deliveries.entry(job.0).or_default().push(current);
+                    self.deliveries.entry(job.0).or_default().push(delivery);
                 }
             }
             Event::Acknowledging { session, sent, acks } => {
                 for (at, ack) in acks {
                     let confirmed = None;
                     let is_refused = false;
-                    let current = Acknowledgement {
+                    let acknowledgement = Acknowledgement {
                         entry,
                         ack,
                         session,
@@ -167,7 +167,7 @@ impl History {
                         is_refused,
                         lost: None,
                     };
-                    self.acks.entry(at).or_default().push(current);
+                    self.acks.entry(at).or_default().push(acknowledgement);
                 }
             }
             Event::Acknowledged { session, received, confirmed, refused } => {

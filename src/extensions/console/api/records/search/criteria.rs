@@ -52,8 +52,8 @@ impl Criteria {
     /// Whether the record satisfies all conditions. `has_json_key` says that its key was decoded to
     /// JSON. Such a key, if it is a JSON string, also matches without its quotes.
     pub(super) fn matches(&self, record: &ConsumerRecord, has_json_key: bool) -> bool {
-        let equals = |preempted: &Option<String>, field: Option<&[u8]>| {
-            preempted.as_ref().is_none_or(|preempted| field == Some(preempted.as_bytes()))
+        let equals = |wanted: &Option<String>, field: Option<&[u8]>| {
+            wanted.as_ref().is_none_or(|wanted| field == Some(wanted.as_bytes()))
         };
         let has_header = |(name, value): &(String, Option<String>)| {
             let mut headers = record.headers.iter();
@@ -73,8 +73,8 @@ impl Criteria {
                 || record.headers.iter().any(|header| has(header.value.as_deref()))
         };
         let has_key = |json: &[u8]| match &self.key_object {
-            Some(preempted) if json.starts_with(b"{") => {
-                serde_json::from_slice(json).is_ok_and(|key| is_same(&key, preempted))
+            Some(wanted) if json.starts_with(b"{") => {
+                serde_json::from_slice(json).is_ok_and(|key| is_same(&key, wanted))
             }
             _ => json.starts_with(b"\"") && serde_json::from_slice(json).ok() == self.key,
         };
@@ -87,8 +87,8 @@ impl Criteria {
 
 /// Compares two JSON values. A 64-bit Protobuf integer is decoded as a string, and may be asked for
 /// as a number.
-fn is_same(decoded: &Value, preempted: &Value) -> bool {
-    match (decoded, preempted) {
+fn is_same(decoded: &Value, wanted: &Value) -> bool {
+    match (decoded, wanted) {
         (Value::String(digits), Value::Number(number)) => {
             digits.parse::<serde_json::Number>().is_ok_and(|parsed| parsed == *number)
         }
@@ -98,7 +98,7 @@ fn is_same(decoded: &Value, preempted: &Value) -> bool {
                     .iter()
                     .all(|(name, value)| other.get(name).is_some_and(|other| is_same(value, other)))
         }
-        _ => decoded == preempted,
+        _ => decoded == wanted,
     }
 }
 
