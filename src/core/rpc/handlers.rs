@@ -130,8 +130,8 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node has no mirrors".to_owned())))
     }
 
-    /// A call that probes the object storage bucket, or takes a step in creating a restore point (a
-    /// backup in that bucket). Declined by default.
+    /// A call that probes the object storage bucket, or takes a step in creating a restore point,
+    /// the moment to which a restore returns. Declined by default.
     fn bucket(
         &self,
         _caller: Caller,

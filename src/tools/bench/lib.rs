@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! - A latency begins when the record was due to be sent, not when it was: a broker's stall counts
-//! in the latency of every record that it delays.
+//!   in the latency of every record that it delays.
 //! - A run that says more about the client or the machine than about the brokers says so.
 //!
 //! This crate knows nothing of how a broker works inside.
