@@ -132,7 +132,7 @@ impl fmt::Display for TopicPartition {
 /// A partition by the id of its topic, which tells a recreated topic from its predecessor.
 ///
 /// Stored files and calls between nodes hold it as a pair, in JSON too.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "(TopicId, PartitionIndex)", into = "(TopicId, PartitionIndex)")]
 pub struct PartitionId {
     /// The topic.
@@ -146,6 +146,13 @@ impl PartitionId {
     #[must_use]
     pub const fn new(topic_id: TopicId, partition: PartitionIndex) -> Self {
         Self { topic_id, partition }
+    }
+}
+
+/// Prints the pair, because the metadata dump shows this output.
+impl fmt::Debug for PartitionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&(self.topic_id, self.partition), f)
     }
 }
 
