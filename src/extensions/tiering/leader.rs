@@ -199,7 +199,7 @@ impl LeaderTask {
             // 1 ms. That leaves all deletions to the sweeps, which can put them off.
             let grace_ms_min = u64::from(tiering.competitors.blocks_deletions());
             self.task_settings.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
-            let is_mirrored = image.state().mirrors().is_mirrored(topic.id);
+            let is_mirrored = image.state().has_upstream(topic.id);
             (topic.bounds(index), image.retention_pauses(topic, index), is_mirrored)
         };
         let Some(config) = self.task_settings.config else {

@@ -396,19 +396,19 @@ fn report(options: &Options, meter: &Meter, measured: &FinalMeasurements) -> Rep
         broker_cpu_seconds_per_gb_written: per_gb(written * value_bytes),
         broker_cpu_seconds_per_gb_read: per_gb(bytes_read),
         brokers,
-        doubts: doubts(options, measured, seconds),
+        doubts: caveats(options, measured, seconds),
     };
     let charts = charts(&per_second_stats, warm_up, value_bytes);
     Report { page: page(&outcome, &charts), sheet: plot::sheet(&charts), outcome }
 }
 
 /// Why the numbers may say little about the brokers.
-fn doubts(options: &Options, measured: &FinalMeasurements, seconds: f64) -> Vec<String> {
+fn caveats(options: &Options, measured: &FinalMeasurements, seconds: f64) -> Vec<String> {
     let FinalMeasurements { first, last, .. } = measured;
     if seconds < RELIABLE_RUN_S_MIN {
         return vec![format!("too short to be reliable: it ended after {seconds:.2} s")];
     }
-    let mut doubts = Vec::new();
+    let mut caveats = Vec::new();
     let share =
         |ns: u64, clients: f64| ns as f64 / 1e9 / (seconds * clients).max(f64::MIN_POSITIVE);
     let written = last.written_since(first) as f64;
@@ -419,7 +419,7 @@ fn doubts(options: &Options, measured: &FinalMeasurements, seconds: f64) -> Vec<
         let waited = share(waited_ns, measured.members as f64);
         if waited < WAIT_SHARE_MIN {
             let text = "this client was the limit: it waited for records only";
-            doubts.push(format!("{text} {:.0} % of the time", waited * 100.0));
+            caveats.push(format!("{text} {:.0} % of the time", waited * 100.0));
         }
     }
     if options.backlog_bytes == 0 || options.rate.is_some() {
@@ -431,23 +431,23 @@ fn doubts(options: &Options, measured: &FinalMeasurements, seconds: f64) -> Vec<
         let behind = options.rate.filter(|rate| reached < RATE_SHARE_MIN * *rate as f64);
         if waited < WAIT_SHARE_MIN && (options.rate.is_none() || behind.is_some()) {
             let text = "this client was the limit: its writers had to wait only";
-            doubts.push(format!("{text} {:.0} % of the time", waited * 100.0));
+            caveats.push(format!("{text} {:.0} % of the time", waited * 100.0));
         }
         if let Some(rate) = behind {
-            doubts.push(format!("of {rate} records a second only {reached:.0} were acknowledged"));
+            caveats.push(format!("of {rate} records a second only {reached:.0} were acknowledged"));
         }
     }
     let busy = last.machine.busy_ticks.saturating_sub(first.machine.busy_ticks) as f64;
     let busy = busy / last.machine.all_ticks.saturating_sub(first.machine.all_ticks).max(1) as f64;
     if busy > BUSY_SHARE_MAX {
         let client_cpu_s = (last.client.cpu_ms - first.client.cpu_ms) as f64 / 1e3;
-        doubts.push(format!(
+        caveats.push(format!(
             "the machine was the limit: its CPUs were {:.0} % busy; this client took {:.1} of them",
             busy * 100.0,
             client_cpu_s / seconds.max(f64::MIN_POSITIVE)
         ));
     }
-    doubts
+    caveats
 }
 
 /// Curves over the seconds of the run, each with its heading.

@@ -476,7 +476,8 @@ pub(super) mod tests {
     #[test]
     fn any_layout_is_read_but_only_valid_json() {
         let known = history(r#""é\"":"]}""#);
-        let (text, read) = (known.to_text(), |text: &str| Metadata::parse(text, Some(&known)));
+        let text = known.to_text();
+        let read = |text: &str| Metadata::parse(text, Some(&known));
         let mut json = parsed(&text);
         json["snapshots"].as_array_mut().expect("a list").reverse();
         for layout in [json.to_string(), format!(" {json:#}\n")] {

@@ -63,7 +63,7 @@ struct Writer {
     committed: u64,
     transactions: usize,
     /// Whether a commit was requested and has no known outcome.
-    is_in_doubt: bool,
+    has_unknown_outcome: bool,
 }
 
 pub(super) async fn produce(
@@ -79,7 +79,7 @@ pub(super) async fn produce(
         pending: 0,
         committed: 0,
         transactions: 0,
-        is_in_doubt: false,
+        has_unknown_outcome: false,
     };
     let written = tokio::select! {
         // The interrupt is checked first. Ctrl-C also ends the program that feeds stdin, and the
@@ -103,11 +103,11 @@ pub(super) async fn produce(
         () = interrupts.wait(2) => false,
     };
     let Failure::Failed { cause, next } = failure else { return Err(failure) };
-    let outcome = if writer.is_in_doubt && !aborted { "in doubt" } else { "aborted" };
+    let outcome = if writer.has_unknown_outcome && !aborted { "in doubt" } else { "aborted" };
     let committed = writer.committed;
     let pending = writer.pending;
     let cause = format!("{cause} ({committed} records committed, {pending} {outcome})");
-    let is_certain = aborted || !writer.is_in_doubt;
+    let is_certain = aborted || !writer.has_unknown_outcome;
     let next = if is_certain {
         super::plain::with_resume_advice(next, committed, args.skip)
     } else {
@@ -143,9 +143,9 @@ impl Writer {
     }
 
     async fn commit(&mut self) -> Result<(), Failure> {
-        self.is_in_doubt = true;
+        self.has_unknown_outcome = true;
         let result = self.producer.commit().await;
-        self.is_in_doubt = matches!(
+        self.has_unknown_outcome = matches!(
             result,
             Err(TransactionError::Retriable(_) | TransactionError::Indeterminate(_))
         );

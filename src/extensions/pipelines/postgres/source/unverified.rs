@@ -320,24 +320,24 @@ mod tests {
         for (xid, is_stream_first) in [(19, false), (19, true), (21, false), (21, true)] {
             let old = tree(&[]);
             let now = tree(&[(1, 11, 20), (2, 13, xid)]);
-            let mut doubts = UnverifiedPartitions::default();
+            let mut unverified = UnverifiedPartitions::default();
             if is_stream_first {
-                doubts.truncate(20);
+                unverified.truncate(20);
             }
-            doubts.note(&old, &now, Some(9));
+            unverified.note(&old, &now, Some(9));
             if !is_stream_first {
-                doubts.truncate(20);
+                unverified.truncate(20);
             }
             let single =
                 Rewrite { oid: 2, xid, horizon: Some(9), is_published: false, is_plain: false };
             let whole = Rewrite { oid: 1, xid: 20, is_published: true, ..single };
-            assert_eq!(doubts.open.rewritten, [whole, single]);
+            assert_eq!(unverified.open.rewritten, [whole, single]);
 
             // A later change is examined anew.
-            let examined = doubts.open.clone();
-            doubts.note(&now, &tree(&[(1, 11, 20), (2, 14, 30)]), Some(22));
-            doubts.mark_verified(&examined, &now);
-            assert_eq!(doubts.open.rewritten, [Rewrite { xid: 30, ..single }]);
+            let examined = unverified.open.clone();
+            unverified.note(&now, &tree(&[(1, 11, 20), (2, 14, 30)]), Some(22));
+            unverified.mark_verified(&examined, &now);
+            assert_eq!(unverified.open.rewritten, [Rewrite { xid: 30, ..single }]);
         }
     }
 }
