@@ -74,8 +74,7 @@ pub(super) async fn configs(
     topic: &str,
     keys: &[&'static str],
 ) -> Result<Option<BTreeMap<String, String>>, Error> {
-    let response =
-        cluster.call_any(&describe_configs(TOPIC_RESOURCE, &[topic], Some(keys))).await?;
+    let response = cluster.ask_any(&describe_configs(TOPIC_RESOURCE, &[topic], Some(keys))).await?;
     let what = format!("the settings of topic {topic}");
     let result = response.results.first();
     let result = result.ok_or_else(|| Error::Outage(format!("the broker left out {what}")))?;

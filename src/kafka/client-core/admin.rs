@@ -22,10 +22,11 @@ pub mod streams;
 mod transactions;
 mod verify;
 
+pub use crate::partition::TopicPartition;
 pub use access::{Acls, QuotaChange, Quotas, Users};
 pub use deletions::Deletions;
 pub use features::Features;
-pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
+pub use groups::{GroupInfo, GroupListing, GroupMember};
 pub use health::HealthCheck;
 pub use nodes::Nodes;
 pub use operations::Operations;
@@ -262,7 +263,7 @@ impl Admin {
         let response = match broker {
             // A broker describes only its own configs, so the request must go to that broker.
             Some(node) => self.cluster.broker(node).await?.call(&request).await?,
-            _ => self.cluster.call_any(&request).await?,
+            _ => self.cluster.ask_any(&request).await?,
         };
         let what = format!("the settings of {label}");
         let Some(result) = response.results.first() else { return Err(omitted_error(what)) };
@@ -330,7 +331,7 @@ impl Admin {
             // down.
             Some(node) => match self.cluster.broker(node).await {
                 Ok(connection) => connection.call(&request).await?,
-                Err(_) => self.cluster.call_any(&request).await?,
+                Err(_) => self.cluster.ask_any(&request).await?,
             },
             _ => {
                 let should_retry = |response: &IncrementalAlterConfigsResponse| {
@@ -350,7 +351,7 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
     pub async fn describe_cluster(&self) -> Result<ClusterInfo, Error> {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let response = self.cluster.call_any(&request).await?;
+        let response = self.cluster.ask_any(&request).await?;
         let message = response.error_message.as_deref();
         check("the cluster".to_owned(), response.error_code, message)?;
         let mut brokers: Vec<ClusterBroker> = response

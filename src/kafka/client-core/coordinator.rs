@@ -71,7 +71,7 @@ impl Coordinator {
     }
 
     async fn find(&self) -> Result<NodeId, Error> {
-        let response = self.cluster.call_any(&find_coordinator(&self.group, self.key_type)).await?;
+        let response = self.cluster.ask_any(&find_coordinator(&self.group, self.key_type)).await?;
         // The response has one coordinator up to version 3, and a list from version 4.
         let (code, message, node) = match response.coordinators.first() {
             Some(coordinator) => {

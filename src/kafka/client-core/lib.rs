@@ -25,6 +25,7 @@ pub mod coordinator;
 pub mod error;
 pub mod group;
 pub mod limits;
+mod partition;
 pub mod partitioner;
 pub mod producer;
 pub mod reader;

@@ -2,7 +2,7 @@
 //! broker and retries.
 
 use super::Error;
-use crate::admin::TopicPartition;
+use crate::partition::TopicPartition;
 use bytes::Bytes;
 use purlin_admin_api::lag::Detail;
 use purlin_admin_api::tags::POSITION_TAG;

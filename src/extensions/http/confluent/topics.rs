@@ -36,7 +36,7 @@ pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     _ = timeout(CATCH_UP_TIMEOUT, call.host().catch_up()).await;
     let session = call.session().await?;
     // This bypasses the session's cache, which would keep all topics for each caller.
-    let response = session.cluster.call_any(&requests::metadata(None, false)).boxed().await?;
+    let response = session.cluster.ask_any(&requests::metadata(None, false)).boxed().await?;
     listing(move || {
         let topics = response.topics.iter().filter(|topic| !topic.is_internal);
         let mut names: Vec<&str> = topics.filter_map(|topic| topic.name.as_deref()).collect();

@@ -93,7 +93,7 @@ async fn allocate(
     let request = writer::producer_id_request();
     let refusal = |code| client.refusal(partition, code, Some("the cluster gave no producer id"));
     let attempt = || async {
-        let response = client.session.cluster.call_any(&request).await?;
+        let response = client.session.cluster.ask_any(&request).await?;
         match response.error_code {
             ErrorCode::None => Ok(ProducerStamp {
                 id: response.producer_id,

@@ -85,7 +85,7 @@ fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
 pub(crate) async fn topics(source: &Source) -> Result<Vec<Item>> {
     let probes = probes(&source.settings, &denials(source).await?.unwrap_or_default());
     let names = Vec::from_iter(probes.keys().map(String::as_str));
-    let response = source.cluster.call_any(&requests::metadata(Some(&names), false)).await?;
+    let response = source.cluster.ask_any(&requests::metadata(Some(&names), false)).await?;
     let denied = response
         .topics
         .iter()

@@ -65,7 +65,7 @@ async fn describe(
     names: &[&str],
     keys: Option<&[&'static str]>,
 ) -> Result<BTreeMap<String, Described>> {
-    let mut response = source.cluster.call_any(&Resource::Topic.request(names, keys)).await?;
+    let mut response = source.cluster.ask_any(&Resource::Topic.request(names, keys)).await?;
     response.results.retain(|result| result.error_code != ErrorCode::TopicAuthorizationFailed);
     Ok(described(Resource::Topic, response)?)
 }

@@ -57,7 +57,7 @@ pub(crate) async fn copy(
     let mut problems = Vec::new();
     let mut items = Vec::new();
     for names in Vec::from_iter(names.iter().map(String::as_str)).chunks(ROWS_MAX) {
-        let mut response = source.cluster.call_any(&Resource::Group.request(names, None)).await?;
+        let mut response = source.cluster.ask_any(&Resource::Group.request(names, None)).await?;
         source.confirm().await?;
         let denied = response
             .results

@@ -22,14 +22,14 @@ impl<'a> Features<'a> {
     /// Whether the cluster is Purlin, judged by its support for Purlin's metadata version feature.
     /// The first release lacks that feature, and so counts as Kafka.
     pub async fn is_purlin(self) -> Result<bool, Error> {
-        let response = self.cluster.call_any(&requests::api_versions()).await?;
+        let response = self.cluster.ask_any(&requests::api_versions()).await?;
         check("the cluster's features".to_owned(), response.error_code, None)?;
         Ok(response.supported_features.iter().any(|feature| feature.name.as_str() == FEATURE_NAME))
     }
 
     /// The finalised metadata version, as one broker knows it.
     pub async fn metadata_version(self) -> Result<MetadataVersion, Error> {
-        let response = self.cluster.call_any(&requests::api_versions()).await?;
+        let response = self.cluster.ask_any(&requests::api_versions()).await?;
         check("the cluster's features".to_owned(), response.error_code, None)?;
         let finalized = response
             .finalized_features

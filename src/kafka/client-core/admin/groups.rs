@@ -6,6 +6,7 @@ use crate::Error;
 use crate::cluster::Purpose;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, Committed, TopicIdPartition};
+use crate::partition::TopicPartition;
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::consumer_group_describe::{
@@ -22,9 +23,6 @@ use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// A partition by topic name and number.
-pub type TopicPartition = (String, i32);
 
 /// A group in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -237,7 +237,7 @@ impl<'a> HealthCheck<'a> {
         let mut minimums = BTreeMap::new();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let request = describe_configs(TOPIC_RESOURCE, names, Some(&["min.insync.replicas"]));
-            let Ok(response) = self.admin.cluster.call_any(&request).await else { break };
+            let Ok(response) = self.admin.cluster.ask_any(&request).await else { break };
             minimums.extend(response.results.iter().filter_map(|result| {
                 let minimum: usize = result.configs.first()?.value.as_ref()?.parse().ok()?;
                 Some((result.resource_name.to_string(), minimum))

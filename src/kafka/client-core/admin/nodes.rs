@@ -73,7 +73,7 @@ impl<'a> Nodes<'a> {
         // one.
         self.cluster.refresh(Some(&[])).await?;
         let request = command(STOP_TAG, query);
-        let response = self.cluster.call_any(&request).await?;
+        let response = self.cluster.ask_any(&request).await?;
         let message = response.error_message.as_deref();
         check("the stop check".to_owned(), response.error_code, message)?;
         Ok(response.unknown_tagged_fields.get(STOP_TAG).map(|json| json.to_vec()))
@@ -84,7 +84,7 @@ impl<'a> Nodes<'a> {
         let mut minimums = BTreeMap::new();
         for names in topics.chunks(TOPICS_PER_REQUEST) {
             let request = describe_configs(TOPIC_RESOURCE, names, Some(&["min.insync.replicas"]));
-            let response = self.cluster.call_any(&request).await?;
+            let response = self.cluster.ask_any(&request).await?;
             for result in &response.results {
                 if result.error_code == ErrorCode::UnknownTopicOrPartition {
                     continue;

@@ -138,7 +138,7 @@ impl Admin {
             }],
             ..DescribeQuorumRequest::default()
         };
-        let response = self.cluster.call_any(&request).await?;
+        let response = self.cluster.ask_any(&request).await?;
         let what = || "the metadata quorum".to_owned();
         check(what(), response.error_code, response.error_message.as_deref())?;
         let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
@@ -194,7 +194,7 @@ impl Admin {
                 cursor,
                 ..DescribeTopicPartitionsRequest::default()
             };
-            let response = self.cluster.call_any(&request).await?;
+            let response = self.cluster.ask_any(&request).await?;
             for row in &response.topics {
                 check(format!("topic '{topic}'"), row.error_code, None)?;
                 states.extend(row.partitions.iter().map(partition_state));
@@ -273,7 +273,7 @@ impl Admin {
             topics: None,
             ..ListPartitionReassignmentsRequest::default()
         };
-        let response = self.cluster.call_any(&request).await?;
+        let response = self.cluster.ask_any(&request).await?;
         let what = "the reassignments in progress".to_owned();
         check(what, response.error_code, response.error_message.as_deref())?;
         let mut moves = BTreeMap::new();

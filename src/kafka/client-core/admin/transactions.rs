@@ -3,9 +3,9 @@
 use super::Admin;
 use super::errors::{check, omitted_error};
 use crate::Error;
-use crate::admin::TopicPartition;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, TopicIdPartition};
+use crate::partition::TopicPartition;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use purlin_base::protocol::messages::describe_transactions::{

@@ -2,7 +2,7 @@
 //! requests are Purlin's own, and travel in a tagged field of DescribeCluster.
 
 use super::errors::check;
-use crate::admin::TopicPartition;
+use crate::partition::TopicPartition;
 use crate::{Cluster, Error, requests};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
 use purlin_admin_api::tags::VERIFY_TAG;
@@ -37,7 +37,7 @@ impl<'a> Audits<'a> {
     /// The partitions of one topic, or of all. Empty for an unknown topic.
     pub async fn targets(self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
         let request = request_for(&Request::List { topic: topic.map(str::to_owned) });
-        match reply_of(SUBJECT, &self.cluster.call_any(&request).await?)? {
+        match reply_of(SUBJECT, &self.cluster.ask_any(&request).await?)? {
             Reply::Partitions(targets) => Ok(targets),
             _ => Err(unexpected(SUBJECT)),
         }

@@ -128,7 +128,7 @@ impl Bulk {
         let mut all = BTreeMap::new();
         for names in names.chunks(RESOURCES_PER_REQUEST) {
             let request = resource.request(names, keys);
-            let query = async || described(resource, self.cluster.call_any(&request).await?);
+            let query = async || described(resource, self.cluster.ask_any(&request).await?);
             let by_name = self.retrying(Some(&[]), query).await?;
             all.extend(by_name.into_iter().map(|(name, configs)| (name, reduce(configs))));
         }
@@ -160,7 +160,7 @@ impl Bulk {
         if connection.version_of::<ListConfigResourcesRequest>(i16::MAX) < Some(1) {
             return Ok(Vec::new());
         }
-        let response = self.cluster.call_any(&request).await?;
+        let response = self.cluster.ask_any(&request).await?;
         check(response.error_code, None, || "listing config resources".to_owned())?;
         Ok(response.config_resources.iter().map(|row| row.resource_name.to_string()).collect())
     }
@@ -172,7 +172,7 @@ impl Bulk {
             let request =
                 IncrementalAlterConfigsRequest { resources, validate_only, ..Default::default() };
             let query = async || {
-                let responses = self.cluster.call_any(&request).await?.responses;
+                let responses = self.cluster.ask_any(&request).await?.responses;
                 if responses.len() != changes.len() {
                     return Err(omitted("setting configs".to_owned()));
                 }

@@ -14,7 +14,7 @@ pub use shares::{ShareGroup, SharePartition, is_share_group};
 use super::cluster::{Purpose, Retry, Snapshot};
 use super::requests::{self, PartitionWithEpoch};
 use super::{Admin, Cluster, Error, admin};
-use crate::admin::TopicPartition;
+use crate::partition::TopicPartition;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_admin_api::tags::HORIZON_TAG;
 use purlin_base::env::rng;
@@ -132,7 +132,7 @@ impl Bulk {
         let transactional_ids = vec![name.as_str().into()];
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
         let states =
-            self.cluster.call_any(&request).await.map(|response| response.transaction_states);
+            self.cluster.ask_any(&request).await.map(|response| response.transaction_states);
         let topic = self.admin.describe_configs(&admin::Resource::Topic(name), false).await;
         let mut codes = states.iter().flatten().map(|state| state.error_code);
         codes.any(|code| code == ErrorCode::TransactionalIdAuthorizationFailed)

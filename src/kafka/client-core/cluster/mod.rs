@@ -124,6 +124,17 @@ impl Cluster {
         Self::connect_with_boxed(options, security).await
     }
 
+    /// Returns a cluster that knows no broker, for tests that send nothing.
+    #[cfg(test)]
+    pub(crate) fn unconnected() -> Arc<Self> {
+        Arc::new_cyclic(|weak_self| Self {
+            options: ClusterOptions::default(),
+            security: Security::default(),
+            state: Mutex::default(),
+            weak_self: weak_self.clone(),
+        })
+    }
+
     /// Returns another `Arc` of this cluster.
     pub(crate) fn shared(&self) -> Arc<Self> {
         self.weak_self.upgrade().expect("invariant: a cluster is only made inside an Arc")
@@ -270,7 +281,7 @@ impl Cluster {
     ) -> Result<MetadataResponse, Error> {
         let mut request = requests::metadata(topics, create);
         request.unknown_tagged_fields.push(NO_QUORUM_TAG, bytes::Bytes::new());
-        let response = self.call_any(&request).await?;
+        let response = self.ask_any(&request).await?;
         let response = self.prefer_majority(&request, response).await;
         let mut state = self.lock();
         state.snapshot.merge_response(&response, topics);
@@ -314,8 +325,9 @@ impl Cluster {
 
     /// Sends any broker a request that may be repeated, until one answers or time is up.
     ///
-    /// # Errors [`Error::Unreachable`], and any error that is not retriable.
-    pub async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+    /// # Errors
+    /// [`Error::Unreachable`], and any error that is not retriable.
+    pub async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         let mut last = None;
         for attempt in 0..3 {
             let connection = self.any_connection().await?;

@@ -36,7 +36,8 @@ impl OffsetQuery {
 
 /// The offset of each partition that `query` finds; [`Offset::NONE`] where it finds none.
 ///
-/// # Errors [`Error::Refused`] by a broker, those of asking one; transient errors are retried for
+/// # Errors
+/// [`Error::Refused`] by a broker, those of asking one; transient errors are retried for
 /// `request_timeout_ms`.
 pub async fn list_offsets(
     cluster: &Cluster,

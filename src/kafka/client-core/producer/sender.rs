@@ -523,7 +523,7 @@ async fn init_producer_id(cluster: Arc<Cluster>) -> Result<Identity, Error> {
     let request = writer::producer_id_request();
     let mut retry = cluster.retry();
     loop {
-        let error = match cluster.call_any(&request).await {
+        let error = match cluster.ask_any(&request).await {
             Ok(response) if response.error_code == ErrorCode::None => {
                 return Ok(Identity { id: response.producer_id, epoch: response.producer_epoch });
             }
@@ -540,5 +540,30 @@ async fn init_producer_id(cluster: Arc<Cluster>) -> Result<Identity, Error> {
             Err(error) => return Err(error),
         };
         retry.after(error).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::producer::ProducerOptions;
+    use tokio::sync::Semaphore;
+
+    #[test]
+    fn back_off_keeps_the_later_deadline_of_each_node() {
+        let memory = Arc::new(Semaphore::new(0));
+        let accumulator = Accumulator::new(ProducerOptions::default(), memory, None);
+        let mut sender = Sender::new(Cluster::unconnected(), Arc::new(accumulator));
+        let earlier = Instant::now();
+        let later = earlier + Duration::from_secs(1);
+
+        sender.back_off(NodeId(1), later);
+        sender.back_off(NodeId(1), earlier);
+        assert_eq!(sender.backoff_until[&NodeId(1)], later);
+
+        sender.back_off(NodeId(2), earlier);
+        assert_eq!(sender.backoff_until[&NodeId(2)], earlier);
+        sender.back_off(NodeId(2), later);
+        assert_eq!(sender.backoff_until[&NodeId(2)], later);
     }
 }

@@ -4,8 +4,8 @@
 //! later run can find it, or send it again without a duplicate.
 
 use super::log::{Log, StoredRecord};
-use crate::admin::TopicPartition;
 use crate::consumer::Isolation;
+use crate::partition::TopicPartition;
 use crate::writer::{self, WriteOutcome};
 use crate::{Cluster, Error};
 use bytes::Bytes;

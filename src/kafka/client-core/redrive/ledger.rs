@@ -7,9 +7,9 @@
 //! runs.
 
 use super::RUNNING_PREFIX;
-use crate::admin::TopicPartition;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{Committed, fetch_as};
+use crate::partition::TopicPartition;
 use crate::producer::TransactionVersion;
 use crate::requests::or_no_group;
 use crate::{

@@ -2,8 +2,8 @@
 //! them back to their source partitions, and an offset is *done* once it needs no redrive.
 
 use super::log::{Log, READ_THROUGH_MAX, StoredRecord};
-use crate::admin::TopicPartition;
 use crate::consumer::ConsumerRecord;
+use crate::partition::TopicPartition;
 use crate::{Consumer, Error};
 use purlin_admin_api::redrive::Done;
 use purlin_base::protocol::records::Compression;

@@ -1,8 +1,8 @@
 //! Reads a range or single offsets of one partition, for the redrive of a share group's dead
 //! letters.
 
-use crate::admin::TopicPartition;
 use crate::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
+use crate::partition::TopicPartition;
 use crate::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use purlin_base::protocol::records::Compression;
 use purlin_base::types::Offset;

@@ -15,8 +15,8 @@ mod source;
 
 pub use letters::Letter;
 
-use crate::admin::TopicPartition;
 use crate::consumer::Isolation;
+use crate::partition::TopicPartition;
 use crate::{Admin, Cluster, Error, TransactionError};
 use ledger::Ledger;
 use letters::Pending;

@@ -5,8 +5,9 @@
 use super::SkipReason;
 use super::letters::Letter;
 use super::log::{Log, StoredRecord};
-use crate::admin::{Resource, TopicPartition};
+use crate::admin::Resource;
 use crate::consumer::Isolation;
+use crate::partition::TopicPartition;
 use crate::{Admin, Cluster, Error, bulk};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -77,7 +78,7 @@ impl Sources {
     /// The topics that `topic` was restored from, nearest first.
     async fn ancestors(&self, topic: &str) -> Result<Vec<Ancestor>, Error> {
         let request = bulk::Resource::Topic.request(&[topic], Some(&[LINEAGE_CONFIG]));
-        let all = bulk::described(bulk::Resource::Topic, self.cluster.call_any(&request).await?)?;
+        let all = bulk::described(bulk::Resource::Topic, self.cluster.ask_any(&request).await?)?;
         let lineage = all.get(topic).and_then(|configs| configs.effective.get(LINEAGE_CONFIG));
         Ok(lineage.map_or_else(Vec::new, |lineage| Ancestor::parse_all(lineage)))
     }

@@ -18,11 +18,11 @@ mod session;
 
 pub use acks::{AckKind, Acknowledgement, Commit};
 
-use super::admin::TopicPartition;
 use super::consumer::ConsumerRecord;
 use super::reader;
 use super::{Cluster, Error};
 use crate::limits;
+use crate::partition::TopicPartition;
 use acks::{Outcomes, Pending};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;

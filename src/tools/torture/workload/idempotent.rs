@@ -259,7 +259,7 @@ impl Client {
 
 pub(super) async fn new_producer(cluster: &Cluster) -> Result<(ProducerId, ProducerEpoch), Error> {
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
-    let response = cluster.call_any(&request).await?;
+    let response = cluster.ask_any(&request).await?;
     check(response.error_code, "a producer id")?;
     Ok((response.producer_id, response.producer_epoch))
 }

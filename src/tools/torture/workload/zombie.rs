@@ -52,7 +52,7 @@ async fn send_commit(
 ) -> Result<ErrorCode, Error> {
     let group = Str::from(world.group());
     let coordinator_response =
-        cluster.call_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
+        cluster.ask_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
     let node = coordinator_response
         .coordinators
         .first()

@@ -162,7 +162,7 @@ impl Assessor<'_> {
         for topics in topics.chunks(TOPICS_PER_REQUEST) {
             let mut request = describe_configs(TOPIC_RESOURCE, topics, Some(&keys));
             request.include_synonyms = true;
-            let results = self.admin.cluster.call_any(&request).await?.results;
+            let results = self.admin.cluster.ask_any(&request).await?.results;
             for result in results.iter().filter(|result| result.error_code.is_ok()) {
                 let mut configs = BTreeMap::new();
                 for config in &result.configs {

@@ -2,8 +2,8 @@
 //! fallen behind. Metadata shows both as out of sync.
 
 use super::Moving;
-use crate::admin::TopicPartition;
 use crate::cluster::{PartitionInfo, TopicInfo};
+use crate::partition::TopicPartition;
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 

@@ -68,7 +68,7 @@ impl Session {
             let what = format!("the transaction timeout must be 1 to {} ms", i32::MAX);
             return Err(Error::Settings(what));
         };
-        let api_versions = cluster.call_any(&requests::api_versions()).await?;
+        let api_versions = cluster.ask_any(&requests::api_versions()).await?;
         if !api_versions.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn.to_i16()) {
             let address = cluster.any_connection().await?.address().clone();
             return Err(Error::Unsupported { address, what: ApiKey::EndTxn.name() });
