@@ -2,9 +2,10 @@
 
 pub(crate) mod audit;
 pub(crate) mod links;
-pub(crate) mod login;
-pub(crate) mod recovery;
 pub mod trust;
+
+/// Time between two checks of certificate files for changes.
+pub(crate) const CERTIFICATE_CHECK_MS: u64 = 2_000;
 
 /// Partitions that are opened, closed or deleted at once.
 pub const PARTITION_OPENERS_MAX: usize = 8;

@@ -6,7 +6,9 @@
 //! default is one) is a bug.
 
 pub mod access;
-pub mod login;
+
+/// The most requests of one SASL login: two ApiVersions, the handshake and the mechanism's steps.
+pub const LOGIN_REQUESTS_MAX: u32 = 8;
 
 /// The most batches that a leader describes when it sends its idempotent producers' state to a
 /// replica. A replica needs that state if its log starts after those batches.

@@ -3,7 +3,6 @@
 use purlin_base::limits::{METADATA_BROKERS_MAX, PARTITIONS_MAX};
 use purlin_settings::limits::{RAFT_ELECTION_MS_MAX, RAFT_HEARTBEAT_MS};
 use purlin_storage::limits::TAIL_CACHE_BYTES_MAX;
-pub(crate) mod links;
 pub(crate) mod quorum;
 pub(crate) mod rebalance;
 pub mod recovery;

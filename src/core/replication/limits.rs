@@ -5,7 +5,9 @@
 use purlin_base::limits::{BATCH_BYTES_MAX_DEFAULT, PARTITIONS_MAX};
 use purlin_rpc::limits::RPC_FRAME_BYTES_MAX;
 use purlin_settings::limits::FETCH_BYTES_MAX;
-pub(crate) mod storage;
+
+/// Record bytes in one response to a repair request, unless one batch is larger.
+pub(crate) const REPAIR_READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// The most fetches that may wait for a change of one partition.
 pub const WATCHERS_PER_PARTITION_MAX: usize = 65_536;

@@ -1,11 +1,14 @@
 //! The limits of connections and calls between nodes.
 
-pub mod links;
 pub(crate) mod trust;
 
 use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
 use purlin_base::limits::{REQUEST_BYTES_MAX, RPC_CONNECTIONS_MAX};
 use purlin_security::limits::access::NAME_BYTES_MAX;
+
+/// Nodes that one connection may pass through. This ends a relayed connection whose route forms a
+/// loop.
+pub const RELAYS_MAX: u8 = 4;
 
 /// Bytes of one command in the Raft log.
 pub const METADATA_ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -5,7 +5,7 @@ use super::group::record::share::ShareRecord;
 use super::group::record::streams::StreamsRecord;
 use super::group::record::{ClassicGroupValue, Record};
 use super::machine::EncodedRecord;
-use crate::limits::metrics::LOGGED_CHANGES_MAX;
+use crate::limits::LOGGED_CHANGES_MAX;
 use purlin_base::metrics;
 
 /// The most members that the log line of a rebalance names.

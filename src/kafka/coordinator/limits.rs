@@ -3,9 +3,12 @@
 
 use purlin_base::limits::REQUEST_BYTES_MAX;
 pub mod backup;
-pub mod metrics;
 pub(crate) mod share;
 pub mod txn;
+
+/// The most changes that get a log line of their own, for each kind of change in a metadata update,
+/// and for each batch of group records.
+pub const LOGGED_CHANGES_MAX: usize = 50;
 
 /// The bytes of records after which a step defers work that can wait.
 pub const GROUP_STEP_BYTES: usize = 256 * 1024;

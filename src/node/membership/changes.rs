@@ -6,7 +6,7 @@
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, PartitionIndex};
-use purlin_coordinator::limits::metrics::LOGGED_CHANGES_MAX;
+use purlin_coordinator::limits::LOGGED_CHANGES_MAX;
 use purlin_metadata::state::configs::{ConfigKind, ConfigResource};
 use purlin_metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange};
 use purlin_metadata::{Delta, Image};

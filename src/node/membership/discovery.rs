@@ -3,7 +3,6 @@
 //! generation of the old one.
 
 use super::broker::{Broker, ExitReason};
-use crate::limits::recovery::DISCOVERY_MS;
 use futures::future::{join, join_all};
 use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
@@ -11,6 +10,9 @@ use purlin_base::types::ClusterId;
 use purlin_settings::config::HostPort;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Interval at which a node without a controller asks its seeds who they are.
+const DISCOVERY_MS: u64 = 300;
 
 /// Asks the seeds who they are while no controller is in contact, until the shutdown.
 pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown: Shutdown) {

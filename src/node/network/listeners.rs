@@ -3,7 +3,7 @@
 use super::ports::{self, Ports};
 use super::{advertise, web_ports};
 use crate::Error;
-use crate::limits::login::CERTIFICATE_CHECK_MS;
+use crate::limits::CERTIFICATE_CHECK_MS;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;

@@ -6,7 +6,7 @@
 use super::listeners::Listeners;
 use super::ports::{self, Ports};
 use crate::Error;
-use crate::limits::login::CERTIFICATE_CHECK_MS;
+use crate::limits::CERTIFICATE_CHECK_MS;
 use purlin_base::env::spawn;
 use purlin_broker::kafka::Delegated;
 use purlin_http_server::Guard;

@@ -3,9 +3,11 @@
 use super::super::raft::{Contacts, raft_id};
 use super::super::state::links::LeaderMove;
 use super::super::{Image, Links};
-use crate::limits::links::SETTLE_MS;
 use purlin_base::types::{NodeId, PartitionIndex, TimestampMs};
 use std::sync::Arc;
+
+/// Milliseconds for which the broken links must be unchanged before leaders move.
+const SETTLE_MS: u64 = 500;
 
 /// The state of the links as the controller last saw it, and when it next plans leader moves.
 pub(super) struct LinkWatch {

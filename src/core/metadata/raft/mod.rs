@@ -46,7 +46,6 @@ mod snapshots;
 mod store;
 pub(super) mod survivor;
 mod transfer;
-mod upkeep;
 mod vote;
 pub(crate) mod vote_check;
 mod vote_slots;

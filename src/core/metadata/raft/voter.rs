@@ -18,10 +18,12 @@ use super::history::{self, Conflicts};
 use super::log_store::LogView;
 use super::network::Network;
 use super::rules::{self, OwnMembership, Trust, TrustStatus, Voters};
+use crate::limits::METADATA_QUORUM_CHECK_MS;
 use crate::limits::quorum::POLL_PAUSE_MS;
 use crate::messages::types::{LogId, Membership, Vote, node_id, raft_id};
-use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::env::{coalesced_timer, spawn};
+use purlin_base::ordered::Tree;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -424,5 +426,53 @@ impl Voter {
             }
             sleep(Duration::from_millis(POLL_PAUSE_MS)).await;
         }
+    }
+
+    /// Runs the periodic checks. It ignores the errors of openraft's triggers, which mean that it
+    /// has stopped.
+    async fn upkeep(&self) {
+        loop {
+            let stalled = self.log().is_stalled();
+            // A leader that cannot work is muted: it sends no appends, so the others replace it. It
+            // cannot resign, because openraft steps down only for a higher vote.
+            let cut_off = self.network.flags.cut_off.load(Ordering::Relaxed);
+            let mute = (stalled || cut_off) && self.membership().voter_ids().count() > 1;
+            match (self.network.flags.muted.swap(mute, Ordering::Relaxed), mute) {
+                (false, true) if stalled => {
+                    purlin_base::error!("metadata writes are stalled; leaving the quorum");
+                }
+                (false, true) => {
+                    purlin_base::error!("most voters cannot connect; leaving the quorum")
+                }
+                (true, false) => purlin_base::info!("rejoining the quorum"),
+                _ => {}
+            }
+            if !stalled {
+                self.record_voters().await;
+                self.compact_unreadable_entries().await;
+            }
+            coalesced_timer::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)).await;
+        }
+    }
+
+    /// Keeps the voters in a snapshot too, so that a member without its log knows its peers.
+    async fn record_voters(&self) {
+        let membership = self.membership();
+        let voters = membership.membership().get_joint_config();
+        let applied = self.raft.last_applied();
+        let recorded = self.log().snapshot_voters().unwrap_or_else(|| vec![Tree::of([self.id])]);
+        if voters.len() == 1 && applied >= *membership.log_id() && recorded != *voters {
+            let _ = self.raft.trigger().snapshot().await;
+        }
+    }
+
+    /// Replaces entries that became unreadable with a snapshot of the state in memory.
+    async fn compact_unreadable_entries(&self) {
+        let Some(index) = self.log().unreadable() else { return };
+        let snapshot = self.raft.report().snapshot;
+        let _ = match snapshot.filter(|snapshot| snapshot.index >= index) {
+            Some(snapshot) => self.raft.trigger().purge_log(snapshot.index).await,
+            None => self.raft.trigger().snapshot().await,
+        };
     }
 }

@@ -12,7 +12,7 @@
 
 use super::follow::view_of;
 use super::{Inner, Partition};
-use crate::limits::storage::REPAIR_READ_BYTES_MAX;
+use crate::limits::REPAIR_READ_BYTES_MAX;
 use crate::replica::{FlushReport, Input};
 use bytes::Bytes;
 use purlin_base::env::spawn;

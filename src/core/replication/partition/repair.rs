@@ -8,7 +8,7 @@
 
 use super::corruption::splits_records;
 use super::{Error, Partition};
-use crate::limits::storage::REPAIR_READ_BYTES_MAX;
+use crate::limits::REPAIR_READ_BYTES_MAX;
 use bytes::Bytes;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::Offset;

@@ -14,7 +14,7 @@ use super::{
     DeferredActions, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadRequest,
     ReadResult, Records,
 };
-use crate::limits::storage::REPAIR_READ_BYTES_MAX;
+use crate::limits::REPAIR_READ_BYTES_MAX;
 use bytes::Bytes;
 use purlin_base::remote_tier::{self, Batches, Miss, TierRef, settled};
 use purlin_base::types::point::Snapshot;

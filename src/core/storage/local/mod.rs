@@ -7,7 +7,6 @@ pub(crate) mod append;
 pub(crate) mod checkpointer;
 pub(crate) mod durability;
 pub(crate) mod flushing;
-pub(crate) mod lifecycle;
 pub(crate) mod log;
 pub(crate) mod lookup;
 pub(crate) mod producer_expiry;

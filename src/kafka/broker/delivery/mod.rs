@@ -27,7 +27,6 @@ mod dead_letters;
 mod delay_watch;
 mod error;
 mod holds;
-mod idle;
 mod inspection;
 mod letter;
 mod letter_batch;
@@ -63,6 +62,7 @@ use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
+use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::memory::Pool;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_coordinator::roles::{Role, Roles};
@@ -72,6 +72,9 @@ use state::{Owner, Totals};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
+
+/// The memory budget for each share-partition that stays loaded although nobody reads it.
+const BUDGET_BYTES_PER_IDLE_QUEUE: u64 = 128 * 1024;
 
 /// Batches that a node decompresses at once, for their keys or for dead letters.
 const DECODERS_MAX: usize = 2;
@@ -271,6 +274,33 @@ impl Delivery {
         let known =
             queue.and_then(|queue| Some(queue.lock_refreshed().ok()?.settings.lock_duration_ms));
         known.unwrap_or_else(|| self.handles.coordinators.shares().settings(group).lock_duration_ms)
+    }
+
+    /// The number of loaded queues beyond which idle ones are unloaded.
+    fn idle_unload_threshold(&self) -> usize {
+        let count = self.handles.config.memory_budget().bytes() / BUDGET_BYTES_PER_IDLE_QUEUE;
+        count.min(SHARE_PARTITIONS_MAX as u64 / 2) as usize
+    }
+
+    /// Unloads the surplus of idle queues. Those without a retention risk and with the least
+    /// backlog go first, since their metrics matter least. The share coordinator has their state,
+    /// so the next fetch loads them as it would after a change of leader.
+    fn unload_idle(&self) {
+        let queues = self.loaded_queues();
+        let surplus = queues.len().saturating_sub(self.idle_unload_threshold());
+        if surplus == 0 {
+            return;
+        }
+        let importance = |queue: &Queue| {
+            let is_read = self.sessions.lock().has_group(&queue.key.group);
+            if is_read { None } else { queue.keep_priority_if_idle() }
+        };
+        let mut idle =
+            Vec::from_iter(queues.iter().filter_map(|queue| Some((importance(queue)?, queue))));
+        idle.sort_dyn_by_key(|(importance, _)| *importance);
+        // A consumer may have arrived meanwhile.
+        let still_idle = idle.iter().filter(|(_, queue)| importance(queue).is_some());
+        still_idle.take(surplus).for_each(|(_, queue)| queue.close(Error::NotLeader));
     }
 }
 

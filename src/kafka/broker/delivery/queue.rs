@@ -13,6 +13,7 @@ use super::state::{Ack, Owner, Policy, ReceiptAck, ReceiptAckResult, SharePartit
 use super::unpacked::UnpackedCache;
 use super::waiters::{Waiters, Waiting};
 use super::{ClosedTotals, Delivery, Error, pages, read, stored};
+use purlin_admin_api::receipts::MEMBER_SESSION_MS;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{rng, spawn};
@@ -476,5 +477,22 @@ impl Queue {
             self.store_wakeup.notify_one();
             self.waiters.wake_one();
         }
+    }
+
+    /// Ranks an idle queue by whether retention threatens its records, and then by its backlog. The
+    /// lowest is unloaded first. Returns `None` while the queue has readers, locks, dead letters,
+    /// pending acknowledgements or unwritten state.
+    pub(super) fn keep_priority_if_idle(&self) -> Option<(bool, u64)> {
+        let inner = self.lock();
+        if inner
+            .polled_at
+            .is_some_and(|at| at.elapsed().as_millis() < u128::from(MEMBER_SESSION_MS))
+        {
+            return None;
+        }
+        let counts = inner.state.counts(inner.offsets.high_watermark);
+        let is_stored = inner.tickets.is_empty() && !inner.state.needs_write();
+        (counts.acquired == 0 && counts.archiving == 0 && is_stored)
+            .then_some((inner.risks.is_at_risk(), counts.backlog))
     }
 }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
+use purlin_base::limits::LOGIN_REQUESTS_MAX;
 use purlin_base::metrics;
 use purlin_base::protocol::header::{decode_request, encode_response};
 use purlin_base::protocol::messages::sasl_authenticate::{

@@ -4,7 +4,7 @@
 
 use super::{Error, Shared, describe_io_error, parse_response};
 use bytes::Bytes;
-use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
+use purlin_base::limits::LOGIN_REQUESTS_MAX;
 use purlin_base::protocol::header::encode_request;
 use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use purlin_base::protocol::messages::sasl_handshake::SaslHandshakeRequest;

@@ -1,11 +1,10 @@
 //! Runs a coordinator's state machine on this node, with one instance (a shard) for each partition
 //! of its internal topic that this node leads.
 //!
-//! `shard` joins a state machine to its partition, `loader` replays it, `leadership` follows
-//! leaderships, and `topic` creates the topic.
+//! `shard` joins a state machine to its partition, `loader` replays it, and `topic` creates the
+//! topic.
 
 pub(crate) mod batch;
-pub(crate) mod leadership;
 pub(crate) mod loader;
 pub mod shard;
 pub(crate) mod simulation;
@@ -19,8 +18,11 @@ use super::roles::{Role, Roles};
 use super::runtime::shard::Shard;
 use super::runtime::source::Source;
 use super::runtime::topic::TopicSpec;
+use super::runtime::topics::change;
 use futures::future::BoxFuture;
 use purlin_base::env::clock::Clock;
+use purlin_base::env::coalesced_timer;
+use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicName, TopicPartition};
 use purlin_replication::partition::{Partition, Table};
@@ -28,6 +30,10 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
+
+/// The interval at which the node checks which partitions of an internal topic it leads.
+const LEADERSHIP_CHECK_MS: u64 = 500;
 
 /// How long a request waits for its shard to load before the client is told to retry. Some old
 /// clients handle that error badly, and most shards load quickly.
@@ -203,5 +209,32 @@ impl<M: Machine> Runtime<M> {
         drop(shards);
         shard.start();
         Some(shard)
+    }
+
+    /// Starts and ends shards until the shutdown. A request starts its shard on demand, but without
+    /// this loop a shard that gets no requests would never run its timers or background work.
+    pub async fn run_shards(&self, mut shutdown: Shutdown) {
+        let Some(mut updates) = self.local.metadata.subscribe() else { return };
+        let interval = Duration::from_millis(LEADERSHIP_CHECK_MS);
+        loop {
+            tokio::select! {
+                () = shutdown.wait() => break,
+                next = updates.next() => {
+                    let Some((image, delta)) = next else { break };
+                    if let Some(change) = change(&image, &delta) {
+                        for shard in self.all() {
+                            shard.topics_changed(&change);
+                        }
+                    }
+                }
+                // Partitions change leadership a little after the metadata, so they are also
+                // polled.
+                () = coalesced_timer::sleep(interval) => {}
+            }
+            self.follow_leaderships();
+            // The timeout keeps a proposal without a quorum from blocking this loop.
+            let _ = timeout(interval, self.raise_replication_factor()).await;
+        }
+        self.retain(|_, _| false);
     }
 }

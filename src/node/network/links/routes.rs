@@ -8,7 +8,7 @@
 use crate::limits::links::{BROKEN_PINGS, SUSPECT_PINGS, UNREACHABLE_PINGS};
 use purlin_base::types::NodeId;
 use purlin_metadata::Links;
-use purlin_rpc::limits::links::RELAYS_MAX;
+use purlin_rpc::limits::RELAYS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -20,7 +20,6 @@ mod directories;
 mod fetchers;
 mod open;
 mod promised;
-mod reload;
 mod replica_checkpoint;
 mod stored_checkpoints;
 #[cfg(test)]
@@ -37,9 +36,10 @@ use checkpoints::Checkpoints;
 use open::{OpenTime, UnopenedPartition};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
-use purlin_base::ordered::CollectTree as _;
+use purlin_base::ordered::{CollectTree as _, Tree};
 use purlin_base::types::{IncarnationId, PartitionId, PartitionIndex, TopicId};
 use purlin_broker::handles::Core;
+use purlin_metadata::state::configs::ConfigResource;
 use purlin_metadata::state::recovery::Departures;
 use purlin_metadata::state::{Topic, TopicChange};
 use purlin_metadata::{Delta, Image};
@@ -302,5 +302,13 @@ impl<F: Fetchers> Reconciler<F> {
         self.controller_requests.evidence.forget(PartitionId::new(topic_id, index));
         partition.retire();
         Some(partition)
+    }
+
+    /// Configures every partition again, as after a change of this broker's dynamic configs.
+    pub(crate) fn reconfigure(&self, metadata: &purlin_metadata::Handle) {
+        let _changes_guard = self.lock_changes();
+        let configs = Tree::of([ConfigResource::Broker(self.node)]);
+        // The image is read under the lock, so it is no older than the last one applied.
+        self.configure_changed(&metadata.image(), &Delta { configs, ..Delta::default() });
     }
 }

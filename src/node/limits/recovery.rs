@@ -1,4 +1,0 @@
-//! Limits for a node that has lost contact with the controller.
-
-/// Interval at which a node without a controller asks its seeds who they are.
-pub(crate) const DISCOVERY_MS: u64 = 300;
