@@ -33,7 +33,7 @@ pub(super) struct TlsGate {
 
 impl std::fmt::Debug for TlsGate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Gate")
+        f.write_str("TlsGate")
     }
 }
 

@@ -24,7 +24,7 @@ struct QueueState<T> {
 
 impl<T> fmt::Debug for BackgroundQueue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Chores({:?}, {} waiting)", self.name, self.count())
+        write!(f, "BackgroundQueue({:?}, {} waiting)", self.name, self.count())
     }
 }
 
