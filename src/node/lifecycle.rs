@@ -40,37 +40,52 @@ const FLUSH_LINGER_MS: u64 = 2_000;
 /// How long threads that wait for a disk may hold up the end of the process.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(5);
 
+/// How often a stop checks whether logs are still being opened.
 const OPENING_POLL: Duration = Duration::from_millis(10);
 
 /// What a start brings up, and a stop has to end, besides the runtimes.
 #[derive(Debug)]
 pub(super) struct Parts {
+    /// Opens, configures and deletes this node's partitions as the metadata says.
     pub(super) reconciler: Arc<Reconciler>,
+    /// Passes the partitions' notifications to the controller, fetchers and checkpoint task.
     pub(super) notices: Arc<NodeNotices>,
     pub(super) metadata: purlin_metadata::Handle,
     pub(super) broker: Arc<Broker>,
+    /// The node-wide state that health probes read.
     pub(super) vitals: Arc<Vitals>,
+    /// Knows whether this node has a metadata quorum.
     pub(super) quorum: Arc<QuorumMonitor>,
     pub(super) http: Arc<Gateway>,
+    /// The services beyond Kafka's core, such as tiered storage.
     pub(super) extensions: Extensions,
     pub(super) registry_address: Option<SocketAddr>,
+    /// The sockets of the Kafka clients' connections.
     pub(super) sockets: Arc<ClientSockets>,
     /// Ends the background tasks, which wait on `stop_background`.
     pub(super) background: Trigger,
     pub(super) stop_background: Shutdown,
+    /// The background tasks.
     pub(super) tasks: Vec<Task>,
 }
 
 /// A node that serves. Dropping it without [`RunningNode::stop`] is like a kill.
 pub struct RunningNode {
     dir: DataDir,
+    /// The bound address for Kafka clients.
     kafka: SocketAddr,
+    /// The bound address for other nodes.
     rpc: SocketAddr,
+    /// The bound address for probes and metrics.
     admin: SocketAddr,
+    /// The runtime that serves the metadata, other nodes and probes.
     control: Runtime,
+    /// The runtime that serves clients.
     data: Runtime,
     parts: Parts,
+    /// Tells the client port to drain and close its connections.
     clients: Trigger,
+    /// The task of the client port, which serves Kafka clients.
     serving: Task,
 }
 
@@ -270,6 +285,7 @@ impl RunningNode {
         });
         parts.reconciler.fetchers.stop();
         let can_stop_cleanly = control.block_on(await_open_logs(&parts.reconciler));
+        // This saves which records the node has acknowledged as a leader, but not yet committed.
         parts.reconciler.record_promised();
         let mut failures = close_logs(&parts.reconciler);
         if let Err(error) = control.block_on(parts.metadata.shutdown()) {

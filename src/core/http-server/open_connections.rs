@@ -12,7 +12,9 @@ const SURPLUS_MAX: usize = 16;
 /// A connection's task, which ends when this is dropped.
 pub(super) struct Connection {
     pub(super) task: JoinHandle<Option<()>>,
+    /// Whether the connection is busy, and when it was last active.
     pub(super) activity: Arc<Activity>,
+    /// The client's address.
     pub(super) address: IpAddr,
 }
 
@@ -30,6 +32,7 @@ impl Connection {
     }
 }
 
+/// A port's connections. The *caps* limit their number, in total and per client address.
 #[derive(Default)]
 pub(super) struct OpenConnections {
     /// The connections within the caps. Some may have ended already.
@@ -88,6 +91,7 @@ impl OpenConnections {
         }
     }
 
+    /// Waits for the connections within the caps to end. The surplus ones are then aborted.
     pub(super) async fn join_all(self) {
         for mut connection in self.served {
             let _ = (&mut connection.task).await;

@@ -81,7 +81,7 @@ pub enum Error {
     TooLarge {
         /// Its size.
         bytes: usize,
-        /// The bound for its class of connection.
+        /// The largest call that this kind of connection accepts.
         bytes_max: usize,
     },
     /// The other side got the call and did nothing with it.

@@ -28,9 +28,9 @@ const SERVING: u16 = VERSIONS.1;
 /// The state of a node's metadata migration, which decides the protocol versions that it offers.
 #[derive(Debug, Clone)]
 pub enum Protocol {
-    /// Its cluster may need a migration.
+    /// The node's cluster may need a migration.
     Migrating,
-    /// Its own metadata needs a migration, but its cluster's does not.
+    /// The node's own metadata needs a migration, but its cluster's does not.
     CatchingUp,
     /// No migration is needed. The node accepts older releases until its data directory records a
     /// metadata version that they cannot run.

@@ -14,15 +14,18 @@ use std::collections::BTreeMap;
 /// A finished restore.
 #[derive(Debug, Serialize)]
 pub struct RestoreReport {
+    /// The size of the snapshot that was restored.
     #[serde(flatten)]
     pub summary: Summary,
     pub target_cluster: String,
+    /// The bytes of records that were sent to the target cluster.
     pub(crate) sent_bytes: u64,
     /// Transactions that were open in the snapshot, counted in each of their partitions.
     pub aborted_transactions: usize,
-    /// An interrupted run was continued.
+    /// Whether this run continued an interrupted restore.
     pub resumed: bool,
     pub dry_run: bool,
+    /// The further details of a restore from a tier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tier: Option<TierReport>,
     pub offsets: Vec<RestoredOffsets>,
@@ -48,6 +51,7 @@ pub(super) type ReplayingGroups = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 pub struct TierReport {
     pub(crate) url: String,
     pub(crate) attached_partitions: usize,
+    /// The size of the records that the target serves from the source's objects.
     pub attached_bytes: u64,
     /// When the source last changed its catalog, which holds its topics, configs and groups.
     pub(super) catalog_ms: Option<TimestampMs>,
@@ -65,10 +69,11 @@ pub struct TierReport {
     /// The size of the records that are copied and not attached, such as those of topic snapshots,
     /// which save untiered topics in the bucket.
     pub copied_bytes: u64,
-    /// The earliest and the latest of the partitions' last writes.
+    /// The earliest and the latest of the partitions' last writes to the bucket.
     pub(super) oldest_head_ms: Option<TimestampMs>,
     pub(super) newest_head_ms: Option<TimestampMs>,
     /// Topics without a tier or a snapshot.
     pub(super) empty_topics: Vec<String>,
+    /// Remarks for the operator, such as what a tier cannot restore.
     pub notes: Vec<String>,
 }

@@ -1,7 +1,8 @@
 //! A lease: an object in the bucket that one process holds by rewriting it periodically.
 //!
-//! No clocks are compared: a lease is taken over after it was seen not to change. A paused holder
-//! can thus lose it, and must call [`Lease::is_held`] before each step that needs it.
+//! No clocks are compared: a process takes a lease over after it has seen no change in it for
+//! `LEASE_MS`. A paused holder can thus lose it, and must call [`Lease::is_held`] before each step
+//! that needs it.
 
 use super::{Bucket, Version};
 use bytes::Bytes;
@@ -29,13 +30,17 @@ const POLL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Lease {
     holder: Holder,
+    /// Stops the task that renews the lease.
     renewal: AbortHandle,
 }
 
+/// This process as the holder of one lease.
 #[derive(Debug, Clone)]
 struct Holder {
     bucket: Bucket,
+    /// The name of the lease's object.
     name: &'static str,
+    /// A random id, with which the object's content begins while this process holds the lease.
     id: String,
 }
 
@@ -83,6 +88,7 @@ impl Holder {
         Ok(true)
     }
 
+    /// Rewrites the lease periodically, until it finds that the lease is no longer ours.
     async fn renew(self) {
         for step in 4.. {
             sleep(Duration::from_millis(LEASE_RENEW_MS)).await;

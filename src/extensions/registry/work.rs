@@ -12,9 +12,11 @@ const SUBJECT_LOCKS: usize = 64;
 /// Bounds the slow work of a node.
 #[derive(Debug)]
 pub(super) struct WorkerPools {
+    /// The pool that parses and compares schemas.
     pub(super) parsing: WorkerPool,
     /// The pool for reads, which is separate so that slow comparisons do not delay them.
     pub(super) reading: WorkerPool,
+    /// The locks that serialise the registrations of each subject.
     subjects: [Mutex<()>; SUBJECT_LOCKS],
 }
 
@@ -31,8 +33,8 @@ impl Default for WorkerPools {
 }
 
 impl WorkerPools {
-    /// Locks a subject for a registration. Concurrent ones would keep invalidating each other's
-    /// checks.
+    /// Locks a subject for a registration. Concurrent registrations would keep invalidating each
+    /// other's compatibility checks.
     pub(super) async fn lock_subject(&self, subject: &str) -> MutexGuard<'_, ()> {
         self.subjects[crc32c::crc32c(subject.as_bytes()) as usize % SUBJECT_LOCKS].lock().await
     }

@@ -1,9 +1,10 @@
 //! A leader's part in putting records into the bucket before they are deleted. The messages travel
 //! between nodes, so the order of their fields and variants must not change.
 //!
-//! This lets an operator undo the deletion of a topic or of records during a *grace period*.
-//! Records that tiering does not upload are saved by a *restore point* (or *point*), a state of the
-//! cluster in the bucket. A *receipt* notes whether the deleted records had reached the bucket.
+//! This lets an operator undo the deletion of a topic or of records during a *grace period*, for
+//! which the bucket keeps their objects. Records that tiering does not upload are saved by a
+//! *restore point* (or *point*), a state of the cluster in the bucket. A *receipt* notes whether
+//! the deleted records had reached the bucket.
 
 use super::{Error, Tiering};
 use purlin_base::types::{Offset, PartitionId};
@@ -15,9 +16,11 @@ use serde::{Deserialize, Serialize};
 /// The progress of uploading the records of a [`Removal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SaveProgress {
+    /// The records are in the bucket, or there are none to save.
     Done,
     /// Tiering will not upload the remaining records, so a restore point has to reach this offset.
     NeedsPoint(Offset),
+    /// The records are not saved yet, for this reason.
     Blocked(UnsavedCause),
 }
 
@@ -27,8 +30,8 @@ impl Tiering {
         self.keeps_receipts(image) && self.settings(image).grace_ms > 0
     }
 
-    /// Whether deleted topics get receipts. They do even without a grace period, since that can be
-    /// raised before the objects are gone.
+    /// Whether deleted topics get receipts. They do even without a grace period, since the period
+    /// can be raised before the objects are gone.
     pub fn keeps_receipts(&self, image: &Image) -> bool {
         self.settings(image).url.is_some()
     }
@@ -41,6 +44,7 @@ impl Tiering {
             .unwrap_or(SaveProgress::Blocked(UnsavedCause::NoLeader))
     }
 
+    /// Does the work of `prepare_removal`. Returns `None` if this node cannot act as the leader.
     fn prepare_as_leader(&self, removal: Removal, closed_ms: u32) -> Option<SaveProgress> {
         let Removal { topic: id, index, upto } = removal;
         let image = self.metadata.image();

@@ -10,7 +10,8 @@ use super::runtime::Runtime;
 use super::txn::TxnShard;
 use purlin_base::types::PartitionIndex;
 
-/// Measures the state of a node's coordinators. Each call takes the lock of a shard.
+/// Measures the state of a node's coordinators. Each call takes the lock of a shard, which holds
+/// the state of one partition of a coordinator's internal topic.
 #[derive(Debug, Clone, Copy)]
 pub struct Sizes<'a> {
     pub(super) groups: &'a Runtime<Groups>,

@@ -1,4 +1,6 @@
-//! Connects the web console to this node.
+//! Connects the web console to this node, through `Probes`, the state behind the admin port. Its
+//! `sources` are the node's services, which are set once the metadata is loaded. Until then,
+//! `stage` says why the node is not ready.
 
 use super::admin::Probes;
 use super::health::readiness::not_serving;
@@ -22,6 +24,7 @@ pub(crate) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
     purlin_console::routes(Arc::<Probes>::clone(probes), shutdown.clone())
 }
 
+/// Samples the node's traffic periodically, until the shutdown.
 async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
     loop {
         let pause_ms =

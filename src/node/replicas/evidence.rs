@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
     replicas: Mutex<Replicas>,
+    /// Wakes the task that sends the reports.
     wake: Notify,
 }
 
@@ -31,7 +32,7 @@ struct Replicas {
     /// The partitions that are in a recovery election, and whose logs are therefore reported.
     electing: BTreeSet<PartitionId>,
     /// The replicas that may have discarded records. This index exists because every change of the
-    /// metadata asks for them.
+    /// metadata has to check whether there are any.
     suspect: BTreeSet<PartitionId>,
     /// Whether a replica that had lost records is in sync again, so that the checkpoint file, which
     /// may list it as incomplete, is out of date.
@@ -75,10 +76,12 @@ impl Evidence {
         self.replicas.lock().of(partition_id).is_clean_stop_proof()
     }
 
+    /// Whether any replica may have discarded records.
     pub(crate) fn has_suspects(&self) -> bool {
         !self.replicas.lock().suspect.is_empty()
     }
 
+    /// Whether the replica has lost records, and has not been in sync since.
     pub(crate) fn is_incomplete(&self, partition_id: PartitionId) -> bool {
         self.replicas.lock().of(partition_id).trust() == Trust::Incomplete
     }
@@ -111,10 +114,12 @@ impl Evidence {
         std::mem::take(&mut self.replicas.lock().caught_up)
     }
 
+    /// Whether any replica's partition is in a recovery election.
     fn is_electing(&self) -> bool {
         !self.replicas.lock().electing.is_empty()
     }
 
+    /// Wakes the reporting task, if any partition is in a recovery election.
     pub(crate) fn report_soon(&self) {
         if self.is_electing() {
             self.wake.notify_one();
@@ -142,6 +147,7 @@ impl Evidence {
     }
 }
 
+/// Builds the report on one replica's log for the controller.
 fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     partition.integrity().verify_tail();
     // The epoch is read first: if the log changes afterwards, the report is rejected as outdated.
@@ -155,6 +161,7 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     // Corruption below the log start is ignored, so that the only complete log does not lose to a
     // shorter one.
     let start = partition.history().decided_start();
+    // `live` counts the offsets of a corrupt range that are at or above the log start.
     let live =
         |range: &&CorruptRange| range.upto.max(start).since(range.from.max(start)).unsigned_abs();
     let inspection = Inspection {
@@ -171,8 +178,8 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     inspection.report(trust)
 }
 
-/// Sends reports until the shutdown. They are repeated because the controller keeps them only in
-/// memory.
+/// Sends reports until the shutdown. The reports are repeated because the controller keeps them
+/// only in memory.
 pub(crate) async fn report(
     evidence: &Arc<Evidence>,
     broker: &Broker,

@@ -616,6 +616,7 @@ impl TortureArgs {
         self.supported_faults(scenarios, Scenario::name, missing_requirement)
     }
 
+    /// Validates the flags, and turns them into the options of the run.
     fn options(&self, faults: Vec<FaultKind>, seed: u64) -> Result<Options, Failure> {
         let (target, faults) = match &self.cluster {
             Some(list) => {

@@ -39,7 +39,9 @@ pub async fn noting_bucket_waits<T>(work: impl Future<Output = T>) -> T {
 #[derive(Debug)]
 pub struct Progress {
     pub line: StatusLine,
+    /// When the counting began.
     begun: Instant,
+    /// When the status line was last redrawn.
     drawn: Instant,
     pub records: u64,
     pub bytes: u64,

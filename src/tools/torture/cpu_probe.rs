@@ -14,7 +14,9 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+/// How long each sample sleeps.
 const SLEEP: Duration = Duration::from_millis(500);
+/// The CPU time that each sample uses after its sleep.
 const WORK: Duration = Duration::from_millis(5);
 
 /// Shorter waits are usual, and stay out of the history.

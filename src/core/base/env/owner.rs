@@ -9,8 +9,8 @@ use std::path::Path;
 /// The depth to which directories are searched. No file of a node lies deeper.
 const DEPTH_MAX: usize = 16;
 
-/// Gives root's files below `dir` to the owner of `dir`. Does nothing unless this process is
-/// root's.
+/// Gives root's files below `dir` to the owner of `dir`. Does nothing unless this process runs as
+/// root.
 pub fn restore_owner(dir: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
@@ -24,8 +24,8 @@ pub fn restore_owner(dir: &Path) -> io::Result<()> {
 }
 
 /// Gives the entries below `dir` that root owns to the user and group in `top_stat`, which
-/// describes the top directory. That user could link to any of root's files, so this works on
-/// descriptors, and skips symbolic and hard links.
+/// describes the top directory. That user could plant a link to any of root's files in order to be
+/// given that file. So this works on descriptors, and skips symbolic and hard links.
 fn chown_entries(dir: &OwnedFd, top_stat: &Stat, depth: usize) -> Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     for entry in Dir::read_from(dir)? {

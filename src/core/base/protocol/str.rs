@@ -127,7 +127,7 @@ impl Ord for Str {
     }
 }
 
-// `Borrow<str>` asks for the hash of `str`.
+// `Borrow<str>` requires the same hash as that of `str`.
 impl Hash for Str {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_str().hash(state);

@@ -1,7 +1,8 @@
 //! Which process owns a node id (decision 007).
 //!
-//! A copy of a data directory has the same ids as its original. Only the incarnation tells their
-//! processes apart, and only the address tells which directory is more likely the original.
+//! A copy of a data directory has the same ids as its original. Only the incarnation, an id that is
+//! new at each start, tells their processes apart, and only the address tells which directory is
+//! more likely the original.
 //!
 //! ```text
 //! start --AddressRecord--> stored address ----------------------+--> Registrations --> serves

@@ -3,7 +3,8 @@
 //!
 //! A *hole* is a range of offsets whose batches were found corrupt. The *tail* is the records above
 //! the high watermark. A commit is *withheld* if the leader must have the metadata record it before
-//! the high watermark advances, because the log alone would not prove it later.
+//! the high watermark advances, because the log alone would not prove it later. The log's *ledger*
+//! lists its corruption, and knows up to which offset its files prove the leader epochs.
 
 use crate::replica::{self, FetchClaim};
 use purlin_base::env::spawn;
@@ -57,6 +58,7 @@ impl LogTrust {
         offset < self.recovered_end
     }
 
+    /// Notes that the log was truncated to `end`.
     pub(super) fn truncate(&mut self, end: Offset) {
         self.recovered_end = self.recovered_end.min(end);
     }
@@ -110,6 +112,7 @@ impl LogTrust {
         let hole = log.corrupt_ranges().holes().filter(|hole| hole.upto > proven).find(|hole| {
             hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())
         });
+        // `reported` is where corruption was reported that a scrub has yet to locate.
         let reported = log.ledger().reported().filter(|at| *at < newer && newer > proven);
         let mut from = hole.map(|hole| hole.from).or(reported)?;
         // A hole never crosses a segment's end, so one corrupt range can consist of several holes.

@@ -46,8 +46,10 @@ pub struct TxnGuard {
     id: ProducerId,
     epoch: ProducerEpoch,
     sequence: Option<Sequence>,
+    /// Whether the write uses transaction version 2 (KIP-890).
     is_version_2: bool,
     leader_epoch: LeaderEpoch,
+    /// The log end when the guard was taken. A marker from there on has landed in between.
     log_end: Offset,
     is_open: bool,
     /// Whether `trust_opening` was called.

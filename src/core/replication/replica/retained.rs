@@ -23,8 +23,8 @@ impl State {
     }
 }
 
-/// Proposes an empty ELR if retained replicas hold up a commit. `tick_ms` is the time, if a tick
-/// causes the call.
+/// Proposes an empty ELR if retained replicas hold up a commit. `tick_ms` is the time, if a timer
+/// tick causes the call.
 pub(super) fn release_if_blocking(
     state: &mut State,
     tick_ms: Option<i64>,

@@ -85,6 +85,7 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     if is_stuck(lowest) {
         return;
     }
+    // A `Mutant` is a deliberate bug that tests switch on, to prove that they would find it.
     let counts_appended = Mutant::FollowerCountedBeforeFlush.is_active();
     let joining = leader
         .followers()
@@ -125,8 +126,8 @@ pub(super) fn follow(state: &mut State, effects: &mut Vec<Effect>) {
 }
 
 /// Raises the log start offset. Records below it are gone, so they count as committed. The flushed
-/// offset stays unless the start passes the log end, or else the leader would get no report of a
-/// flush that is still running.
+/// offset stays unless the start passes the log end. If it were raised, the leader would get no
+/// report of a flush that is still running.
 pub(super) fn raise_start(state: &mut State, start: Offset, effects: &mut Vec<Effect>) {
     state.log.start = state.log.start.max(start);
     if state.log.end < state.log.start {

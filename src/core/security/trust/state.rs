@@ -1,7 +1,8 @@
 //! A node's current certificate and CAs, and their renewal.
 //!
 //! In comments, `DIR` is the data directory. To publish the certificates is to write them to
-//! `DIR/tls`, where the Kafka listeners and clients read them.
+//! `DIR/tls`, where the Kafka listeners and clients read them. A *keyring* holds the cluster's
+//! built-in CAs, of which there are two during a rotation.
 
 use super::join::ClusterSecret;
 use super::store::{self, CA_FILE, NODE_FILE, PRIVATE, PUBLIC};
@@ -40,9 +41,12 @@ impl Default for Issuance {
 
 /// A node's own certificate, and the CAs by which it verifies other nodes.
 pub struct Trust {
+    /// The data directory.
     dir: PathBuf,
     issuance: Issuance,
+    /// The pre-shared secret, with which new nodes may join instead of with a token.
     secret: Option<ClusterSecret>,
+    /// Whether this node also talks to nodes without TLS.
     allows_plaintext: bool,
     /// The certificate and CAs in use. The lock is held only to copy or replace the pointer, so
     /// that handshakes never wait for a disk.
@@ -66,6 +70,7 @@ struct CredentialState {
 type Contents = [Zeroizing<Vec<u8>>; 3];
 
 impl PeerFiles {
+    /// Returns the contents of the three files, and a digest of them.
     fn read(&self) -> Result<(Contents, [u8; 32]), Error> {
         let read = tls::read_file;
         let contents = [read(&self.certificate)?, read(&self.key)?, read(&self.ca)?];
@@ -73,6 +78,7 @@ impl PeerFiles {
         Ok((contents, digest))
     }
 
+    /// Reads and validates the files. Returns their credentials and their digest.
     fn load(&self) -> Result<(Credentials, [u8; 32]), Error> {
         let ([chain, key, ca], digest) = self.read()?;
         let [name, ca_name] = [&self.certificate, &self.ca].map(|path| path.display().to_string());
@@ -122,6 +128,8 @@ impl CredentialState {
                 let Issuance { names, lifetime_s } = issuance;
                 let node_certificate =
                     keyring.signer().issue(&subject, names, now_s, *lifetime_s)?;
+                // The certificate for joining nodes comes from the newest CA, which join tokens
+                // name.
                 let join_certificate = keyring.newest().issue(&subject, &[], now_s, *lifetime_s)?;
                 let [key, join_key] = [&node_certificate, &join_certificate].map(|issued| {
                     tls::key_pair(issued.chain.as_bytes(), issued.key.as_bytes(), "the certificate")
@@ -147,6 +155,7 @@ impl CredentialState {
         Ok(Self { source, credentials: Arc::new(credentials), created_at_s: now_s, pem, digest })
     }
 
+    /// Whether the certificate is due for renewal, or the operator's files have changed.
     fn is_stale(&self, issuance: &Issuance, now_s: i64) -> Result<bool, Error> {
         match &self.source {
             // A certificate is renewed after two thirds of its lifetime. It is also renewed if the

@@ -25,11 +25,13 @@ pub struct LogDir {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
     pub(crate) clock: Arc<dyn Clock>,
+    /// What all logs of the data directory share, such as the write-ahead log and caches.
     pub(crate) shared: Arc<SharedResources>,
     /// The log's key in `durable-offsets`, or `None` if the log has no topic id.
     pub(crate) partition_id: Option<PartitionId>,
     /// Whether another replica can supply a batch that this one cannot verify.
     pub has_peers: bool,
+    /// Records whether the log's storage has failed.
     pub(crate) failure: Failure,
 }
 
@@ -47,7 +49,8 @@ impl LogDir {
         self.shared.supports(feature)
     }
 
-    /// Whether the log writes Purlin's additional files, as a running node's partitions do.
+    /// Whether the log writes the files that Purlin adds to Kafka's layout, as a running node's
+    /// partitions do.
     pub(crate) fn has_full_layout(&self) -> bool {
         self.shared.has_full_layout()
     }

@@ -16,10 +16,11 @@ const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 /// A flush request that is held back.
 struct Request {
     flusher: Flusher,
+    /// What is to be flushed.
     target: Arc<dyn FlushTarget>,
     bytes: u64,
-    /// Whether the flush may be delayed to share a sync, because its commit waits for followers
-    /// too.
+    /// Whether the flush may be delayed to share a sync, because the commit of its records waits
+    /// for followers too.
     can_wait: bool,
 }
 

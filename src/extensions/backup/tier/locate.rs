@@ -36,6 +36,8 @@ fn url_of(location: &Location) -> Option<String> {
     Some(format!("file://{}", path.to_str()?.replace('%', "%25")))
 }
 
+/// Whether the cluster has stored anything in the bucket: a catalog of its metadata, heads (see
+/// `read_heads`) or an `owner` object.
 async fn has_cluster_data(bucket: &Bucket, cluster: ClusterId) -> io::Result<bool> {
     let parts = bucket.directories(&cluster.to_string()).await?;
     Ok(parts.iter().any(|part| part == "catalog" || part == "heads")
@@ -168,6 +170,7 @@ impl Tier {
         }
     }
 
+    /// The error that lists the clusters to choose from. `flags` ends the command that it suggests.
     async fn ambiguous(&self, clusters: &[ClusterId], flags: &str) -> Error {
         let mut rows = Vec::new();
         for cluster in clusters {
@@ -180,6 +183,7 @@ impl Tier {
         )
     }
 
+    /// Summarises a cluster's data by the time of its last write and its topics.
     async fn describe(&self, cluster: ClusterId) -> Result<String, Error> {
         let catalog = Catalog::newest(self.store.bucket(), cluster, |_| ()).await?;
         let heads = heads::all(&self.store, cluster).await.map_err(|error| self.failed(error))?;

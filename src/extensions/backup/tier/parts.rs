@@ -2,7 +2,9 @@
 //!
 //! Each update of the catalog writes a new object, a *version*. Parts are separate immutable
 //! objects that a version names: its large fields, and replaced restore points. They are stored
-//! under `points/` with the topic snapshots, and the same cleanup deletes both.
+//! under `points/` with the topic snapshots, and the same cleanup deletes both. A *restore point*
+//! has the offsets of all groups and partitions as of one moment. A part's id is random, and only
+//! borrows the type `ClusterId`.
 
 use super::catalog::Catalog;
 use super::point::Point;
@@ -35,6 +37,7 @@ const RARELY_CHANGED_FIELDS: [&str; 5] = ["access", "configs", "receipts", "sche
 /// it, so that falling back to an older version would not make up for its loss.
 const COPIES: [&str; 2] = ["part", "spare"];
 
+/// The top-level fields of a catalog or a part, each as unparsed JSON.
 type Fields = BTreeMap<String, Box<RawValue>>;
 
 fn name(cluster: ClusterId, part: ClusterId, copy: &str) -> String {
@@ -98,6 +101,7 @@ pub struct Parts {
 /// An encoded version whose parts may not be stored yet.
 #[derive(Debug)]
 pub struct SplitCatalog {
+    /// The encoded catalog, without the fields that were moved into `parts`.
     version: Bytes,
     parts: Parts,
 }
@@ -153,7 +157,8 @@ impl Parts {
         Ok(SplitCatalog { version: encode(&fields)?, parts })
     }
 
-    /// Stores the new parts of `catalog`. Returns the version, which may be written then.
+    /// Stores the new parts of `catalog`. Returns the encoded version, which the caller may now
+    /// write.
     pub async fn store(
         &mut self,
         bucket: &Bucket,

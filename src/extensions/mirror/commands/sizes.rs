@@ -51,6 +51,7 @@ pub(crate) fn measure_led_partitions(
         .collect()
 }
 
+/// Measures one partition from `start` to its log end, including records in the remote tier.
 fn measure(
     node: &Node,
     PartitionId { topic_id: id, partition: index }: PartitionId,

@@ -30,14 +30,18 @@ pub(crate) struct Slot {
     pub(crate) follower: Follower,
     /// Whether the log has to be discarded, and copied again from the source's start.
     pub(crate) must_copy_afresh: bool,
+    /// The topic's name.
     name: Str,
+    /// The id of the source's topic that is copied. It is zero until it is known.
     source_id: TopicId,
     /// The topic id that the source lists. It is zero while the source lists no id, as some brokers
     /// do while its `inter.broker.protocol.version` is being raised.
     listed_id: TopicId,
-    /// The source's leader.
+    /// The partition's leader at the source, with its leader epoch.
     route: Option<(NodeId, LeaderEpoch)>,
+    /// Why the copying is not making progress, if there is a known cause.
     problem: Option<String>,
+    /// The earliest time at which the source's leader is looked up again after a failure.
     retry_at: Instant,
     backoff: Duration,
     /// The local high watermark that the next fetch waits for, so that at most two responses are
@@ -132,6 +136,7 @@ impl Slot {
         }
     }
 
+    /// The source's broker to fetch from, if it is known and there is anything to fetch.
     pub(crate) fn broker(&self) -> Option<NodeId> {
         self.follower
             .wanted()
@@ -140,6 +145,7 @@ impl Slot {
             .map(|route| route.0)
     }
 
+    /// Records a failure, and forgets the source's leader so that it is looked up after a backoff.
     pub(crate) fn fail(&mut self, error: &Error) {
         self.follower.interrupt();
         self.backoff = (2 * self.backoff).min(BACKOFF_MAX);

@@ -23,8 +23,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+/// A node stops comparing once it has found this many differences.
 const DIFFERENCES_MAX: usize = 20;
 
+/// How many partitions a node compares at once.
 const CONCURRENCY: usize = 4;
 
 /// Starts or polls the verification on all leaders, and sums up their progress.
@@ -61,6 +63,7 @@ pub(crate) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Resul
 
 /// Returns the progress of the verification `id` on this node, and starts it if it is new.
 pub(crate) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Result<Verification> {
+    // A job is one verification on this node. It is live while the command keeps polling it.
     let mut jobs = task.node.verifications.live();
     if let Some(job) = jobs.get_mut(&id) {
         job.requested_at = Instant::now();
@@ -91,6 +94,7 @@ pub(crate) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Res
     Ok(Verification::default())
 }
 
+/// Compares the partitions with those of the source, and sends the progress to `report`.
 async fn run(
     task: &Task,
     mut partition_ids: Vec<PartitionId>,

@@ -38,7 +38,7 @@ pub(super) enum Kind {
 /// How a record holds the value of a `json` or `jsonb` column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JsonColumnForm {
-    /// As a string of JSON text, like a change event.
+    /// As a string of JSON text, as in the change events that are read from PostgreSQL.
     Quoted,
     /// As any JSON value, like a plain row.
     Inline,
@@ -225,6 +225,7 @@ impl Kind {
         }
     }
 
+    /// Converts one JSON value to PostgreSQL's text form. The result `None` is NULL.
     fn scalar_text(
         self,
         json: &RawValue,
@@ -249,6 +250,7 @@ impl Kind {
         Ok(Some(hex.into()))
     }
 
+    /// Appends the PostgreSQL array literal for a JSON array.
     fn array_text(
         self,
         json: &RawValue,

@@ -1,5 +1,5 @@
 //! Serves the schema registry's `/config` and `/mode`, which read and change the settings of a
-//! *scope*: a subject, a context or the whole registry.
+//! *scope*: a subject, a context (a namespace of subjects) or the whole registry.
 
 use super::RequestHandler;
 use crate::body::{from_json, to_json};

@@ -1,4 +1,4 @@
-//! The catalog, which says which metadata of a table is current.
+//! The Iceberg catalog, which says which metadata of a table is current.
 
 use super::metadata::{Metadata, Update};
 use crate::types::{PartitionSpec, Schema};
@@ -11,6 +11,7 @@ pub(super) const PRUNE_PROPERTY: &str = "write.metadata.delete-after-commit.enab
 
 /// A catalog's response to a commit.
 pub(super) enum CommitOutcome {
+    /// The commit was applied, and this is the table's new metadata.
     Accepted(Metadata),
     /// Another writer has committed since the metadata that this commit builds on was read.
     Raced,
@@ -71,6 +72,7 @@ pub(super) struct NewTable {
 }
 
 impl NewTable {
+    /// The JSON of the table's first metadata file, which has no snapshots.
     pub(super) fn first_metadata(&self, uuid: &str, location: &str, now_ms: i64) -> String {
         let metadata = json!({
             "format-version": 2,

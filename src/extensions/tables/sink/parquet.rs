@@ -6,7 +6,8 @@
 //! before the next commit, so only the last commit can have files left to publish.
 //!
 //! The folder has a *stamp*, an empty file whose name counts the commits with files. It reveals
-//! that only the folder or only the journal was restored from a backup.
+//! that only the folder or only the journal was restored from a backup. An *instance* is one
+//! process that runs the sink. It *claims* the journal, which fences earlier instances.
 
 use super::mapper::{Format, Mapper, has_own_schemas};
 use super::open_files::{Destination, OpenFiles};
@@ -24,6 +25,7 @@ use purlin_pipelines::{
 };
 use serde_json::json;
 
+/// The name of the staging directory, and the extension of the files in it.
 const STAGED: &str = "staged";
 /// The longest name of a directory on common file systems.
 const SEGMENT_BYTES_MAX: usize = 255;
@@ -49,6 +51,7 @@ struct Connector {
 }
 
 impl Connector {
+    /// Reads the journal's last commit, if there is one, without claiming the journal.
     async fn inspect(&self, context: &Context) -> Result<Option<Position>, Error> {
         Journal::inspect(&self.store, &self.url, &context.pipeline).await
     }
@@ -227,6 +230,7 @@ fn validate_partition_path(format: &Format, row: &Row) -> Result<(), String> {
 /// The destination, claimed by this instance.
 struct Directory {
     url: String,
+    /// The URL of the staging directory.
     staging: String,
     store: Store,
     journal: Journal,
@@ -322,8 +326,10 @@ impl Directory {
     }
 }
 
+/// The running sink.
 struct Writer {
     directory: Directory,
+    /// Converts records to rows, and holds the current schema.
     mapper: Mapper,
     files: OpenFiles,
 }

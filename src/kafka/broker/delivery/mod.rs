@@ -79,8 +79,8 @@ const DECODERS_MAX: usize = 2;
 const DEAD_LETTER_LOCKS: usize = 64;
 
 /// A queue's entry in the node's table: the result of loading it, or `None` while it loads. A load
-/// that waits for the bucket shows [`Error::Downloading`] meanwhile, so that requests do not wait
-/// for it.
+/// that waits for object storage shows [`Error::Downloading`] meanwhile, so that requests do not
+/// wait for it.
 type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;
 
 /// The metric counters of closed queues, by group and topic.
@@ -89,6 +89,7 @@ type ClosedTotals = BTreeMap<[String; 2], Totals>;
 /// The share-partitions that this node leads, and its share sessions.
 #[derive(Debug)]
 pub struct Delivery {
+    /// The node's shared services, such as its metadata, partitions and coordinators.
     handles: Arc<Handles>,
     /// Limits the dead-letter calls in flight to other nodes, because heartbeats share those
     /// connections.
@@ -98,24 +99,29 @@ pub struct Delivery {
     /// that quarter. It is `None` without ACLs.
     per_user_slots: Option<FairSemaphore>,
     sessions: Mutex<sessions::Sessions>,
+    /// The signal at which the node closes its clients' connections.
     client_shutdown: OnceLock<Shutdown>,
     /// The totals of closed queues. They are kept while another queue of the same group and topic
     /// is open, so that the sum never falls.
     closed_totals: Arc<Mutex<ClosedTotals>>,
     /// When the store last refused something for lack of space, on the monotonic clock.
     store_full_at_ms: Mutex<Option<i64>>,
-    /// When the store last refused pages of a job index for lack of space.
+    /// When the store last refused pages of a job index for lack of space. That index stores the
+    /// key hashes and delivery times of waiting jobs.
     index_full_at_ms: Mutex<Option<i64>>,
     /// Bounds the memory of decompressed batches.
     decoders: Arc<Semaphore>,
+    /// The memory budget for the state of records that wait for a later delivery.
     waiting_memory: Arc<memory::WaitingMemory>,
-    /// The bytes of [`Pool::JOB_BATCHES`].
+    /// Bounds the record batches held for delivery, with one permit per byte of
+    /// [`Pool::JOB_BATCHES`].
     batch_memory: Arc<Semaphore>,
     /// Serialise the appends of one share-partition's dead letters. A hash of the share-partition
     /// picks the lock.
     letter_locks: Vec<tokio::sync::Mutex<()>>,
 }
 
+/// The slot's queue, if it has been loaded and is still open.
 fn loaded(slot: &Slot) -> Option<Arc<Queue>> {
     slot.borrow().clone()?.ok().filter(|queue| !queue.is_closed())
 }
@@ -164,6 +170,7 @@ impl Delivery {
             return Ok(queue);
         }
         let roles = Roles::new(self.handles.node, &self.handles.metadata, &self.handles.table);
+        // This waits if the node is about to become the partition's leader.
         roles.hold([Role::by_id(key.topic, key.partition)]).await;
         let mut slot = self.slot(key, self.led_partition(key)?, user)?;
         let result = slot.wait_for(Option::is_some).await.map(|result| result.clone());
@@ -175,6 +182,7 @@ impl Delivery {
         partition.filter(|partition| partition.is_leader()).ok_or(Error::NotLeader)
     }
 
+    /// Returns the queue's slot, and starts to load the queue unless it is open or loading.
     fn slot(
         self: &Arc<Self>,
         key: &Key,

@@ -35,7 +35,7 @@ pub struct Context {
     pub data_dir: PathBuf,
     /// The file system of the data directory.
     pub disk: Arc<dyn Disk>,
-    /// Counters, shared with whoever prints them.
+    /// The client port's counters, shared with the code that exports them.
     pub metrics: Arc<Metrics>,
 }
 
@@ -45,7 +45,8 @@ impl Context {
         Roles::new(self.node_id, &self.metadata, &self.partitions)
     }
 
-    /// [`Self::static_configs`], with the changes of all reloads applied.
+    /// [`Self::static_configs`], with the changes applied that reloads of the node's configuration
+    /// have made.
     pub(crate) fn statics(&self) -> Cow<'_, StaticConfigs> {
         let reloaded = self.config.with_reloads(&self.static_configs.0).map(StaticConfigs);
         reloaded.map_or(Cow::Borrowed(&*self.static_configs), Cow::Owned)

@@ -19,6 +19,7 @@ pub(super) fn size_class(bytes: usize) -> usize {
 #[derive(Debug, Clone)]
 pub(super) struct FairBudget {
     budget: Budget,
+    /// For each size class, the single permit to wait in the budget's queue.
     classes: Arc<[FairSemaphore; SIZE_CLASSES]>,
 }
 

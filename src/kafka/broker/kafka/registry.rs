@@ -1,4 +1,4 @@
-//! What the client port needs of the schema registry.
+//! What the client port, the server for Kafka clients, needs of the schema registry.
 
 use futures::future::BoxFuture;
 use purlin_admin_api::registry::{Reply, Request};
@@ -27,6 +27,7 @@ pub trait Registry: Debug + Send + Sync {
 pub enum Rejection {
     /// Some records are invalid. Each entry has the record's index in the batch, and the reason.
     Records(Vec<(usize, String)>),
+    /// The batch cannot be decoded, for this reason.
     Malformed(String),
     /// The batch decompresses to more than this many bytes.
     TooLarge(usize),

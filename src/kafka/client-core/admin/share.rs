@@ -34,7 +34,8 @@ pub const SHARE: &str = "share";
 
 /// The most finished ranges in one request. Further requests carry [`KEEPS_FINISHED_TAG`], so that
 /// they add to the earlier ranges. An older cluster that ignores the tag would replace those
-/// ranges, but it already refuses a first request with this many.
+/// ranges, but no further request reaches it, because it refuses a first request with this many
+/// ranges.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
 /// A share group's start offset and lag in one partition.

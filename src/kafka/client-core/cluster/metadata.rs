@@ -202,6 +202,8 @@ impl Snapshot {
     }
 }
 
+/// Converts a topic of a response. `known` is its cached entry, whose leaders are kept where they
+/// have a newer epoch.
 fn topic_info(topic: &MetadataResponseTopic, known: Option<&TopicInfo>) -> TopicInfo {
     let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
     let known = known.filter(|known| known.id == topic.topic_id);

@@ -11,7 +11,9 @@ use std::sync::Arc;
 /// One partition of a fetch response. Clones share the bytes, and are read independently.
 #[derive(Debug, Clone)]
 pub struct Slice {
+    /// The partition's batches in the response.
     fetched: FetchedBatches,
+    /// How far this clone has read.
     position: Position,
 }
 

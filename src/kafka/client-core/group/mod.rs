@@ -117,6 +117,7 @@ pub struct GroupConsumer {
     options: GroupOptions,
     coordinator: Arc<Coordinator>,
     consumer: Consumer,
+    /// The state that is shared with the heartbeat and commit tasks.
     shared: Arc<Shared>,
     /// The partitions that this member holds, with their topics' names.
     held: BTreeMap<PartitionId, Arc<str>>,
@@ -137,7 +138,7 @@ pub struct GroupConsumer {
     ending: Option<EndTracker>,
     /// How many partitions each topic had when this member joined.
     partition_counts: PartitionCounts,
-    /// Dropping it ends the tasks.
+    /// Dropping this ends the heartbeat and commit tasks.
     _stop: Trigger,
 }
 
@@ -454,6 +455,7 @@ impl GroupConsumer {
         self.report_held();
     }
 
+    /// Has the next heartbeat tell the coordinator which partitions this member holds.
     fn report_held(&self) {
         self.shared.lock().member.set_held(self.held.keys().copied().collect_tree());
         self.shared.wake_heartbeats.notify_one();
@@ -504,7 +506,8 @@ impl GroupConsumer {
         starts.retain(|start| {
             wanted.contains(&partition(start)) && !self.held.contains_key(&partition(start))
         });
-        // The partitions are reported first, so that a heartbeat in between cannot leave them out.
+        // The new partitions are marked as held before the lock is released, so that a heartbeat
+        // that is sent while they are being assigned cannot leave them out.
         let new = starts.iter().map(partition);
         state.member.set_held(self.held.keys().copied().chain(new).collect_tree());
         drop(state);

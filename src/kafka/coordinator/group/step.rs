@@ -21,9 +21,10 @@ pub struct Effects {
 pub(super) struct Step<'a> {
     pub(super) now: Now,
     pub(super) topics: &'a dyn Topics,
-    /// Set if ACLs limit the topics that the caller may describe.
+    /// The caller's rights. It is set if ACLs limit the topics that the caller may describe.
     pub(super) viewer: Option<super::Viewer>,
     effects: Effects,
+    /// The size of the keys and values of the records so far.
     bytes: usize,
     /// Whether the step has done slow work, such as matching patterns.
     has_done_slow_work: bool,
@@ -53,7 +54,7 @@ impl<'a> Step<'a> {
         self.effects.records.push(record);
     }
 
-    /// Marks the step as slow, so that work that can wait is left to the next one.
+    /// Marks the step as slow, so that work that can wait is left to the next step.
     pub(super) fn mark_slow_work(&mut self) {
         self.has_done_slow_work = true;
     }

@@ -1,6 +1,7 @@
 //! Limits of share groups: their members and their stored delivery state. That state is a list of
 //! offset ranges for each share-partition. It is split into shards, the partitions of
-//! `__share_group_state`, on which other nodes run operations through calls.
+//! `__share_group_state`, on which other nodes run operations through *calls*, which are requests
+//! between nodes.
 
 /// The most characters of a member id, as in Kafka.
 pub(crate) const MEMBER_ID_CHARS_MAX: usize = 36;

@@ -1,5 +1,6 @@
 //! Presents the topics of a metadata image to the coordinators' state machines. A mirror's link
-//! describes how a topic is copied from another cluster, the source.
+//! describes how a topic is copied from another cluster, the source. A partition's *fork* is the
+//! offset at which that copying ended. The methods are documented on the `Topics` trait.
 
 use crate::machine::{Topic, Topics, TopicsChange};
 use purlin_base::protocol::Str;
@@ -49,6 +50,7 @@ impl Topics for ImageTopics<'_> {
         self.0.state().mirrors().links().any(|(_, link)| link.source_id.is_some())
     }
 
+    /// The part of the time from `since` to `now` that counts towards a committed offset's expiry.
     fn counted_ms(
         &self,
         id: TopicId,

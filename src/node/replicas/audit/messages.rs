@@ -30,9 +30,11 @@ pub(super) struct AuditId {
     /// Whether `cluster verify` asked for this audit. Such an audit displaces a background audit of
     /// the same partition.
     pub(super) is_requested: bool,
+    /// Distinguishes this audit from others of the same partition and leader epoch.
     pub(super) number: u64,
 }
 
+/// What the leader asks a replica to do.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Call {
     /// Pauses compaction. The response is [`Response::Opened`].
@@ -55,6 +57,7 @@ pub(super) struct Step {
     /// The high watermark that the replica must have reached. It is past the markers of all
     /// transactions that began before `upto`.
     pub(super) committed: Offset,
+    /// The limit on the rate of reading, if there is one.
     pub(super) bytes_per_second: Option<u64>,
 }
 
@@ -63,7 +66,7 @@ pub(super) struct Step {
 pub(super) enum Method {
     /// The first batches of the range.
     Batches,
-    /// The latest value of each key. Calls with the same number continue one scan.
+    /// The latest value of each key. Calls with the same `scan` number continue one scan.
     Keys { scan: u32 },
 }
 
@@ -72,6 +75,7 @@ pub(super) enum Method {
 pub(super) enum Conclusion {
     /// The audit says nothing about this replica.
     Unknown,
+    /// The replica agrees with the majority.
     InMajority,
     /// The replicas differ, and no majority agrees.
     Disputed,
@@ -83,22 +87,27 @@ pub(super) enum Conclusion {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct View {
     pub(super) digest: Digest,
-    /// False if a transaction that began in the range is still open, so that `read_committed` stops.
+    /// False if a transaction that began in the range is still open, so that `read_committed`
+    /// consumers cannot read all of it.
     pub(super) is_stable: bool,
 }
 
+/// A replica's response to the corresponding `Call`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Response {
+    /// The audit is open, and these are the offsets of the replica's log.
     Opened(Position),
     Stepped {
         /// `None` while a scan of keys needs more steps.
         view: Option<View>,
+        /// The bytes that the step has read.
         bytes: u64,
         /// The wait before the next step that keeps the replica's node within the rate.
         pause_ms: u64,
     },
     Closed,
     Inspected {
+        /// Whether compaction has left gaps in the step's batches.
         is_compacted: bool,
     },
 }

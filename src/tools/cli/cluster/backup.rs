@@ -46,6 +46,7 @@ pub(crate) struct BackupArgs {
     transfer: TransferArgs,
 }
 
+/// The parser of an argument that is a directory or a bucket's URL.
 pub(crate) fn location() -> impl TypedValueParser<Value = Location> {
     PathBufValueParser::new().try_map(Location::parse)
 }

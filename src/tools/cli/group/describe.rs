@@ -69,8 +69,10 @@ struct PartitionRow {
     committed: Option<i64>,
     log_start_offset: Option<i64>,
     log_end_offset: Option<i64>,
+    /// The group's lag and related figures in this partition.
     #[serde(flatten)]
     position: GroupPosition,
+    /// The client id of the member that owns the partition. `host` and `member` describe it too.
     client: Option<String>,
     host: Option<String>,
     member: Option<String>,
@@ -83,11 +85,13 @@ struct MemberRow {
     member: String,
     client: String,
     host: String,
+    /// The `group.instance.id` of a static member.
     instance: Option<String>,
     /// The assigned partitions, as `TOPIC:0,3` for each topic.
     partitions: Vec<String>,
     /// The member's target assignment, while it differs from the current one.
     target: Option<Vec<String>>,
+    /// The member's tasks, in a streams group.
     #[serde(flatten)]
     tasks: Option<MemberTasks>,
 }

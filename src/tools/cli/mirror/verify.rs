@@ -30,8 +30,8 @@ pub(crate) struct Args {
     pub(super) mirror: MirrorArgs,
 }
 
-/// The items that count as differences. A topic that is only behind does not, since its records may
-/// have arrived at the source after the comparison began.
+/// The items that count as differences. A topic that is only behind does not count, since its
+/// records may have arrived at the source after the comparison began.
 fn gaps(list: &Readiness) -> impl Iterator<Item = &Item> {
     list.items.iter().filter(|check| {
         check.state == ItemState::LeftOut || (check.is_gap() && check.kind() != "topic")
@@ -63,12 +63,14 @@ async fn poll_readiness(
     }
 }
 
+/// Has the cluster compare the records, waits for the result, and then reads the readiness list.
 async fn compare(
     args: &Args,
     mirror: &Mirror<'_>,
     line: &StatusLine,
 ) -> Result<(Verification, Readiness), Failure> {
     let scope = Scope { topics: pattern_strings(&args.topics), waivers: args.waive.clone() };
+    // `expected` has the number of partitions of each topic that the mirror should have by now.
     let mut expected: BTreeMap<String, usize> = mirror.query(|| Command::Expected).await?;
     let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
     let mut description = mirror.describe().await?;

@@ -63,6 +63,7 @@ pub(super) struct FileFlags {
     references: Vec<ReferenceArg>,
 }
 
+/// A schema file that has been read, with the references that the command line gave for it.
 pub(super) struct SchemaFile {
     /// The path, or `stdin`, for messages.
     pub(super) name: String,

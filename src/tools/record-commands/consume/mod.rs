@@ -1,4 +1,5 @@
-//! `purlin consume`: prints the records of topics on stdout.
+//! `purlin consume`: prints the records of topics on stdout. A `Source` fetches the records, and a
+//! `Sink` filters, formats and writes them.
 
 mod decode;
 mod printer;
@@ -210,6 +211,7 @@ impl ConsumeArgs {
         }
     }
 
+    /// Returns where reading begins, from `--offset` and the flags that set its default.
     fn start(&self) -> Result<StartAt, Failure> {
         let invalid = |why: String| Failure::Usage(format!("--offset: {why}"));
         match self.offset.as_deref() {
@@ -306,7 +308,8 @@ async fn consume(
     }
     let closed = source.close(result.is_ok() && written.is_ok(), interrupts).await;
     match result.and(written.map_err(Failure::from)).and(closed) {
-        // A filter failure is reported even after a closed pipe, since a match may be missing.
+        // A filter failure is reported even after a closed pipe, because the output may lack a
+        // record that the filter would have selected.
         Ok(()) | Err(Failure::ClosedPipe) if completeness.is_err() => completeness,
         outcome => outcome,
     }

@@ -13,7 +13,9 @@ pub(super) enum Printer {
     Json {
         has_records: bool,
     },
+    /// One line of JSON for each record.
     Jsonl,
+    /// The text of `--format`, filled in for each record.
     Template(Template),
     /// The raw bytes of each value, delimited or length-prefixed as `framing` says. With a
     /// `key_delimiter`, the key and that delimiter come before the value.

@@ -56,6 +56,8 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResu
     }
 }
 
+/// Checks the writes and health results of one `SERVING` window. `starvation` knows when the
+/// machine was short of CPU, which excuses a missed deadline.
 fn check_window(window: &[Op], fault: &str, starvation: &Starvation, results: &mut CheckResults) {
     let [first, .., last] = window else { return };
     let mut acks: BTreeMap<Key, Vec<&Op>> = BTreeMap::new();

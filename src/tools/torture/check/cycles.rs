@@ -1,7 +1,8 @@
 //! Finds cycles in the write-write, write-read and real-time dependencies between operations.
 //!
 //! The input is the history of a torture run, in which an operation has one entry for its
-//! invocation and one for its completion. A key is a partition.
+//! invocation and one for its completion. A key is a partition. The anomalies have Adya's names: G0
+//! is a cycle of write-write edges, and G1c is a cycle that may also have write-read edges.
 
 use super::graph::{Graph, short_cycles};
 use super::records::Records;
@@ -53,6 +54,7 @@ impl Nodes {
     }
 }
 
+/// Reports the dependency cycles, and records whose order in the log contradicts real time.
 pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     let nodes = Nodes::of(ops);
     let reads = reads(records, &nodes);

@@ -1,7 +1,8 @@
 //! Checks that acknowledged writes are read, and that failed writes are not.
 //!
 //! The input is the history of a torture run, whose entries are cited by index. A key is a
-//! partition. An offset's rank is its position among the offsets of its key that clients saw.
+//! partition. An offset's rank is its position among the offsets of its key that clients saw. A
+//! send's outcome is `Ok` (acknowledged), `Fail` (certainly not written) or `Info` (indeterminate).
 
 use super::records::Records;
 use super::results::{Anomaly, CheckResults};

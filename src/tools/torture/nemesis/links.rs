@@ -14,13 +14,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// The time after the first writes in which leaders may still move to better links.
+/// The time after writes have resumed in which leaders may still move to better links.
 const LEADER_SETTLE_TIME: Duration = Duration::from_millis(1_500);
 
 /// Leader changes that one pattern may cause: to a peer, to nobody, back, and to a better link.
 const CHANGES_MAX: i32 = 4;
 
-/// Pairs of node numbers: no packet of the first reaches the second.
+/// The cut links, as pairs of node numbers. No packet of a pair's first node reaches its second.
 pub(super) type Pattern = Vec<(usize, usize)>;
 
 /// The patterns to try among `count` nodes. Up to three nodes, these are all possible patterns. For
@@ -102,6 +102,7 @@ fn majority(count: usize, voters: &[usize], cut: &Pattern) -> Vec<usize> {
 /// A pattern of cut links that is in effect, with the state from before the cut.
 pub(super) struct ActivePattern {
     pattern: Pattern,
+    /// The numbers of the nodes that remain connected with a majority of the voters, if any.
     majority: Vec<usize>,
     /// The partitions that must stay writable during the cut.
     keys: Vec<crate::history::Key>,

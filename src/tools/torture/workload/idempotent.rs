@@ -53,7 +53,8 @@ enum SendResult {
     Refused(ErrorCode),
 }
 
-/// Whether this error proves that the batch was not stored. A deposed leader may have stored it.
+/// Whether this error proves that the batch was not stored. With other errors, such as that of a
+/// deposed leader, it may have been.
 fn proves_not_stored(code: ErrorCode) -> bool {
     use ErrorCode as E;
     matches!(code, E::NotEnoughReplicas | E::OutOfOrderSequenceNumber | E::InvalidRecord)
@@ -66,17 +67,22 @@ struct Stored {
     /// The first offset is recorded as a write of that name and each later response as a read, so
     /// the checker reports any difference.
     base_register: Option<(Register, LogOffset)>,
+    /// Whether a resend has been acknowledged before, so that the history has the first offset.
     was_repeated: bool,
 }
 
 /// A producer with its sequences.
 struct Client {
+    /// The state that all workloads of the run share.
     world: Arc<World>,
+    /// This producer's identity in the history.
     process: Process,
     rng: Seeded,
     cluster: Arc<Cluster>,
     producer: (ProducerId, ProducerEpoch),
+    /// The next sequence number for each key.
     sequences: BTreeMap<Key, i32>,
+    /// Each key's latest stored batches, up to `DEDUPLICATION_WINDOW`, which may be resent.
     stored: BTreeMap<Key, Vec<Stored>>,
     /// Who led each key when it was written to last.
     leaders: BTreeMap<Key, NodeId>,

@@ -39,6 +39,7 @@ const VALUE_BYTES: usize = 100;
 
 /// One process with its clients.
 struct Client {
+    /// The state that all workloads of the run share.
     world: Arc<World>,
     process: Process,
     rng: Seeded,

@@ -30,6 +30,7 @@ pub(crate) fn is_published(name: &str) -> bool {
 /// A broker config that decides what is deleted, and is therefore compared between nodes.
 struct ComparedSetting {
     name: &'static str,
+    /// The rule that picks the value if the nodes disagree.
     safer: SafeValueRule,
     /// The topic config that it is the default of.
     topic: Option<&'static Setting>,
@@ -51,6 +52,7 @@ impl ComparedSetting {
         matches!(self.safer, SafeValueRule::Majority { .. })
     }
 
+    /// The normalised value that these config layers give the setting.
     fn value_in(&self, layers: &ConfigLayers<'_>) -> String {
         let of_topic = self.topic.map(|setting| layers.topic_text(setting));
         self.normalised(&of_topic.or_else(|| layers.broker_value(self.name)).unwrap_or_default())
@@ -110,13 +112,15 @@ fn keys() -> impl Iterator<Item = &'static str> {
     })
 }
 
+/// Encodes those of a node's static settings that are compared, as `KEY=VALUE;…`.
 fn encode(statics: &StaticConfigs) -> String {
     let given = keys().filter_map(|key| Some(format!("{key}={}", statics.0.get(key)?.trim())));
     given.collect::<Vec<_>>().join(";")
 }
 
-/// The text that a node publishes. A majority setting is stated even at its default, to tell it
-/// from one that the node's release does not publish.
+/// The text that a node publishes. A setting that the majority decides is stated even at its
+/// default, so that other nodes can tell it from a setting that the node's software version does
+/// not publish.
 fn publication_text(statics: &StaticConfigs) -> String {
     let unset = COMPARED_SETTINGS.iter().filter(|compared| {
         compared.is_decided_by_majority() && !statics.0.contains_key(compared.name)
@@ -137,10 +141,12 @@ fn dynamic(state: &State, node: NodeId) -> Option<&ConfigMap> {
     state.configs(&ConfigResource::Broker(node))
 }
 
+/// The text of the defaults that the node has published, if any.
 fn published(state: &State, node: NodeId) -> Option<&String> {
     dynamic(state, node)?.get(PUBLISHED_DEFAULTS.name)
 }
 
+/// A node's config layers, from its dynamic configs down to `statics`, its static settings.
 pub(crate) fn layers<'a>(
     state: &'a State,
     node: NodeId,
@@ -218,7 +224,8 @@ pub(super) fn check_retained(text: &str) -> Result<(), String> {
     }
 }
 
-/// The command that keeps the defaults as they are, if a removal of nodes would change them.
+/// The command that retains the defaults in force, if the removal of nodes that turns `before` into
+/// `after` would change them.
 pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
     let kept = kept_by_removal(before, after);
     let values = kept.iter().map(|(name, value)| (*name, Some(value.as_str())));
@@ -365,7 +372,8 @@ fn policies(is_included: impl Fn(&str) -> bool) -> String {
 }
 
 impl Condition {
-    /// The command that publishes a node's condition, unless the metadata has it.
+    /// The command that publishes a node's condition (a problem with its storage), unless the
+    /// metadata has it.
     pub fn publication(state: &State, node: NodeId, condition: Option<Self>) -> Option<Command> {
         publish(state, node, vec![(PUBLISHED_CONDITION.name, condition.map(Self::name))])
     }

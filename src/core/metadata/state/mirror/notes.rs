@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The most notes of one kind. Further ones are dropped.
 pub const NOTES_MAX: usize = 50_000;
 
-// A mirror keeps a note for each membership that it copies.
+// A mirror keeps a note for each membership (of a user in an access group) that it copies.
 const _: () = assert!(purlin_base::limits::access::MEMBERSHIPS_MAX <= NOTES_MAX);
 
 /// A text for each item.
@@ -31,7 +31,8 @@ pub enum NoteKind {
     /// The schema subjects whose versions all came from the source. The mirror may replace only
     /// those.
     CopiedSubjects,
-    /// The keys of the memberships that the mirror has added, and may therefore remove.
+    /// The keys of the memberships (of users in access groups) that the mirror has added, and may
+    /// therefore remove.
     AddedMemberships,
 }
 
@@ -82,6 +83,7 @@ impl Mirrors {
         }
     }
 
+    /// Deletes a mirror's notes, except the `SharedRights`, which belong to its source.
     pub(super) fn forget_notes(&mut self, mirror: &str) {
         use NoteKind::{AddedMemberships, CopiedSubjects, FailoverGaps, Gaps, Waivers};
         for note_kind in [Waivers, Gaps, FailoverGaps, CopiedSubjects, AddedMemberships] {

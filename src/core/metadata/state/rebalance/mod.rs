@@ -1,10 +1,11 @@
 //! Rebalancing: evens out replicas, bytes and leaders over the nodes that may be given replicas.
 //!
 //! `planner` computes a layout, `plan` turns it into moves, and `driver` decides when the
-//! controller starts which. `stored` is the replicated state, from which a new controller carries
-//! on. `run` applies the commands of a rebalance to that state, and `pins` marks the partitions
-//! that must not move. `heal` moves replicas off dead nodes, off disks that fill, and out of racks
-//! that hold too many of a partition. `disks` and `racks` describe the nodes' disks and racks.
+//! controller starts which move. `stored` is the replicated state, from which a new controller
+//! carries on. `run` applies the commands of a rebalance to that state, and `pins` marks the
+//! partitions that must not move. `heal` moves replicas off dead nodes, off disks that fill, and
+//! out of racks that hold too many replicas of a partition. `disks` and `racks` describe the nodes'
+//! disks and racks.
 
 mod disks;
 mod driver;

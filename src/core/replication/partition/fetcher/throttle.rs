@@ -5,11 +5,13 @@ use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A list of replicas that share a catch-up rate, apart from the node's general rate.
+/// A list of replicas that share a catch-up rate of their own, which is separate from the node's
+/// general rate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedReplicas {
     pub bytes_per_second: u64,
-    /// `None` stands for every partition of its topic.
+    /// The partitions of the listed replicas. An index of `None` stands for every partition of its
+    /// topic.
     pub partitions: BTreeSet<(TopicId, Option<PartitionIndex>)>,
 }
 

@@ -3,7 +3,9 @@
 //! A write is late if the network has delayed it behind later requests of its producer, so that it
 //! could join the wrong transaction. Writes on a connection older than the producer's newest are
 //! rejected. Where that cannot be known, the client is *challenged*: its write is refused until it
-//! repeats it, which it does only on a connection that it still uses.
+//! repeats it, which it does only on a connection that it still uses. A `Moment` is a point in this
+//! process's order of events, and a connection is identified by the moment at which it was
+//! accepted.
 
 use super::{LateRequest, Moment, NewestConnection, RetryChallenge, Sender};
 use purlin_base::types::mutant::Mutant;
@@ -20,6 +22,7 @@ pub(crate) const TXN_WRITER_IDLE_MS: i64 = 900_000;
 /// A transactional batch, or an offset commit.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::partition) struct Write {
+    /// The connection on which the write arrived.
     pub sender: Sender,
     /// The first sequence of a batch. Offset commits have none.
     pub sequence: Option<Sequence>,
@@ -28,6 +31,7 @@ pub(in crate::partition) struct Write {
 /// What the log shows of the producer's latest transaction, in its current epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::partition) enum LastTransaction {
+    /// The log shows no transaction in this epoch.
     Nothing,
     /// The transaction is open. If it may have followed an abort, `opening` is the first sequence
     /// of its first write.
@@ -52,16 +56,20 @@ pub(in crate::partition) struct TxnWriters {
     sweep_at: usize,
 }
 
+/// What the partition remembers of one producer.
 #[derive(Debug)]
 struct Writer {
     epoch: ProducerEpoch,
+    /// The newest connection that the producer has used here.
     newest: NewestConnection,
+    /// Decides whether the producer has to repeat its next write.
     challenge: RetryChallenge,
     /// The connection that opened the transaction, until the producer continues it on a newer one.
     /// A connection to an earlier leader counts as older than all.
     opener: Option<Moment>,
     /// When the producer's last transaction here was aborted. The next write clears it.
     aborted: Option<Moment>,
+    /// When the entry was last used.
     used_ms: i64,
 }
 
@@ -82,7 +90,8 @@ impl TxnWriters {
     ) -> Result<(), LateRequest> {
         let Write { sender: Sender { opened, confirmed }, sequence } = write;
         let follows_abort = matches!(last_transaction, LastTransaction::Aborted { .. });
-        // Sequences only reject a duplicate of a batch that another leader appended. They protect
+        // This leader cannot know which connections the producer used under earlier leaders.
+        // Sequence numbers make up for that by rejecting a duplicate of a batch, but they protect
         // neither a write after an abort nor an offset commit.
         let may_have_missed =
             follows_abort || (sequence.is_none() && last_transaction != LastTransaction::Nothing);

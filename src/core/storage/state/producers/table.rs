@@ -17,9 +17,11 @@ const PACKED_MIN: usize = 16;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
+    /// The producers that are not packed.
     active: BTreeMap<ProducerId, Producer>,
     /// The location of each packed producer in `packed`, ordered by id.
     slots: Vec<Slot>,
+    /// The encodings of the packed producers, one after another.
     packed: Vec<u8>,
     /// The number of slots whose producer was unpacked or removed.
     vacant: usize,
@@ -52,6 +54,7 @@ impl Table {
         self.active.len() + self.slots.len() - self.vacant
     }
 
+    /// The table's estimated memory.
     pub(super) fn bytes(&self) -> usize {
         self.active.len() * ACTIVE_BYTES + size_of_val(&*self.slots) + self.packed.len()
     }
@@ -67,6 +70,7 @@ impl Table {
         packed::unpack(self.slots[slot].within(&self.packed))
     }
 
+    /// Unpacks a producer, and leaves its slot vacant.
     fn take_packed(&mut self, id: &ProducerId) -> Option<Producer> {
         let slot = self.slot_of(id)?;
         let producer = self.unpack(slot);

@@ -3,7 +3,9 @@
 //! although JSON shows it as a string.
 //!
 //! Operators become calls of the native functions in the module `functions`. Among those, `_shown`
-//! turns a declared number into text, and `_unquoted` turns it into a plain number.
+//! turns a declared number into text, and `_unquoted` turns it into a plain number. The `_all_`
+//! forms also convert nested values. `_spelled` gives the number that a text spells, if any, and
+//! `_number` gives an operand for arithmetic.
 //!
 //! The bodies of jq's builtins are not rewritten, because they rely on the original order of values
 //! to tell types apart.
@@ -131,6 +133,7 @@ fn binary<'s>(
     Term::BinOp(Box::new(left), operator, Box::new(right))
 }
 
+/// Builds the term `term | function`.
 fn then<'s>(term: Term<&'s str>, function: &'s str) -> Term<&'s str> {
     binary(term, BinaryOp::Pipe(None), Term::Call(function, Vec::new()))
 }
@@ -162,6 +165,7 @@ fn function(operator: Math, operands: &[&Term<&str>]) -> &'static str {
     }
 }
 
+/// The function for a comparison. `has_text` says that an operand is meant as a string.
 fn comparison(test: Cmp, has_text: bool) -> &'static str {
     match test {
         Cmp::Lt if has_text => "text <",
@@ -172,6 +176,7 @@ fn comparison(test: Cmp, has_text: bool) -> &'static str {
     }
 }
 
+/// Rewrites a term and its children in place, and adds the names that they use to `names`.
 fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
     collect_names(term, names);
     children(term).into_iter().for_each(|child| rewrite(child, names));
@@ -273,6 +278,7 @@ fn terms<'a, 's>(
     of_each.flatten()
 }
 
+/// Adds the field names and string literals of this one term to `names`.
 fn collect_names(term: &Term<&str>, names: &mut FieldNames) {
     let mut add_name = |term: &Term<&str>, is_operand| {
         let Term::Path(_, Path(parts)) = term else { return };

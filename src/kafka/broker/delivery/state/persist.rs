@@ -2,7 +2,8 @@
 //! that keep the store current. One write is in flight at a time.
 //!
 //! A *job* is a record to deliver, and the *index* has the stored keys and delivery times of
-//! waiting jobs. A *receipt* stands for the lock of an HTTP caller, which has no share session.
+//! waiting jobs. A *receipt* stands for the lock of an HTTP caller, which has no share session. A
+//! *run* is a range of consecutive records that have the same state.
 
 use super::index::{Index, IndexLookup, Page};
 use super::keys::Keys;
@@ -16,20 +17,26 @@ use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::ops::Range;
 
+/// The state of a record, as the store keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoredState {
+    /// The record can be delivered.
     Available,
+    /// The record is locked by a member of the group.
     Acquired {
         member: u64,
     },
     /// The record is locked by the holder of a receipt.
     Held(Holder),
+    /// The record was given up, and its dead letter has yet to be written.
     Archiving,
     /// The record is Archiving because the job has left the log.
     Removed,
+    /// The record needs no more work. This covers Kafka's Acknowledged and Archived.
     Finished,
 }
 
+/// Consecutive records with the same stored state and delivery count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoredRange {
     pub(crate) offsets: Range<Offset>,
@@ -40,10 +47,12 @@ pub(crate) struct StoredRange {
 /// The stored state as a load finds it, or the changes that a write applies to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stored<R = Vec<StoredRange>> {
+    /// The share-partition's start offset, below which all records are finished.
     pub(crate) start: Offset,
     /// The ranges in ascending order. In a load, an offset without a range was never acknowledged.
     pub(crate) ranges: R,
-    /// The position from which the dead-letter topic is searched for letters that exist already.
+    /// The position from which the dead-letter topic is searched for dead letters that were already
+    /// written.
     pub(crate) mark: Option<Mark>,
 }
 
@@ -172,6 +181,7 @@ impl SharePartition {
         self.runs.skip_to(run.offsets.end);
     }
 
+    /// Whether there are changes that have yet to be sent to the store.
     pub(crate) fn needs_write(&self) -> bool {
         self.mark.needs_write()
             || self.index.is_due()

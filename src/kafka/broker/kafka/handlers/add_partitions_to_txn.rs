@@ -55,6 +55,7 @@ pub(in crate::kafka) async fn handle(
     response
 }
 
+/// Handles one transaction of the request, and returns the result for each of its partitions.
 async fn add(
     broker: &Broker,
     call: &Call,

@@ -38,6 +38,8 @@ pub(in crate::kafka) async fn handle(
         }
         _ => describe(view, &request, None),
     };
+    // A node that has lost the metadata quorum lists all known brokers, because it cannot tell
+    // which of them are up.
     if request.endpoint_type == BROKERS
         && let Some(addresses) = ReadOnlyMode::of(broker, call).and_then(|mode| mode.brokers(view))
     {

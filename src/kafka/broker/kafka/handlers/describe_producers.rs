@@ -23,6 +23,7 @@ pub(in crate::kafka) async fn handle(
     let roles = request.topics.iter().flat_map(|topic| {
         topic.partition_indexes.iter().map(|index| Role::by_name(&topic.name, *index))
     });
+    // This waits if the node is about to become the leader of any of these partitions.
     broker.context.roles().hold(roles).await;
     let image = broker.context.metadata.image();
     let topics = request.topics.into_iter().map(|topic| {

@@ -10,20 +10,23 @@ use purlin_base::protocol::Str;
 use purlin_base::types::{PartitionIndex, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The pending offsets of one shard.
+/// The pending offsets of one shard, which is a partition of `__consumer_offsets`.
 #[derive(Debug, Default)]
 pub(super) struct PendingOffsets {
     /// Each key's writes in log order, at most one per producer.
     by_key: BTreeMap<OffsetKey, Vec<Write>>,
+    /// The keys that each producer's open transaction has written.
     by_producer: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
+    /// The estimated memory of all pending writes.
     bytes: usize,
 }
 
+/// An offset that a producer's open transaction has written.
 #[derive(Debug)]
 struct Write {
     producer_id: ProducerId,
     value: OffsetValue,
-    /// Whether a later record has taken effect.
+    /// Whether a later record for the same key has taken effect, so that this one never will.
     is_superseded: bool,
 }
 
@@ -56,6 +59,7 @@ impl PendingOffsets {
         (key.group == *group).then(|| (key.topic.clone(), key.partition))
     }
 
+    /// Adds a pending write, which replaces the producer's earlier one for the same key.
     pub(super) fn add(&mut self, producer_id: ProducerId, key: OffsetKey, mut value: OffsetValue) {
         self.take(producer_id, &key, false);
         value.metadata = value.metadata.detach();

@@ -23,6 +23,7 @@ pub struct UnreadCount {
 impl UnreadCount {
     const NONE: Self = Self { count: 0, counted_upto: Offset::ZERO, lost_at: TimestampMs::NONE };
 
+    /// Reads the count from a committed offset's tagged field. It is zero without that field.
     pub(super) fn of(value: &OffsetValue) -> Self {
         let stored = value.unknown_tagged_fields.get(POSITION_TAG);
         match stored.map(|bytes| bytes.as_chunks().0) {
@@ -56,7 +57,8 @@ impl UnreadCount {
     }
 
     /// The uncounted offsets between a commit and the log start. A negative committed offset has no
-    /// gap. `group redrive`, which resends dead letters, leaves one when it finishes.
+    /// gap. `group redrive`, which resends dead letters, commits a negative offset when it
+    /// finishes.
     fn gap(self, committed: Offset, start: Offset) -> i64 {
         let from = committed.max(self.counted_upto);
         if committed < Offset::ZERO { 0 } else { start.since(from).max(0) }

@@ -1,7 +1,9 @@
 //! The membership of share groups (KIP-932).
 //!
 //! An assignment only tells a member where to fetch, and grants nothing. So there is no revocation:
-//! a member moves to its target with its next heartbeat. A share group never expires.
+//! a member moves to its target with its next heartbeat. A share group never expires. A *step* is
+//! one run of the coordinator's state machine, whose records are written together. A *shard* holds
+//! the groups of one partition of `__consumer_offsets`.
 
 mod assignor;
 mod heartbeat;
@@ -60,6 +62,7 @@ pub enum ShareRequest {
 pub struct MemberLimits {
     pub(crate) session_timeout_ms: i32,
     pub(crate) heartbeat_interval_ms: i32,
+    /// The shortest time between two computations of the group's assignment.
     pub(crate) assignment_interval_ms: i32,
     pub(crate) members_max: usize,
 }
@@ -105,6 +108,7 @@ impl<'a> ShareGroups<'a> {
         Ok(())
     }
 
+    /// Serves `ShareRequest::Hold`. A group stores how many holds it has, and when they all expire.
     fn hold(
         &mut self,
         step: &mut Step<'_>,

@@ -3,8 +3,8 @@
 //!
 //! A holder's share of each stage, and of all tasks, is proportional to its weight, rounded up or
 //! down. Each holder gets the rounded-down shares; the choice is who gets each stage's remainder.
-//! That is a bipartite matching, which starts from the holders that have the tasks, and grows by
-//! augmenting paths.
+//! That is a bipartite matching, which starts from the holders that already run the tasks or have
+//! their state, and grows by augmenting paths.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -61,12 +61,15 @@ pub(super) fn divide(
 
 /// The state of the matching of each stage's remainder to holders.
 struct Matching<'a> {
+    /// The number of tasks in each stage.
     sizes: &'a [usize],
     holders: &'a [Holder],
     affinities: &'a BTreeMap<Cell, Affinity>,
+    /// The sum of all holders' weights.
     weight: usize,
-    /// All tasks, with those of earlier divisions.
+    /// All tasks, including those that earlier calls of `divide` assigned.
     total: usize,
+    /// For each holder, the number of tasks that it has so far, over all stages.
     loads: Vec<usize>,
     /// For each holder, the stages whose share is rounded up.
     extras: Vec<BTreeSet<usize>>,
@@ -100,11 +103,13 @@ impl<'a> Matching<'a> {
         self.sizes[stage] * self.holders[holder].weight / self.weight
     }
 
+    /// The stage's tasks that are left once each holder has its rounded-down share.
     fn remainder(&self, stage: usize) -> usize {
         self.sizes[stage]
             - (0..self.holders.len()).map(|holder| self.base((stage, holder))).sum::<usize>()
     }
 
+    /// How many of the stage's tasks the holder has so far.
     fn count(&self, cell: Cell) -> usize {
         self.base(cell) + usize::from(self.extras[cell.1].contains(&cell.0))
     }
@@ -125,10 +130,12 @@ impl<'a> Matching<'a> {
         self.deficit(holder) >= self.weight.cast_signed()
     }
 
+    /// Whether the holder's share of all tasks allows one more task.
     fn has_capacity(&self, holder: usize) -> bool {
         self.needs_more(holder) || (self.spare_roundups > 0 && self.deficit(holder) > 0)
     }
 
+    /// Gives the holder one task of the stage's remainder.
     fn add(&mut self, (stage, holder): Cell) {
         self.spare_roundups =
             self.spare_roundups.saturating_sub(usize::from(!self.needs_more(holder)));
@@ -183,6 +190,7 @@ impl<'a> Matching<'a> {
         self.add((first, holder.expect("invariant: a remainder is the sum of the open fractions")));
     }
 
+    /// The holders whose share of the stage can still be rounded up.
     fn roundable_holders(&self, stage: usize) -> impl Iterator<Item = usize> {
         (0..self.holders.len()).filter(move |holder| self.can_round_up((stage, *holder)))
     }

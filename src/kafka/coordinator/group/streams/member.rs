@@ -6,21 +6,28 @@ use super::tasks::{Role, Task, Tasks, from_stored, to_stored};
 use crate::group::record::streams::{CurrentValue, MemberValue};
 use purlin_base::protocol::messages::streams_group_heartbeat::TaskOffset;
 
+/// The member epoch in a heartbeat that joins the group.
 pub(super) const EPOCH_JOIN: i32 = 0;
 /// The epoch of a static member that has stopped, and keeps its tasks.
 pub(super) const EPOCH_STATIC_LEAVE: i32 = -2;
 
+/// The stored state of a member that neither gives up tasks nor waits for any.
 const STABLE: i8 = 1;
+/// The stored state of a member that has yet to give up tasks.
 const REVOKING: i8 = 2;
+/// The stored state of a member that waits for tasks that other members still hold.
 const WAITING: i8 = 3;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Member {
+    /// What the member has said about itself, in its stored form.
     pub(super) metadata: MemberValue,
     pub(super) metadata_bytes: usize,
+    /// The tasks that the member has now, with its epoch.
     pub(super) current: CurrentAssignment,
+    /// The tasks that the member is to have once it is reconciled.
     pub(super) target: Tasks,
-    /// The offsets and end offsets that it last reported. Not stored.
+    /// The offsets and end offsets of its tasks that the member last reported. They are not stored.
     pub(super) offsets: [Vec<TaskOffset>; 2],
 }
 
@@ -28,13 +35,16 @@ pub(super) struct Member {
 pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
+    /// The copies that the member is to run now.
     pub(super) assigned: Tasks,
+    /// The copies that the member has been told to give up, and may still run.
     pub(super) revoking: Tasks,
     /// Whether the member waits for tasks of its target that other members still hold.
     pub(super) is_waiting: bool,
 }
 
 impl Member {
+    /// An estimate of the member's memory.
     pub(super) fn bytes(&self) -> usize {
         let tasks = self.target.len()
             + self.current.assigned.len()
@@ -58,6 +68,7 @@ impl CurrentAssignment {
             || self.held_since(&(copy.0.clone(), Role::Active)).is_some()
     }
 
+    /// Whether the member has reached `epoch`, with nothing left to give up or wait for.
     pub(super) fn is_settled(&self, epoch: i32) -> bool {
         self.epoch == epoch && self.revoking.is_empty() && !self.is_waiting
     }

@@ -22,12 +22,16 @@ use tokio::time::sleep;
 /// The client id that distinguishes the requests of `dev` itself from the application's.
 pub(super) const CLIENT_ID: &str = "purlin-dev";
 
+/// How long replicas may take to catch up after a fault before a notice is printed. The wait then
+/// continues.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const RECOVERY_POLL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy)]
 enum Fault {
+    /// A node is killed, and then restarted.
     Kill,
+    /// A node is stopped cleanly, and then restarted.
     Stop,
     MoveLeaders,
 }
@@ -42,6 +46,7 @@ fn report_client_fault(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos (clients): {text}\n").as_bytes());
 }
 
+/// Injects faults into nodes and groups. It returns only with an error.
 pub(super) async fn run(
     nodes: &mut Nodes,
     tracker: &FaultTracker,
@@ -55,6 +60,7 @@ pub(super) async fn run(
     }
 }
 
+/// Injects one node fault after another, and waits for the replicas to catch up after each.
 async fn fail_nodes(
     nodes: &mut Nodes,
     admin: &Admin,
@@ -117,6 +123,7 @@ async fn fail_nodes(
     }
 }
 
+/// Moves each partition's leadership to its next replica.
 async fn move_leaders(admin: &Admin) -> Result<(), Error> {
     let mut moves = Vec::new();
     for topic in admin.all_topics().await?.topics.values() {

@@ -44,18 +44,23 @@ struct Span {
 /// The progress of a search.
 #[derive(Default)]
 pub(super) struct SearchProgress {
+    /// The offsets to search, by partition.
     spans: BTreeMap<i32, Span>,
     /// Partitions without a leader, with the offset at which a later search resumes.
     unavailable: Cursor,
     /// Whether a searched partition is read-only, so that its end offset is provisional.
     is_read_only: bool,
+    /// The number of matches that were sent.
     matched: usize,
     /// The number of records on which the jq filter failed.
     failed: usize,
+    /// The message of the jq filter's first failure.
     first_failure: Option<String>,
+    /// The jq filter's warning about text that was probably meant as a number.
     warning: Option<String>,
     /// The number of records that could not be decoded, so that only their bytes were searched.
     undecoded: usize,
+    /// Where and why decoding first failed.
     first_undecoded: Option<String>,
 }
 
@@ -86,6 +91,7 @@ impl SearchProgress {
     }
 }
 
+/// A search's consumer, with its jq filter if it has one.
 pub(super) struct Scan {
     consumer: Consumer,
     filter: Option<Filter>,
@@ -218,6 +224,7 @@ impl Scan {
 struct MatchSink<'a> {
     search_progress: &'a RefCell<SearchProgress>,
     lines: &'a Lines,
+    /// The number of matches at which the search stops.
     limit: usize,
     decoding: &'a RequestDecoder<'a>,
     /// The records whose decoded forms were offered to the filter.
@@ -225,6 +232,8 @@ struct MatchSink<'a> {
 }
 
 impl MatchSink<'_> {
+    /// Decodes a record and tests it against the criteria. A match is offered to the jq filter, or
+    /// sent if there is none.
     async fn decode_and_test(
         &mut self,
         record: ConsumerRecord,
@@ -250,6 +259,7 @@ impl MatchSink<'_> {
         Ok(filter.offer(decoded, numbers) && self.drain(filter).await?)
     }
 
+    /// Sends a matching record to the client, and counts it.
     async fn add(&self, record: &ConsumerRecord) -> Result<bool, Error> {
         let parts = self.decoding.decode_or_fail(record).await?;
         let shown = shown::Record::of(record, parts, limits::FIELD_BYTES_DEFAULT);
