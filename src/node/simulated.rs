@@ -1,6 +1,9 @@
 //! A node's reconciliation, ISR proposals and election reports, without tasks or sockets.
 //!
 //! The deterministic simulation drives the production code through this. It is not a stable API.
+//!
+//! *Reconciliation* opens, closes and changes the roles of the node's replicas to match the
+//! metadata. An *election report* describes a replica's log to the controller.
 
 mod services;
 mod upkeep;
@@ -43,7 +46,7 @@ pub enum FetchOrder {
     Follow(Arc<Partition>, NodeId, LeaderEpoch),
     /// Stop copying the partition.
     Stop(TopicId, PartitionIndex),
-    /// Tell the leader of a flush.
+    /// Tell the leader that this follower has flushed its log.
     Flushed(TopicId, PartitionIndex, FlushReport),
 }
 
@@ -52,6 +55,7 @@ pub enum FetchOrder {
 pub struct Host {
     reconciler: Arc<Reconciler<Outbox>>,
     image: Arc<Image>,
+    /// The process's clock, which knows whether the other nodes agree with it.
     clock: Arc<CheckedClock>,
     broker_epoch: BrokerEpoch,
     /// The requests for the controller that are being proposed, one at a time. The first is in
@@ -195,6 +199,7 @@ impl Host {
     /// Those of the disk.
     pub fn close(self) -> Result<(), purlin_storage::Error> {
         let can_stop_cleanly = self.reconciler.can_stop_cleanly(false) == Some(true);
+        // This saves which records this leader has acknowledged but not yet committed.
         self.reconciler.record_promised();
         let mut checkpoints = BTreeMap::new();
         for partition in self.reconciler.table.all() {
@@ -221,6 +226,7 @@ fn image_of(state: &State) -> Arc<Image> {
 #[derive(Debug)]
 struct Outbox {
     reconciler: Weak<Reconciler<Self>>,
+    /// The instructions that the simulation has not taken yet.
     orders: Mutex<Vec<FetchOrder>>,
 }
 

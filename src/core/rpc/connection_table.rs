@@ -43,7 +43,8 @@ pub(super) struct ConnectionTable {
     pub(super) trust: Option<Arc<Trust>>,
     /// Which versions new connections are offered.
     pub(super) protocol: Mutex<Protocol>,
-    /// The rpc address of the last member that was refused because of its protocol versions.
+    /// The rpc address of the last member that was refused because it shares no protocol version
+    /// with this node.
     pub(super) older_caller: Mutex<Option<String>>,
 }
 
@@ -57,10 +58,13 @@ struct Table {
     nodes: BTreeMap<NodeId, Entry>,
 }
 
+/// The open connections with one node's process.
 #[derive(Debug)]
 struct Entry {
     incarnation: IncarnationId,
+    /// Where the process is reached, as `host:port`.
     rpc: String,
+    /// The signal that closes each connection, by the connection's number.
     connections: BTreeMap<u64, CloseSignal>,
 }
 

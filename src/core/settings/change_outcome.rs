@@ -9,6 +9,7 @@ use super::{Owner, Setting, UpdateMode};
 /// The outcome of a change to a running node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeOutcome {
+    /// The change takes effect without a restart.
     Works,
     /// The value is stored, and DescribeConfigs shows it, but it has no effect.
     Ignored,

@@ -17,6 +17,7 @@ pub(super) struct Client {
     store: Arc<dyn ObjectStore>,
     /// The credentials to remove from errors, because stores quote the request that they reject.
     secrets: Vec<String>,
+    /// What the client is built from, or `None` if it is never built again.
     source: Option<ClientSource>,
     /// How many bulk deletes in a row have failed where single ones worked.
     bulk_failures: u32,
@@ -28,6 +29,7 @@ struct ClientSource {
     url: BucketUrl,
     options: ConnectOptions,
     settings: Settings,
+    /// When the files with credentials were last checked.
     keys_checked_at: Instant,
 }
 
@@ -58,6 +60,7 @@ impl Client {
         &self.secrets
     }
 
+    /// Reads the files with credentials if that is due, and rebuilds the client if they changed.
     fn reread_keys(&mut self) {
         let interval = Duration::from_millis(KEY_FILES_CHECK_MS);
         if self.source.as_ref().is_some_and(|source| source.keys_checked_at.elapsed() >= interval) {
@@ -76,6 +79,7 @@ impl Client {
         self.source.as_ref().map(|source| Arc::clone(&source.store))
     }
 
+    /// Whether bulk deletes are on, which is so if turning them off would change the settings.
     pub(super) fn deletes_in_bulk(&self) -> bool {
         self.settings_if_changed(Settings::delete_singly).is_some()
     }
@@ -93,6 +97,7 @@ impl Client {
         }
     }
 
+    /// Returns the settings with `change` applied, or `None` if it makes no difference.
     fn settings_if_changed(&self, change: impl FnOnce(&mut Settings)) -> Option<Settings> {
         let current = &self.source.as_ref()?.settings;
         let mut settings = current.clone();

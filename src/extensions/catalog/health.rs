@@ -21,9 +21,12 @@ impl CatalogService {
             // is cut off from the bucket may lead no partition whose uploads would fail.
             status.problem = status.problem.or(self.shared.reach.get().map(|problem| problem.1));
         }
+        // `removals` is the reason why unused snapshots cannot be deleted.
         status.cleanup_error =
             status.cleanup_error.or(self.shared.removals.get().map(|problem| problem.1));
         let mut findings = status.findings();
+        // `last_copies` tells how to load the records that only an earlier snapshot still has. The
+        // grace period is the time for which the bucket still keeps that snapshot.
         findings.extend(self.shared.last_copies.get().map(|(_, advice)| {
             codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
         }));
@@ -35,6 +38,8 @@ impl CatalogService {
     fn stale_finding(&self) -> Option<Finding> {
         let retention_notice = self.retention_notice();
         let limit = Duration::from_millis(CATALOG_STALE_MS);
+        // `updates` is the reason why catalog updates fail, and `points` the reason why restore
+        // points are late. Each comes with how long it has lasted.
         let Some((age, cause)) = self.shared.updates.get().filter(|(age, _)| *age > limit) else {
             let (age, cause) = self.shared.points.get().filter(|(age, _)| *age > limit)?;
             let message = format!(

@@ -6,6 +6,10 @@
 //! *keeper*, the one node that takes points, stores it there in the *catalog*. A topic that a point
 //! leaves out *lags*: it keeps its offsets from an earlier point. Another *copy of the cluster* is
 //! one with the same id that has written to the same bucket.
+//!
+//! A topic is *slow* if its uploads take so long that points go on without it. A *tie* lists the
+//! topics and groups' shards of one transaction, which must lag together. An *order* asks a leader
+//! to upload one partition up to the cut.
 
 use super::consistent_cut::{CutOffsets, Leaders, OffsetPoll, saved_topics};
 use super::failure::Failure;
@@ -38,8 +42,8 @@ const COMMIT_PAUSE_FREE_MS: u64 = 100;
 /// their upload.
 const OVERTAKEN_CUTS_MAX: u32 = 2;
 
-/// The next attempt waits only for the delay that past commit pauses require divided by this
-/// number, so that one slow cut does not stop the points for long.
+/// Past commit pauses add up to a total delay. The next attempt waits only for that delay divided
+/// by this number, so that one slow cut does not stop the points for long.
 const COMMIT_PAUSE_INSTALMENTS: u32 = 4;
 
 /// What a new version of the catalog is based on.
@@ -55,8 +59,11 @@ pub(super) struct CatalogInputs<'a> {
 /// A cut whose records are still being uploaded.
 struct PendingPoint {
     point: Point,
+    /// The partition leaders from which the cut was read.
     leaders: Leaders,
+    /// The uploads that the point asks of each leader.
     orders: Orders,
+    /// When reading the cut began.
     begun: Instant,
     /// Whether the last point is known to come from this copy of the cluster.
     continues_last_point: bool,
@@ -67,6 +74,7 @@ struct PendingPoint {
 /// The keeper's state for taking one restore point after another.
 #[derive(Default)]
 pub(super) struct PointScheduler {
+    /// The point whose uploads are running, if any.
     pending: Option<PendingPoint>,
     /// The earliest time of the next attempt, so that commits and the cleaner can run in between.
     next_attempt_at: Option<Instant>,
@@ -80,7 +88,9 @@ pub(super) struct PointScheduler {
     has_unfinished_point: bool,
     /// When a point was last taken before its time, because it needed no upload.
     last_early_point_at: Option<Instant>,
+    /// The recent failures that decide which topics the next point leaves out.
     lagging_topics: LaggingTopics,
+    /// The slow topics, whose uploads continue in the background.
     slow: SlowTopics,
     /// A message that names the slow topics that the points leave out.
     slow_topics_message: Option<String>,
@@ -119,6 +129,7 @@ struct PointInputs<'a> {
     /// The last point. It is `None` if it may come from another copy of the cluster, whose
     /// snapshots have other records at the same offsets.
     last: Option<Point>,
+    /// The topics that the point must leave out, and why.
     lag: Option<Lag>,
     slow: &'a SlowTopics,
 }
@@ -183,6 +194,7 @@ impl PointInputs<'_> {
 }
 
 impl PointScheduler {
+    /// Notes that the bucket now has this catalog, and so its point.
     pub(super) fn record_stored(&mut self, catalog: &Catalog) {
         self.stored = catalog.point.as_ref().map_or(0, |point| point.id);
     }
@@ -302,6 +314,7 @@ impl PointScheduler {
         };
         let is_saved = |id| image.topic_by_id(id).is_some_and(|topic| image.uses_bucket(topic));
         self.slow.retain(is_led, is_saved);
+        // A job is a leader's running upload of one topic for one point.
         let jobs = self.slow.jobs();
         let calls = jobs
             .iter()

@@ -26,8 +26,11 @@ struct Details {
     message: String,
     /// Advice on what the client should do next.
     next: Cow<'static, str>,
+    /// The delay for the `Retry-After` header, or zero for the default.
     retry_after: Duration,
+    /// Whether the request failed because the node's memory for HTTP was used up.
     is_out_of_memory: bool,
+    /// The `error_code` for Confluent's routes. With `None`, it follows from the status.
     confluent_code: Option<u32>,
     /// The top-level fields of the JSON body that `with` has added.
     members: Map<String, Value>,

@@ -21,8 +21,8 @@ enum ResponseKind {
     /// The response grows with the cluster. The handler takes no body and changes nothing, so it
     /// may run twice.
     Listing,
-    /// The request, or the consumer instance that it names, limits the response. Its memory is
-    /// charged once it is built.
+    /// The request, or the consumer instance that it names, limits the response's size. Its memory
+    /// is charged once it is built.
     Bounded,
 }
 
@@ -142,12 +142,14 @@ impl Route {
         }
     }
 
+    /// Runs a `Listing` handler within the caller's share of listings and response memory.
     async fn list(&self, call: Call) -> Result<Response, Error> {
         let port = call.port();
         let build = || (self.handler)(call.without_body());
         port.responses().build(&owner(call.caller()), Some(port.listings()), build).await
     }
 
+    /// Runs a `Bounded` handler, and then charges its response to the caller's share of memory.
     async fn run_and_charge(&self, call: Call) -> Result<Response, Error> {
         let caller = call.caller().clone();
         let response = (self.handler)(call).await?;
@@ -214,10 +216,12 @@ pub(crate) fn unknown(request: &Request) -> Response {
 /// How the sender of a request expects errors to be formatted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ErrorFormat {
+    /// The JSON format of Purlin's own routes.
     Native,
     /// For server-sent events. A retriable error is sent as a 200 stream that ends at once, because
     /// a browser's `EventSource` reconnects after that, but never after an error status.
     Events,
+    /// The format of Confluent's REST Proxy, with this content type.
     Confluent {
         media_type: &'static str,
     },

@@ -1,8 +1,9 @@
 //! References such as `${env:NAME}` in the strings of a pipeline file.
 //!
-//! A secret may refer to a variable or a file. Any other placeholder is refused, because a value
-//! that is used as typed sends a wrong login, or writes to a wrong place. `$$` before a placeholder
-//! makes it text. An error continues a sentence about the setting, and quotes no part of a secret.
+//! A setting that holds a secret may refer to a variable or a file. Any other placeholder is
+//! refused, because using it unexpanded would send a wrong login, or write to a wrong place.
+//! Doubling a placeholder's `$` makes it literal text. Each error text is the end of a sentence
+//! that begins with the setting's name, and quotes no part of a secret.
 
 use super::settings::Secret;
 use std::path::Path;

@@ -3,6 +3,8 @@
 //! A record that does not fit its schema is a bad record, and keeps the bytes that it had. A
 //! failure of the schema registry interrupts the pipeline instead, so no record is rejected because
 //! of it.
+//!
+//! A bad record has its `fault` set to the cause. A `Part` is a record's key or its value.
 
 use super::error::Error;
 use super::jq::Program;
@@ -21,12 +23,17 @@ use std::sync::{Arc, Once};
 pub(super) struct Schemas {
     /// An external registry. `None` selects the cluster's own registry.
     external: Option<ExternalSettings>,
+    /// The parts that `[decode]` converts to JSON.
     decoded: Vec<Part>,
     /// Whether a key or value that names no schema passes unchanged.
     passes_plain: bool,
+    /// The parts that `[encode]` encodes with a schema, each with that schema.
     encoded: Vec<Target>,
+    /// `key_format` and `value_format` of `[decode]`, for parts that are bare binary numbers.
     decoded_formats: NumberFormats,
+    /// The same two settings of `[encode]`.
     encoded_formats: NumberFormats,
+    /// How the encoders read the records, if they are CSV rows.
     rows: Option<Rows>,
     /// Whether the source registers schemas itself.
     registers: bool,
@@ -36,7 +43,9 @@ pub(super) struct Schemas {
 struct Rows {
     /// The column that is the key. It is `None` if a transform sets the key.
     key_column: Option<String>,
+    /// How the text of the key's cell is read.
     key_format: CellFormat,
+    /// How the text of the value's cells is read.
     format: CellFormat,
     /// Whether the value's encoder gets the cells as they were read, and converts them to its
     /// schema's types.
@@ -48,6 +57,7 @@ struct Target {
     part: Part,
     subject: String,
     version: Selector,
+    /// The name of the message to use, if the schema is a Protobuf schema.
     message: Option<String>,
 }
 
@@ -192,7 +202,8 @@ impl Schemas {
         }))
     }
 
-    /// Tests the registry where [`Self::open`] has not, and returns one line for each finding.
+    /// Tests that the registry responds, if [`Self::open`] has made no request to it. Returns one
+    /// line for each thing that was verified.
     pub(super) async fn check(&self) -> Result<Vec<String>, Error> {
         if !self.uses_registry() {
             return Ok(Vec::new());
@@ -382,6 +393,7 @@ fn usable(record: &Record, part: Part) -> Option<&[u8]> {
     bytes.as_deref().filter(|_| record.fault.is_none())
 }
 
+/// Sets these parts of the record to their new bytes.
 fn replace(record: &mut Record, parts: impl IntoIterator<Item = (Part, Bytes)>) {
     for (part, bytes) in parts {
         // A header that names the former schema is removed, because readers prefer it to the schema

@@ -16,9 +16,11 @@ use std::sync::Arc;
 
 /// Decodes, transforms and encodes.
 pub(super) struct Steps<'a> {
+    /// The size above which a record counts as bad.
     bytes_max: usize,
     transform: Option<Transform>,
     registry: Registry,
+    /// The decoder and encoders, or `None` if the pipeline neither decodes nor encodes.
     codec: Option<Codec<'a>>,
     /// The number of records at the front of the input that are decoded, but not yet transformed.
     decoded: usize,
@@ -89,6 +91,7 @@ impl<'a> Steps<'a> {
         Ok(output)
     }
 
+    /// Decodes, transforms and encodes some records from the front of `input`.
     async fn convert(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
         let bytes_max = self.bytes_max;
         let Some(codec) = &mut self.codec else { return self.transform(input).await };

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 /// The registry's HTTP port, which the node has bound.
 pub struct Port {
     pub socket: TcpListener,
+    /// The port's authentication settings, which decide who sent a request.
     pub guard: Guard,
     pub url: Url,
     /// Reloads the port's certificate for as long as the port is served.

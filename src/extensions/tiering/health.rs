@@ -1,4 +1,7 @@
 //! What tiering adds to a node's health report and metrics.
+//!
+//! The *grace period* is the time for which the bucket keeps the objects of deleted records. A
+//! deletion is *unsaved* if some of its records had not reached the bucket.
 
 use crate::Tiering;
 use purlin_admin_api::findings as codes;

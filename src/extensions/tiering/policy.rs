@@ -33,9 +33,9 @@ impl Upload {
     }
 }
 
-/// The leader's own upload interval in a cluster whose restore points already upload once per
-/// interval. The leader steps in only if a point is overdue, since an upload just before the
-/// point's would be redundant.
+/// Returns the leader's own upload interval in a cluster with restore points. Each point already
+/// makes the leader upload, once per `interval_ms`. The result is longer, so that the leader
+/// uploads by itself only if a point is overdue.
 pub(super) fn interval_with_restore_points(interval_ms: u64) -> u64 {
     /// The keeper checks every 5 s whether a point is due, or more often with a shorter interval.
     const POINT_DELAY_MS_MAX: u64 = 10_000;
@@ -48,6 +48,7 @@ pub(super) fn interval_with_restore_points(interval_ms: u64) -> u64 {
 pub(super) struct Schedule {
     /// Since when records have been waiting.
     waiting_since_ms: Option<i64>,
+    /// The time that was left, at the last call of `due`, until the waiting records are due.
     wait_ms: Option<u64>,
 }
 
@@ -78,6 +79,7 @@ impl Schedule {
         }
         let waited_ms = now_ms.abs_diff(*self.waiting_since_ms.get_or_insert(now_ms));
         self.wait_ms = interval_ms.checked_sub(waited_ms);
+        // Records that local retention wants to delete (below `evict_upto`) are uploaded at once.
         let is_urgent = waited_ms >= interval_ms || local.evict_upto > offsets.start;
         let remainder_bytes_min = if is_urgent { 0 } else { OBJECT_BYTES.min(local.segment_bytes) };
 
@@ -101,6 +103,7 @@ impl Schedule {
 #[derive(Debug, Clone)]
 pub(super) struct ExpiryPolicy {
     pub(super) log_start: Offset,
+    /// The topic's retention limits, by time and by size.
     pub(super) limit: Retention,
     /// The pauses of retention, which postpone the time from which a record's age counts.
     pub(super) pauses: PartitionPauses,

@@ -5,6 +5,8 @@
 //! watches it.
 //!
 //! No finding makes a node unready, because local writes and reads go on.
+//!
+//! A *copy of the cluster* is the original or a clone that was started from copies of its disks.
 
 use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
@@ -19,13 +21,14 @@ const UPLOAD_LAG_MS_MAX: u64 = 300_000;
 /// The state of tiering on this node, for health and metrics.
 #[derive(Debug)]
 pub struct Status {
+    /// The URL of the bucket, if one is configured.
     pub url: Option<String>,
     /// Why this node cannot use the bucket.
     pub problem: Option<String>,
     /// The evidence that another copy of the cluster has written to the bucket. While it is set,
     /// this node uploads and deletes nothing.
     pub fenced: Option<String>,
-    /// Another copy of the cluster needs the bucket that this one holds.
+    /// Whether another copy of the cluster needs the bucket that this copy has claimed.
     pub is_disputed: bool,
     /// Why the keeper cannot read the claim.
     pub claim_read_error: Option<String>,
@@ -33,12 +36,15 @@ pub struct Status {
     pub cleanup_error: Option<String>,
     /// The tiered partitions that this node leads.
     pub partitions: Vec<PartitionStatus>,
+    /// This node's counters of requests to the object store, and of their bytes.
     pub counts: purlin_remote::Counts,
 }
 
+/// The state of tiering for one partition that this node leads.
 #[derive(Debug)]
 pub struct PartitionStatus {
     pub name: TopicPartition,
+    /// Bytes of its records in the object store.
     pub remote_bytes: u64,
     /// Bytes that are not uploaded.
     pub lag_bytes: u64,
@@ -46,7 +52,7 @@ pub struct PartitionStatus {
     pub lag_ms: u64,
     /// Why uploads or expiry fail.
     pub problem: Option<String>,
-    /// Why a read has failed.
+    /// Why a read of its remote records has failed.
     pub unreadable: Option<String>,
 }
 

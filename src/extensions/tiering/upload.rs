@@ -3,6 +3,8 @@
 //! An *object* in the bucket consists of *blocks* of record batches, and a *manifest* lists a
 //! partition's blocks. A *round* uploads objects for one new manifest, and holds one of the node's
 //! limited permits meanwhile. A partition's *tier* is its records in the bucket.
+//!
+//! A `ManifestDraft` is the next manifest, before it is committed.
 
 use super::Error;
 use super::change::{ManifestDraft, PartitionTier};
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use tokio::sync::SemaphorePermit;
 
 /// Under an upload quota, an object holds about this many seconds' worth of the quota, because
-/// other topics wait while it is admitted.
+/// other topics' uploads must wait until the quota has let the whole object through.
 const OBJECT_QUOTA_SECONDS: u64 = 4;
 /// The most blocks in one object. This limit is reached only with tiny segments.
 const OBJECT_BLOCKS_MAX: usize = 64;
@@ -34,9 +36,12 @@ const ROUND_OBJECTS_MAX: usize = 32;
 /// the round fails and a later one tries again.
 const MEMORY_ATTEMPTS_MAX: usize = 20;
 
+/// An object that was read from the log, and is ready for upload.
 #[derive(Default)]
 struct Object {
+    /// The description of each block, for the manifest.
     blocks: Vec<Summary>,
+    /// The object's bytes, in pieces.
     chunks: Vec<Bytes>,
     length: u32,
 }
@@ -49,12 +54,14 @@ struct ObjectBuilder {
     now: TimestampMs,
     /// What is left of the round.
     plan: Upload,
+    /// The size at which an object is full.
     object_bytes: u64,
     /// Whether the last read found no memory for its batch.
     lacks_memory: bool,
 }
 
 impl ObjectBuilder {
+    /// Reads blocks until the object is full or the plan ends, and advances the plan.
     fn object(&mut self) -> Result<Object, Error> {
         let mut object = Object::default();
         while u64::from(object.length) < self.object_bytes
@@ -79,6 +86,8 @@ impl ObjectBuilder {
         Ok(object)
     }
 
+    /// Reads the block that begins at byte `position` of the object. Returns `None` if no batch was
+    /// read.
     fn block(&mut self, position: u32) -> Result<Option<(Summary, Vec<Bytes>)>, Error> {
         let Upload { offsets, block_bytes, .. } = &self.plan;
         let mut block = BlockBuilder::new(self.id, position, offsets.start);

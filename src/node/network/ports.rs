@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
 
+/// The most connections that may wait to be accepted on a reservable or reserved port.
 const BACKLOG: u32 = 1024;
 
 /// Whether another process may reserve the node's ports across its restarts, by `SO_REUSEPORT`.
@@ -36,12 +37,14 @@ impl Ports {
     }
 }
 
+/// A listening socket, and the address that it was actually bound to.
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub(crate) socket: TcpListener,
     pub(crate) address: SocketAddr,
 }
 
+/// Listens on `wanted`. An error names `flag`, the command-line flag that sets this address.
 pub(crate) async fn listen(
     wanted: &HostPort,
     flag: &'static str,

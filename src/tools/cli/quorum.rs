@@ -28,6 +28,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(3);
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The command that errors suggest for checking whether a change was made.
 const SHOW_COMMAND: &str = "purlin quorum";
 const VOTER: &str = "voter";
 const LEARNER: &str = "learner";
@@ -133,6 +134,7 @@ struct Quorum {
     nodes: Vec<Member>,
 }
 
+/// One node's row in the output.
 #[derive(Debug, Serialize)]
 struct Member {
     node: NodeId,
@@ -168,6 +170,7 @@ impl Responses {
         admin.all_topics().await?;
         let brokers = admin.describe_cluster().await?.brokers;
         let mut requested = brokers.clone();
+        // A fenced node is skipped if a live node has taken over its address and would respond.
         requested.retain(|broker| !is_superseded(broker, &brokers));
         let describing = timeout(RESPONSE_MAX, admin.describe_quorum());
         let (description, reports) = tokio::join!(describing, admin.nodes().reports(&requested));
@@ -193,7 +196,7 @@ impl Responses {
     }
 
     /// The controller's description of the quorum, unless it is from a controller that has lost its
-    /// majority. Such a node goes on describing the quorum.
+    /// majority. Such a node still responds, but its description may be stale.
     fn current_quorum(&self) -> Option<&QuorumInfo> {
         let description = self.description.as_ref()?;
         self.view_of(description.leader?)
@@ -300,11 +303,14 @@ fn size_text(voters: usize, target: Option<usize>) -> String {
     }
 }
 
+/// The result of `quorum set-voters`.
 #[derive(Serialize)]
 struct VoterCountReport {
+    /// The requested number of voters.
     voters_target: usize,
     /// The present number of voters.
     voters: usize,
+    /// Whether the command changed the configured number.
     changed: bool,
 }
 
@@ -362,12 +368,14 @@ async fn wait_for_voters(admin: &Admin, expected: RangeInclusive<usize>) -> Resu
     })
 }
 
+/// The result of `quorum move-vote`.
 #[derive(Serialize)]
 struct Moved {
     from: NodeId,
     to: NodeId,
     /// The voters after the move.
     voters: Vec<NodeId>,
+    /// Whether the command moved the vote.
     changed: bool,
 }
 
@@ -401,10 +409,12 @@ async fn move_vote(args: MoveVoteArgs) -> Result<(), Failure> {
     args.cluster.output.done(&Moved { from, to, voters, changed }, &text)
 }
 
+/// The result of `quorum move-controller`.
 #[derive(Serialize)]
 struct ControllerMoveReport {
     from: NodeId,
     to: NodeId,
+    /// Whether the command moved the controller.
     changed: bool,
 }
 

@@ -1,4 +1,7 @@
 //! `--command-config` and `-X`: the client settings of a command.
+//!
+//! A *login variable* is an environment variable that gives the SASL user name or password. A
+//! `Sourced` value also names the environment variable that it came from, if any.
 
 use super::failure::{Failure, warn};
 use super::sourced::{Sourced, WithSource};
@@ -46,7 +49,9 @@ pub struct ClientSettings {
 
 /// The settings of a file and of `-X`, not yet merged.
 pub struct UnmergedSettings {
+    /// The settings of the `--command-config` file.
     file: Vec<(String, String)>,
+    /// The settings given with `-X`.
     flags: Vec<(String, String)>,
     /// The environment variable that named the file, unless a flag did.
     variable: Option<String>,
@@ -58,10 +63,12 @@ impl CommandConfig {
         Some(self.command_config.as_ref()?.typed()?.display().to_string())
     }
 
+    /// Reads the settings, and merges those of the file, the login variables and `-X`.
     pub fn load(&self) -> Result<ClientSettings, Failure> {
         ClientSettings::new(self.read()?.merged())
     }
 
+    /// Reads the file and the `-X` settings, and checks their keys.
     pub fn read(&self) -> Result<UnmergedSettings, Failure> {
         let mut file = Vec::new();
         let mut flags = Vec::new();
@@ -89,6 +96,7 @@ impl CommandConfig {
 }
 
 impl UnmergedSettings {
+    /// The bootstrap addresses from `-X`, or else from the file.
     pub(super) fn bootstrap(&self) -> Option<Sourced<String>> {
         let sourced = |entries, variable| {
             Some(Sourced { value: bootstrap_of(entries)?.to_owned(), variable })
@@ -169,6 +177,7 @@ pub(super) fn bootstrap_of(entries: &[(String, String)]) -> Option<&str> {
     last_value(entries, &[BOOTSTRAP, "metadata.broker.list"])
 }
 
+/// The URLs of the schema registry, if these settings name one.
 pub(super) fn registry_of(entries: &[(String, String)]) -> Option<&str> {
     last_value(entries, &[REGISTRY_URL])
         .map(|urls| urls.trim_end_matches('/'))

@@ -54,6 +54,7 @@ impl Failure {
         )
     }
 
+    /// The exit code of the process.
     pub fn code(&self) -> u8 {
         match self {
             Self::Usage(_) => 2,
@@ -227,6 +228,7 @@ impl From<Error> for Failure {
 const NO_NODE_YET: &str = "purlin node init --data-dir ./data, if no node runs yet; \
     or name its address with --bootstrap HOST:PORT (or PURLIN_BOOTSTRAP)";
 
+/// Advice on what to try after this client error, if there is any.
 fn next_step(error: &Error) -> Option<String> {
     let text = match error {
         Error::Unreachable { attempts, .. } => {
@@ -278,6 +280,7 @@ fn next_step(error: &Error) -> Option<String> {
     Some(text.to_owned())
 }
 
+/// Advice on what to try after a broker returned this error code, if there is any.
 fn next_step_for(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::TopicAlreadyExists => "purlin topic describe, to see it; or add --if-not-exists",

@@ -26,6 +26,7 @@ const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 4] = [
 /// `None` records that the file system has no direct writes.
 static DIRECT_FILES: Mutex<VecDeque<(RawFd, Option<Arc<fs::File>>)>> = Mutex::new(VecDeque::new());
 
+/// Allocates disk blocks for `bytes`, without changing the file's length.
 pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     if !is_linux() {
         return Err(io::ErrorKind::Unsupported.into());
@@ -69,6 +70,7 @@ pub(super) fn reserve(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     allocate(file, bytes)
 }
 
+/// Writes the file's dirty pages to the device, and waits for that. They are not yet durable.
 #[expect(unsafe_code, reason = "neither std nor rustix has `sync_file_range`")]
 pub(super) fn write_back(file: &fs::File) -> io::Result<()> {
     let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
@@ -131,6 +133,7 @@ pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
     direct
 }
 
+/// Drops the cached descriptor for direct writes to `file`, if there is one.
 pub(super) fn close_direct(file: &fs::File) {
     let mut direct_files = DIRECT_FILES.lock();
     let at = direct_files.iter().position(|(known, _)| *known == file.as_raw_fd());

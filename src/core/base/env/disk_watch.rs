@@ -23,6 +23,7 @@ pub trait SyncObserver: std::fmt::Debug + Send + Sync {
 struct Operations {
     /// The start times of the running operations, at most one per thread.
     in_flight: Vec<RunningInstant>,
+    /// The totals of the operations that have finished since the previous sample.
     finished: Sample,
 }
 
@@ -33,8 +34,9 @@ pub struct Sample {
     pub slowest: Duration,
     /// Whether an operation failed for lack of space or quota.
     pub out_of_space: bool,
-    /// The syncs that finished, and their total duration.
+    /// The number of syncs that finished.
     pub syncs: u32,
+    /// The total duration of those syncs.
     pub sync_time: Duration,
 }
 
@@ -84,6 +86,7 @@ impl Activity {
     }
 }
 
+/// A disk or file whose operations are recorded in `activity`.
 #[derive(Debug)]
 struct Tracked<T: ?Sized> {
     inner: Arc<T>,

@@ -2,8 +2,9 @@
 //!
 //! tokio treats a task that is woken while it runs as one that yields, and wakes another worker for
 //! it. It does the same for the second task that one poll wakes. For a few microseconds of work,
-//! that costs more than it gains. So a task polls itself again, and the tasks that it wakes within
-//! [`wake_in_sequence`] run one after another on its worker.
+//! that costs more than it gains. Here, a task that is woken while it runs polls itself again
+//! instead, and the tasks that it wakes within [`wake_in_sequence`] run one after another on its
+//! worker.
 //!
 //! Such tasks wait in a short *wake queue*, and each wakes the next after its poll.
 //!
@@ -41,10 +42,12 @@ thread_local! {
 /// The state that a task shares with its wakers.
 #[derive(Debug, Default)]
 struct WakeState {
+    /// Whether the task was woken since its last poll began.
     is_woken: AtomicBool,
     parked: Mutex<ParkedTask>,
 }
 
+/// How to wake a sleeping task, and which tasks it must wake in turn.
 #[derive(Debug, Default)]
 struct ParkedTask {
     /// The task's waker. It is `None` while the task runs, and once it has been woken.

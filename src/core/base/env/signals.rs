@@ -6,6 +6,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::signal::unix::{SignalKind, signal};
 
+/// Whether `take_over` was called, after which the signals no longer end the process here.
 static IS_HANDLED: AtomicBool = AtomicBool::new(false);
 
 /// Makes these signals end process 1 as they end any other, until [`take_over`].

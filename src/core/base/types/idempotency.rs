@@ -29,6 +29,7 @@ const GROWTHS_MAX: usize = 32;
 /// write may have chosen its partition by the former count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Growth {
+    /// The topic's partition count before the addition.
     pub former_count: usize,
     /// When the partitions were added, by the controller's clock.
     pub at: TimestampMs,

@@ -8,8 +8,11 @@
 //! dead or silent voter loses its vote only to a successor. A node loses its vote before it is
 //! removed, and does not remain a learner afterwards.
 //!
-//! A node is silent if it has not been heard from for many sessions. It is dead once it has been
-//! down for longer than the node timeout, after which its replicas are rebuilt elsewhere.
+//! A node is silent if it has not been heard from for many broker session timeouts. It is dead once
+//! it has been down for longer than the node timeout, after which its replicas are rebuilt
+//! elsewhere.
+//!
+//! A `Mutant` is a deliberate bug that tests switch on, to check that they detect it.
 
 pub(crate) mod succession;
 pub(crate) mod vote_move;
@@ -48,7 +51,7 @@ pub(crate) enum Change {
     Remove(BTreeSet<u64>),
 }
 
-/// A node that was admitted.
+/// A node that was admitted to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
     /// Where it is reached, as `host:port`.
@@ -71,7 +74,7 @@ pub(crate) struct Node {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) peer: Peer,
-    /// The entries that it lacks; `None` when nothing is known of it.
+    /// How many log entries it lacks, or `None` if the leader does not know.
     pub(crate) lag: Option<u64>,
 }
 
@@ -128,8 +131,8 @@ impl View {
         voters.into_iter().filter(|voter| self.rack(**voter) == self.rack(id)).count()
     }
 
-    /// A voter, and a learner whose rack has at least two votes fewer. The voter is never the
-    /// leader: a rack with two votes has another.
+    /// A voter, and a learner whose rack has at least two votes fewer. The leader is never chosen,
+    /// because a rack with at least two votes always has another voter to give one up.
     fn uneven_pair(&self, voters: &BTreeSet<u64>) -> Option<(u64, u64)> {
         let votes = |id: &u64| (self.votes_in_rack(voters, *id), *id);
         let (most, from) = voters.iter().filter(|id| **id != self.local_id).map(votes).max()?;
@@ -280,7 +283,8 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
     }
 }
 
-/// As [`view`], with the cluster's target. `configured_voters` is this node's setting.
+/// As [`view`], with the cluster's desired number of voters. `configured_voters` is this node's
+/// setting.
 pub(super) fn cluster_view(proposer: &Proposer, state: &State, configured_voters: usize) -> View {
     let observed = view(proposer, state, configured_voters);
     let present = round_down_to_odd(observed.voters.last().map_or(0, BTreeSet::len));
@@ -311,6 +315,7 @@ pub(super) async fn maintain(
                 commit_change(proposer, change).await;
             }
             None => {
+                // This gives up the controller role, if this node should and can.
                 validator.succession.resign_if_due(&view).await;
                 drop(membership_guard);
                 coalesced_timer::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;

@@ -48,8 +48,11 @@ pub(crate) struct Proposer {
     pub(crate) cluster_id: ClusterId,
     pub(crate) node_id: NodeId,
     pub(crate) raft: raft::Raft,
+    /// A view of this node's Raft log, which also tells whether its writes are stalled.
     pub(crate) log: LogView,
+    /// Holds the image of the applied metadata.
     pub(crate) publisher: Arc<Publisher>,
+    /// Drains the partition leaders that a proposal replaces.
     pub(crate) handovers: Handovers,
     /// How long a leader may go without a quorum's responses before it stops acting as one.
     quorum_ms_max: u64,
@@ -57,6 +60,7 @@ pub(crate) struct Proposer {
     pub(crate) membership_lock: Mutex<()>,
     /// Limits the proposals that are pending at once.
     permits: Semaphore,
+    /// Set by `stop`, after which every proposal fails.
     stopped: AtomicBool,
     /// Set while the node migrates an older release's metadata. It then does not count as leading,
     /// so no duty of the controller runs.
@@ -144,7 +148,8 @@ impl Proposer {
             && (is_sole_voter() || (self.has_quorum_contact() && !self.log.is_stalled()))
     }
 
-    /// Whether a majority responded to this leader lately, or it is so new that none could.
+    /// Whether a majority responded to this leader lately, or it was elected too recently for any
+    /// response.
     fn has_quorum_contact(&self) -> bool {
         let silence_max = Duration::from_millis(self.quorum_ms_max);
         self.raft.quorum_silence().is_none_or(|silence| silence <= silence_max)
@@ -183,7 +188,7 @@ impl Proposer {
     }
 
     /// Commits and applies a command, if this node leads the group. Leaders that it replaces drain
-    /// first, and `within` counts from then.
+    /// first, and the timeout `within` starts once they have.
     pub(crate) fn write(
         &self,
         command: impl Into<Proposal>,

@@ -2,7 +2,7 @@
 //!
 //! The applied state lives in memory, and an image is an immutable view of it for the rest of the
 //! node. The state store, a copy on disk, follows it in the background, only to shorten the next
-//! start.
+//! start. A `Delta` lists what has changed between two states.
 
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
@@ -29,11 +29,17 @@ pub(crate) struct Machine(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     cluster_id: ClusterId,
+    /// The state after the last applied entry.
     applied: Mutex<AppliedState>,
+    /// Hands each new image to the rest of the node.
     publisher: Arc<Publisher>,
+    /// The snapshot files on disk.
     snapshots: Arc<Snapshots>,
+    /// Writes applied changes to the state store in the background.
     store: StoreWriter,
+    /// Waits for space and retries when a snapshot finds the disk full.
     disk_retry: DiskFullRetry,
+    /// Times the writes that openraft waits for, to detect a hung disk.
     activity: WriteTimer,
 }
 
@@ -62,6 +68,7 @@ impl Machine {
         }))
     }
 
+    /// A copy of the state after the last applied entry.
     pub(super) fn applied(&self) -> AppliedState {
         self.0.applied.lock().clone()
     }
@@ -81,6 +88,7 @@ impl Machine {
     }
 }
 
+/// How many entries have been applied if `last` is the last of them.
 fn applied_count(last: Option<LogId>) -> u64 {
     last.map_or(0, |log_id| log_id.index + 1)
 }
@@ -165,6 +173,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let mut state = state.await?;
         drop(write);
         let earlier = self.applied().state;
+        // User accounts keep their identity, because their users may have sessions on this node.
         state.continue_accounts(&earlier);
         let delta = Delta::between(&earlier, &state);
         let membership = meta.last_membership.clone();

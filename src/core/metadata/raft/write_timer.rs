@@ -18,8 +18,11 @@ pub(super) struct WriteTimer(Arc<Mutex<Times>>);
 
 #[derive(Debug, Default)]
 struct Times {
+    /// When the write in flight began, or `None` if there is none.
     began: Option<RunningInstant>,
+    /// When the previous write ended.
     ended: Option<RunningInstant>,
+    /// How long the previous write took, capped at `WRITE_TIME_MS_MAX`.
     took: Duration,
 }
 

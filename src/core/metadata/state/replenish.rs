@@ -4,6 +4,8 @@
 //! and after a forced recovery. The target ends when an operator chooses a factor. It outlasts the
 //! removal of a node, so the next node that joins gets a replica again. Before
 //! `Feature::GrowingReplication`, it also ends when every partition has reached it.
+//!
+//! A `Mutant` is a deliberate bug that tests switch on, to check that they detect it.
 
 use super::command::{NewTopic, Reassignment};
 use super::delta::Delta;
@@ -34,7 +36,7 @@ impl Topic {
         factor.is_some_and(|factor| partition.replicas.len() - partition.adding.len() < factor)
     }
 
-    /// Whether a move of the partition may be one toward the target.
+    /// Whether a reassignment of the partition may be adding replicas to reach the topic's target.
     pub(super) fn may_grow(&self, partition: &Partition, version: MetadataVersion) -> bool {
         if keeps_targets(version) {
             self.is_below_target(partition)

@@ -1,7 +1,8 @@
 //! Whether a follower still hears from its leader.
 //!
 //! The ISR does not always show that. An idle follower stays in the ISR when it is cut off, perhaps
-//! without the last high watermark, and a node whose disk hangs may not learn that it was removed.
+//! without the last high watermark, and a node whose disk hangs may not learn that it was removed
+//! from the ISR.
 //!
 //! Invariant: nothing here takes the lock of a partition or a fetcher, which a hung disk can hold.
 
@@ -23,6 +24,7 @@ pub(super) struct LastResponse {
 }
 
 impl LastResponse {
+    /// Records that the leader has just responded.
     pub(super) fn renew(&self, now_ms: i64) {
         self.responded_ms.store(now_ms, Ordering::Relaxed);
     }
@@ -41,6 +43,7 @@ impl LeaderContact {
         *self.0.lock() = Some(Arc::clone(contact));
     }
 
+    /// Whether the leader has not responded for more than `SILENCE_MS`.
     pub(super) fn is_silent(&self, now_ms: i64) -> bool {
         self.0.lock().as_ref().is_some_and(|contact| contact.is_stale(now_ms))
     }

@@ -82,8 +82,9 @@ impl ScramMechanism {
 }
 
 /// The secret from which all nodes derive fake salts for unknown users, so that a login does not
-/// reveal whether a user exists. Whoever knows it can tell which users exist. It is random: a key
-/// derived from a credential would allow offline guessing.
+/// reveal whether a user exists. Whoever knows it can tell which users exist. It is random, because
+/// the fake salts of a key derived from a credential would let an attacker guess that password
+/// offline.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DecoyKey(pub [u8; 32]);
 
@@ -103,7 +104,9 @@ impl fmt::Debug for DecoyKey {
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScramCredential {
     pub salt: Vec<u8>,
+    /// RFC 5802's `StoredKey`, with which the server verifies the client's proof.
     pub stored_key: Vec<u8>,
+    /// RFC 5802's `ServerKey`, with which the server proves its identity to the client.
     pub server_key: Vec<u8>,
     pub iterations: u32,
 }

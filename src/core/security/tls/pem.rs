@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot use {source_name}: {reason}")]
 pub struct Error {
+    /// The name of the file or setting.
     source_name: String,
     reason: String,
 }

@@ -28,7 +28,8 @@ pub fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
     Some((name, per_listener().find(|known| *known == rest)?))
 }
 
-/// The key of a variable such as `LISTENER_NAME_HOST_SSL_CLIENT_AUTH`.
+/// The `listener.name.<name>.<key>` setting that an environment variable such as
+/// `LISTENER_NAME_HOST_SSL_CLIENT_AUTH` stands for.
 pub(super) fn listener_key_of_variable(variable: &str) -> Option<String> {
     let lower = variable.strip_prefix("LISTENER_NAME_")?.to_ascii_lowercase();
     per_listener().find_map(|key| {
@@ -63,12 +64,14 @@ pub struct SaslSettings {
     pub session_ms_max: Option<u64>,
     /// The size of the largest request before authentication.
     pub frame_bytes_max: usize,
+    /// How long the response to a failed authentication is delayed.
     pub failure_delay_ms: u64,
 }
 
 /// The settings as one listener sees them.
 pub struct Scope<'a> {
     settings: &'a BrokerConfig,
+    /// The listener's name.
     name: &'a str,
 }
 

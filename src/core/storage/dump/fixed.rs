@@ -17,12 +17,17 @@ use std::sync::Arc;
 struct Rows<E, D> {
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,
+    /// The file position of the next entry.
     position: u64,
+    /// The size of one entry, in bytes.
     size: usize,
+    /// What `decode` kept of the previous entry, to check that the entries ascend.
     previous: Option<E>,
+    /// Returns the next value of `previous`, the entry to show, and any problem with it.
     decode: D,
     /// A problem with the entry that was just returned, which is returned next.
     pending_entry: Option<Entry>,
+    /// Whether reading has stopped, at the end of the entries or after an error.
     ended: bool,
 }
 
@@ -35,6 +40,7 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Ro
         Self { file, path, position, size, previous, decode, pending_entry, ended }
     }
 
+    /// Reads and decodes the next entry. A partial entry, or one of zeros, yields a problem.
     fn row(&mut self) -> Result<Option<Entry>, Error> {
         let mut bytes = [0u8; 64];
         let bytes = &mut bytes[..self.size];

@@ -27,6 +27,7 @@ use std::sync::Arc;
 /// some of its fields, such as [`Self::flushing`], [`Self::checkpointer`] and [`Self::repairer`].
 #[derive(Debug)]
 pub struct Log {
+    /// Where the log is stored, and whether that storage has failed.
     pub(crate) dir: LogDir,
     pub(crate) config: LogConfig,
     /// The log's state in the write-ahead log, or `None` if it uses none.
@@ -34,24 +35,32 @@ pub struct Log {
 
     // Appends and flushes change the following fields.
     pub(crate) segments: Segments,
+    /// The offset at which each leader epoch began.
     pub(crate) epochs: Epochs,
+    /// The state of idempotent and transactional producers.
     pub(crate) producers: Producers,
     /// The cache of the most recent batches.
     pub(crate) tail: Arc<Tail>,
     /// Tracks the readers of the segment files, so that their pages stay cached.
     pub(crate) readers: Arc<Readers>,
+    /// The changes that a flush has yet to make durable.
     pub(crate) unsynced: UnsyncedChanges,
 
     // Only faults, recovery and background work change the following fields.
     /// Counts truncations and other changes to stored bytes, so that work without the lock notices
     /// them.
     pub(crate) rewrites: RewriteCounter,
+    /// The ranges of the log that are known to be corrupt.
     pub(crate) corruption: CorruptionLedger,
+    /// The state of the checkpoints that shorten the log's recovery.
     pub(crate) checkpoints: Checkpoints,
+    /// What the producer state and the transaction indexes were derived from.
     pub(crate) txn_provenance: TxnProvenance,
+    /// How far compaction has got.
     pub(crate) compacted: CompactionProgress,
     /// Old segments that compaction has replaced, while their files may still be there.
     pub(crate) replaced: Option<ReplacedSegments>,
+    /// When this process saw the log's offsets, independent of record timestamps.
     pub(crate) observed_times: ObservedTimes,
     /// The offset from which recovery found other leader epochs in the batches than the node had
     /// recorded as flushed. The files may then be an older copy of the log.
@@ -159,6 +168,7 @@ impl Log {
         &mut self.dir
     }
 
+    /// The ranges of the log that are known to be corrupt.
     pub fn ledger(&self) -> &CorruptionLedger {
         &self.corruption
     }
@@ -181,6 +191,7 @@ impl Log {
         self.dir.failure()
     }
 
+    /// Returns a view of the log that can change its segment files.
     pub(crate) fn editor(&mut self) -> Editor<'_> {
         let Self {
             dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, ..

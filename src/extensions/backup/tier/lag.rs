@@ -4,8 +4,8 @@
 //! that cannot be saved is *held back*: it keeps its offsets from the earlier point. So do all
 //! topics and groups that are tied to it by transactions or group offsets.
 //!
-//! Invariant: a transaction that committed since the last point is in all its topics and groups,
-//! or in none.
+//! Invariant: a transaction that committed since the last point is included by the new point in all
+//! its topics and groups, or in none.
 
 use super::catalog::Catalog;
 use super::point::{Point, positions};
@@ -18,9 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The topics and groups that keep their state of an earlier point.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lag {
+    /// Why the topics cannot be saved.
     cause: String,
     /// The names of the topics, by id.
     topics: BTreeMap<String, String>,
+    /// The consumer groups that are held back.
     groups: BTreeSet<String>,
     /// The transactions that are held back. The next point decides about them again.
     ties: BTreeSet<Tie>,
@@ -30,7 +32,8 @@ pub struct Lag {
     unsaved: BTreeSet<String>,
 }
 
-/// The topics and offset shards that one transaction has committed to. It is sent between nodes.
+/// The topics and `__consumer_offsets` partitions (shards) that one transaction has committed to.
+/// It is sent between nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tie {
     pub topics: BTreeSet<String>,

@@ -17,7 +17,7 @@ use purlin_security::access::{Operation, Resource};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The size limit of a body. It is twice what the most receipts need at their greatest length.
+/// The size limit of a body. It is twice what `RECEIPTS_MAX` receipts of the greatest length need.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// The most topics in one request. Each needs its own connections.
@@ -27,12 +27,17 @@ const TOPICS_MAX: usize = 32;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Lists {
+    /// The receipts of jobs that are done.
     accept: Option<Vec<String>>,
+    /// The receipts of jobs that are to be delivered again.
     release: Option<Vec<String>>,
+    /// The receipts of jobs that have failed for good.
     reject: Option<Vec<String>>,
+    /// The receipts of jobs whose locks are to be extended.
     renew: Option<Vec<String>>,
 }
 
+/// A receipt, and how its job is acknowledged.
 type Item = (Receipt, Verb);
 
 /// The receipts of a request that were not applied.
@@ -40,8 +45,9 @@ type Item = (Receipt, Verb);
 struct Outcome {
     /// The receipts that came too late, because they no longer hold their job's lock.
     lost: Vec<String>,
-    /// The receipts whose acknowledgement failed. `error` is the last of their errors.
+    /// The receipts whose acknowledgement failed.
     failed: Vec<String>,
+    /// The last error of the receipts in `failed`.
     error: Option<Error>,
 }
 
@@ -118,6 +124,7 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
 }
 
 impl Outcome {
+    /// Sends the acknowledgements, topic by topic, and records those that were not applied.
     async fn acknowledge_all(
         &mut self,
         host: &dyn Host,

@@ -1,9 +1,14 @@
 //! Copies the schema registry of a mirror's source cluster. Until the mirror ends, it *holds* the
-//! local registry: it keeps the registry in import mode, in which that assigns no ids of its own.
+//! local registry: it keeps the registry in import mode, in which the registry assigns no ids of
+//! its own. To *release* the registry is to end that hold.
 //!
 //! An `Item` is one line of the mirror's readiness report, and a *gap* is an item that the source
 //! has and this cluster lacks. A cut-over is either a planned *promotion* or an unplanned
 //! *failover*.
+//!
+//! A `Plan` lists what must be copied for the local registry to match the source's. *Notes* are
+//! what a mirror stores between its passes, such as its gaps. A mirror's *intake* is closed once it
+//! takes on no more of the source's topics.
 
 use crate::api::items::Item;
 use crate::error::{Error, Result};
@@ -44,7 +49,8 @@ fn explain(Error(cause): Error) -> Error {
     ))
 }
 
-/// Each subject's state, once the plan is applied with these `refusals`.
+/// Returns the report's items for the subjects, as they stand once the plan is applied. `refusals`
+/// are the changes that the local registry refuses.
 fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
     let name = |problem: &Problem| {
         problem

@@ -3,6 +3,9 @@
 //!
 //! A record is *gathered* once it was returned to the caller, and *done* once the caller has said
 //! that the group's offset may move past it.
+//!
+//! An *instance* is one of the processes that run the pipeline. A *stop* is an offset beyond which
+//! the caller does not want a partition to be read yet.
 
 use super::attempt::Attempt;
 use super::expired;
@@ -49,11 +52,13 @@ pub(super) enum Mode {
     Alone,
 }
 
+/// The consumer that reads: a member of the group, or one that has all partitions.
 enum Input {
     Group(Box<GroupConsumer>),
     Alone(Box<Consumer>),
 }
 
+/// One instance's reader of the source topics.
 pub(super) struct Reader {
     cluster: Arc<Cluster>,
     group: String,
@@ -66,6 +71,7 @@ pub(super) struct Reader {
     starts: Offsets,
     /// The group's epoch, and since when it has been the same.
     epoch: (Option<i32>, Instant),
+    /// When `do_periodic_work` next refreshes the metadata and commits offsets.
     refresh_due: Instant,
     /// In [`Mode::Alone`], the offsets that have yet to be committed to the group.
     unpublished: Option<Offsets>,
@@ -281,6 +287,8 @@ impl Reader {
         self.stopped_topics().is_some_and(|topics| topics.values().any(|is_stopped| *is_stopped))
     }
 
+    /// For each topic, whether this instance's partitions of it are all at their stops. Returns
+    /// `None` if there are no stops or no partitions.
     fn stopped_topics(&self) -> Option<BTreeMap<String, bool>> {
         if self.stops.is_empty() {
             return None;
@@ -376,6 +384,7 @@ impl Reader {
         }))
     }
 
+    /// Tries to commit the `unpublished` offsets to the group.
     async fn publish(&mut self) {
         if let Some(offsets) = &self.unpublished {
             let admin = Admin::new(self.cluster.clone());
@@ -385,8 +394,8 @@ impl Reader {
         }
     }
 
-    /// Leaves the group, unless `result` is an outage or a fencing. The retry or the successor may
-    /// then use the same member id again.
+    /// Leaves the group, unless `result` is an outage or a fencing. In those two cases it stays,
+    /// because the next attempt, or the instance that fenced this one, may use the same member id.
     pub(super) async fn close(mut self, result: &Result<(), Error>) {
         if matches!(result, Err(Error::Outage(_) | Error::Fenced)) {
             return;
@@ -540,6 +549,7 @@ pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize,
     Ok(bytes)
 }
 
+/// Applies `explain` to the error of `result`, if it has one.
 async fn with_remedy<T>(
     cluster: &Arc<Cluster>,
     result: Result<T, purlin_client_core::Error>,

@@ -1,5 +1,8 @@
 //! Writes a pipeline's records and dead letters to topics, in transactions. A record with a `fault`
 //! is *bad*. It goes to the dead-letter topic, or else stops the pipeline.
+//!
+//! An `Attempt` is one run of the pipeline, from a start of its source and sink to the next outage.
+//! A *truncation* is a change event that says that a database table was emptied.
 
 use super::attempt::{Attempt, stop_at};
 use super::delays;
@@ -98,7 +101,8 @@ async fn load_sources(attempt: &Attempt<'_>) -> Result<Sources, Error> {
 }
 
 /// Returns the partitions that get an event about all keys, such as a truncation, or `None` for any
-/// other record. The event must precede the later events in each of them.
+/// other record. Each of these partitions needs a copy, so that the event precedes the later events
+/// of every key. `count` is the number of partitions of the target topic.
 fn broadcast_partitions(
     attempt: &Attempt<'_>,
     record: &Record,
@@ -126,11 +130,14 @@ fn broadcast_partitions(
 /// A transactional producer that begins a transaction when it is needed.
 pub(super) struct Writer {
     producer: TransactionalProducer,
+    /// Whether a transaction is open.
     is_open: bool,
+    /// The pipeline's name.
     pipeline: Bytes,
+    /// The dead-letter topic, if the pipeline has one.
     dead_letters: Option<Topic>,
     record_bytes_max: usize,
-    /// The work of the open transaction.
+    /// What the open transaction has read and written.
     counts: Counts,
 }
 
@@ -175,6 +182,7 @@ impl Writer {
                 stop = Some(error);
             }
             stop = attempt.runner.stop_at_fault(&mut output, input).or(stop);
+            // This tracks runs of consecutive dead letters, and warns about a long one.
             attempt.runner.count_runs(&output);
             for record in output {
                 if record.fault.is_some() {
@@ -263,7 +271,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Commits the open transaction, if any, and returns its work.
+    /// Commits the open transaction, if any, and returns the counts of what it read and wrote.
     pub(super) async fn commit(&mut self) -> Result<Counts, Error> {
         if self.is_open {
             self.producer.commit().await?;
@@ -273,7 +281,7 @@ impl Writer {
     }
 
     /// Aborts the open transaction, so that readers need not wait for its timeout. Returns the
-    /// final identity.
+    /// producer's last id and epoch.
     pub(super) async fn close(mut self) -> Identity {
         if self.is_open {
             best_effort(self.producer.abort()).await;
@@ -282,6 +290,7 @@ impl Writer {
     }
 }
 
+/// Converts a pipeline's record into the producer's record for this partition.
 fn outgoing(topic: Arc<str>, partition: i32, record: Record) -> ProducerRecord {
     let Record { key, value, headers, timestamp_ms, .. } = record;
     ProducerRecord { topic, partition: Some(partition), timestamp_ms, key, value, headers }
@@ -296,12 +305,14 @@ fn encoded_bytes(record: &Record) -> usize {
 /// The topics of a topic sink.
 pub(super) struct Targets<'a> {
     sink: &'a TopicSink,
+    /// The topics that the pipeline reads.
     sources: Sources,
-    /// The sink's topic, if it may delete a record earlier than its source would, unless the
-    /// pipeline sets `expired_records = "write"`.
+    /// The sink's topic, if it may delete a record earlier than the source topic would. It is
+    /// `None` if the pipeline sets `expired_records = "write"`, which accepts that.
     short_retention_topic: Option<TopicRetention>,
     /// The sink's only topic, unless its name depends on the table.
     fixed: Option<Topic>,
+    /// The topics opened so far, by table name, if the sink has a topic for each table.
     by_table: HashMap<String, Topic>,
     /// When the partition counts were last refreshed.
     counted_at: Instant,
@@ -397,6 +408,7 @@ impl<'a> Targets<'a> {
         Ok(())
     }
 
+    /// Opens the topic for this table's records, and remembers it.
     async fn add_table(&mut self, cluster: &Arc<Cluster>, table: &str) -> Result<&Topic, Error> {
         if self.by_table.len() >= limits::TOPICS_MAX {
             let cause = format!("more than {} tables; split the pipeline", limits::TOPICS_MAX);

@@ -4,6 +4,7 @@ use super::Part;
 use purlin_schema::{Json, parse_float};
 use std::str::FromStr;
 
+/// The Java number type whose serializer wrote the bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NumberFormat {
     Short,

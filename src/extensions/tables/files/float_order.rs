@@ -1,8 +1,8 @@
 //! Keeps the footer of a Parquet file with floats readable by older readers.
 //!
 //! The `parquet` crate always declares `IEEE_754_TOTAL_ORDER` for floats, and Polars 1.42 and
-//! DataFusion 50 refuse a file with that order. So it is replaced with the type-defined order, and
-//! the statistics follow that order's rules.
+//! DataFusion 50 refuse a file with that order. This module therefore replaces it with the
+//! type-defined order, and makes the statistics follow that order's rules.
 
 use super::Error;
 use parquet::file::statistics::{Statistics, ValueStatistics};

@@ -1,4 +1,7 @@
-//! A table's data files, each with the delete files that may apply to it.
+//! An Iceberg table's data files, each with the delete files that may apply to it.
+//!
+//! A *position delete* names rows by file and position, and an *equality delete* by column values.
+//! A `LiveFile` is a file that belongs to the table's current state.
 
 use crate::files::Content;
 use crate::iceberg::{LiveFile, Table};
@@ -9,6 +12,7 @@ use std::sync::Arc;
 pub(super) struct FileInventory {
     /// The data files, oldest first.
     pub(super) data: Vec<InventoryEntry>,
+    /// All of the table's delete files.
     deletes: Vec<Arc<LiveFile>>,
 }
 

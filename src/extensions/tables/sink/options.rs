@@ -9,14 +9,17 @@ use std::collections::BTreeMap;
 /// The settings that the `iceberg` and `parquet` sinks share.
 #[derive(Clone)]
 pub(super) struct Options {
+    /// The columns that the setting `columns` declares, with their types.
     pub(super) columns: Vec<Field>,
     /// The registry subject whose latest schema describes the values that have no schema of their
     /// own.
     pub(super) subject: Option<String>,
+    /// How the table is partitioned, or `None` if the pipeline does not set `partition_by`.
     pub(super) partition_by: Option<Vec<PartitionBy>>,
     /// The key columns, which only the mode `upsert` has. If the list is empty in that mode, the
     /// key comes from the schemas of the records.
     pub(super) key: Vec<String>,
+    /// Whether the mode is `upsert`, in which a record replaces the row with the same key.
     is_upsert: bool,
     /// The settings that say how change events are read.
     pub(super) dialect: Dialect,
@@ -64,7 +67,8 @@ impl Options {
         self.is_upsert && self.key.is_empty()
     }
 
-    /// `schema` with names that Spark can read, or `None` if no column is to be renamed.
+    /// Returns `schema` with the column `_partition` renamed, because Spark reserves that name.
+    /// Returns `None` if no renaming is wanted or possible.
     pub(super) fn renamed(&self, schema: &Schema) -> Option<Schema> {
         let find = |name: &str| {
             schema.fields.iter().position(|field| field.name.eq_ignore_ascii_case(name))

@@ -48,7 +48,9 @@ pub(crate) struct Call {
     pub(super) can_retry: bool,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,
+    /// Decides what this request is authorised to do.
     pub(super) access: Access,
+    /// The quotas that apply to this request.
     pub(super) quotas: Quotas,
     pub(super) received_at: Instant,
 }
@@ -88,8 +90,9 @@ impl Call {
         self.response_in_parts::<R>(response, lease, Vec::new())
     }
 
-    /// As [`Self::response_with_lease`]. `remaining_parts` has what follows each of the response's
-    /// fields of records, in their order, or is empty.
+    /// As [`Self::response_with_lease`]. `remaining_parts` has one list for each records field of
+    /// the response, in order, with the parts that are sent after that field's own bytes. It is
+    /// empty if no field has such parts.
     pub(super) fn response_in_parts<R: Request>(
         &self,
         response: &R::Response,

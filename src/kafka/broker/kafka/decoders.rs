@@ -12,6 +12,7 @@ use purlin_base::env::spawn;
 const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// The most memory that one turn has.
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The most cores that count when turns and threads are sized.
 const CORES_MAX: usize = 16;
 
 /// The most threads that this work and the building of large responses occupy.
@@ -35,6 +36,7 @@ pub(super) struct Decoders {
     large: DecoderPool,
 }
 
+/// One of the two queues, with its turns.
 #[derive(Debug)]
 struct DecoderPool {
     turns: FairSemaphore,
@@ -71,6 +73,7 @@ impl Decoders {
         [&self.small, &self.large].iter().map(|pool| pool.turns.held() * pool.bytes).sum()
     }
 
+    /// Returns a handle that runs work for `owner`.
     pub(super) fn of<'a>(&'a self, owner: &'a str) -> Decoder<'a> {
         Decoder { pools: self, owner }
     }

@@ -33,6 +33,7 @@ pub(super) struct Config {
 
 /// The login state of the writer task.
 pub(super) struct Session {
+    /// The login responses, which the reader task forwards.
     responses: mpsc::Receiver<Response>,
     /// Keeps the reader task paused while a login response is handled, so that a refusal is
     /// recorded before the disconnect that follows it.
@@ -114,6 +115,7 @@ impl Session {
         Err(failed("the broker does not end the exchange"))
     }
 
+    /// Sends one request of the login, and waits for its response.
     async fn call<R: Request>(
         &mut self,
         config: &Config,

@@ -16,12 +16,15 @@ pub(super) struct Reset {
     pub(super) topic_partition: AssignedPartition,
     /// The offset that the broker refused.
     pub(super) refused_offset: Offset,
+    /// The running requests that find the offset at which to continue.
     pub(super) lookup: BoxFuture<'static, Result<ResetOutcome, Error>>,
 }
 
 /// How reading continues. The error describes the refusal.
 pub(super) enum ResetOutcome {
+    /// The consumer fetches the same offset again.
     Retry(Error),
+    /// The consumer moves to this offset, which its reset policy chose.
     Seek(Offset, Error),
 }
 

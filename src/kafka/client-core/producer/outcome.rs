@@ -63,6 +63,7 @@ impl Delivery {
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     parts: Mutex<Vec<Part>>,
+    /// Wakes the waiting senders whenever a part gets its result.
     woken: Notify,
 }
 
@@ -76,6 +77,7 @@ struct Part {
 }
 
 impl Outcome {
+    /// Records the result of `count` records from index `first` on, and wakes their senders.
     pub(super) fn resolve(&self, first: u32, count: u32, result: Result<Acknowledged, Error>) {
         {
             let mut parts = self.parts.lock().expect("invariant: nothing panics under this lock");

@@ -69,7 +69,7 @@ pub struct Commit {
 }
 
 impl Commit {
-    /// For an application that treats every failure alike.
+    /// Reduces the outcomes to one result, for an application that treats every failure alike.
     ///
     /// # Errors
     /// The cause of the first failed acknowledgement.
@@ -82,6 +82,7 @@ impl Commit {
 #[derive(Debug, Clone, Copy)]
 struct AckRange {
     last: i64,
+    /// The acknowledgement type as the protocol encodes it.
     wire_type: i8,
     /// Set if the application made the acknowledgement and expects its outcome. Such a range has a
     /// single offset.
@@ -153,6 +154,7 @@ impl Pending {
 pub(super) struct Outcomes {
     /// Each acknowledgement with its error, if it failed, oldest first.
     kept: VecDeque<(Acknowledgement, Option<Error>)>,
+    /// How many outcomes were dropped, because more than `OUTCOMES_MAX` were waiting.
     omitted: u64,
     /// Whether a commit is waiting. No outcomes are dropped then, however many there are.
     pub(super) is_committing: bool,

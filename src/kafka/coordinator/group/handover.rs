@@ -6,6 +6,9 @@
 //! partitions, and nobody joins until they have. The handover waits for up to a session timeout
 //! while a known member has yet to revoke, or while a partition has an unknown owner because no
 //! member has reported it as its own.
+//!
+//! A partition is *unclaimed* until a member from the source reports it as its own. A `Step` is the
+//! context in which the coordinator handles one request, with the time and the topics.
 
 use super::api::{Request, Response};
 use super::offsets::Offsets;
@@ -38,6 +41,7 @@ const RETENTION_MS: i64 = 300_000;
 const MEMBERS_MAX: usize = 1_000;
 /// The heartbeat interval that members of the source are given during a handover.
 const HEARTBEAT_MS: i32 = 500;
+/// The name of the assignor whose members keep their partitions while they rejoin.
 const COOPERATIVE: &str = "cooperative-sticky";
 
 /// Where an offset came from. A group's origin is the greatest among its offsets.
@@ -46,7 +50,7 @@ pub(super) enum Origin {
     /// Committed in this cluster, or copied for a topic that is still mirrored.
     Local,
     /// Copied from the source or committed in a handover, for a topic that is no longer mirrored
-    /// because it was promoted or failed over.
+    /// because it was switched to this cluster, as planned or after the source failed.
     CutOver,
     /// Committed recently in a handover, which a change of coordinator may have interrupted.
     Handover,

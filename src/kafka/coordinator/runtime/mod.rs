@@ -3,6 +3,8 @@
 //!
 //! `shard` joins a state machine to its partition, `loader` replays it, `leadership` follows
 //! leaderships, and `topic` creates the topic.
+//!
+//! A *step* is one run of a state machine, whose records are appended together.
 
 pub(crate) mod batch;
 pub(crate) mod leadership;
@@ -37,7 +39,9 @@ const GROUP_LOAD_WAIT_MS: u64 = 2_000;
 #[derive(Debug, Clone)]
 pub struct LocalNode {
     pub(super) node_id: NodeId,
+    /// Where the metadata comes from: the quorum, or the simulation.
     pub(super) metadata: Source,
+    /// The partition replicas on this node.
     pub(super) partitions: Arc<Table>,
     pub clock: Arc<dyn Clock>,
 }
@@ -70,6 +74,7 @@ pub trait Driver<M: Machine>: Debug + Send + Sync {
 #[derive(Debug)]
 pub struct Runtime<M: Machine> {
     pub(super) local: LocalNode,
+    /// The settings with which the internal topic is created.
     pub(super) spec: TopicSpec,
     driver: Arc<dyn Driver<M>>,
     shards: Mutex<BTreeMap<PartitionIndex, Arc<Shard<M>>>>,

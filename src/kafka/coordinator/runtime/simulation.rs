@@ -27,6 +27,7 @@ pub struct SimulatedEnvironment {
 
 #[derive(Debug)]
 struct State {
+    /// The cluster metadata that the process currently sees.
     image: Arc<Image>,
     /// Whether the node is sure that the controller has not fenced it.
     has_lease: bool,
@@ -56,10 +57,12 @@ impl SimulatedEnvironment {
         self.state.lock().has_lease = has_lease;
     }
 
+    /// Removes and returns the calls to other nodes that were made since the last take.
     pub fn take_calls(&self) -> Vec<PeerCall> {
         std::mem::take(&mut self.state.lock().calls)
     }
 
+    /// Queues a call for the simulation to deliver. Returns `None` if its outcome is unknown.
     pub(crate) async fn call(&self, to: NodeId, request: Payload) -> Option<Payload> {
         let (reply, response) = oneshot::channel();
         self.state.lock().calls.push(PeerCall { to, request, reply });

@@ -4,6 +4,10 @@
 //!
 //! A share-partition's state is a list of offset ranges, stored as a snapshot and later updates. A
 //! partition leader claims the share-partition to become its owner, and gets a fencing token.
+//!
+//! A *step* is a set of operations whose records are appended together. A range is *archiving*
+//! while its records are still to be copied to the dead-letter topic. A *hold* is an offset of a
+//! dead-letter partition from which on retention must keep the records.
 
 use super::api::{
     ClaimedState, DeadLetterMark, ExpiredCount, Holds, IndexPage, Key, ListedPartition, Operation,
@@ -40,37 +44,48 @@ const NO_OWNER: Token = Token(0);
 /// The state of the groups that hash to one partition of the state topic.
 #[derive(Debug, Default, PartialEq)]
 pub struct Store {
+    /// The state of each group in each topic that it reads.
     topics: BTreeMap<(Arc<str>, TopicId), TopicState>,
+    /// The last fencing token that was given out.
     last_token: i64,
     /// An estimate of the memory that `topics` takes.
     bytes: usize,
-    /// The job indexes, which have the key hashes and delivery times of waiting records. A reset
-    /// keeps them, because they describe the log and not the group's progress.
+    /// The indexes of the records that wait for delivery, with their key hashes and delivery times.
+    /// A reset of the group's offsets keeps them, because they describe the log and not the group's
+    /// progress.
     indexes: Indexes,
     /// Entries of `topics` whose topic was deleted.
     obsolete: BTreeSet<(Arc<str>, TopicId)>,
 }
 
+/// The state of one group in one topic.
 #[derive(Debug, Default, PartialEq)]
 struct TopicState {
     /// Partitions at or above this count were added while the group read the topic.
     initial_count: i64,
     /// The leader epochs of the partitions below `initial_count`, when the group first read the
-    /// topic. Old records have none.
+    /// topic. It is empty if the stored record predates this field.
     initial_epochs: Vec<LeaderEpoch>,
     partitions: BTreeMap<PartitionIndex, SharePartitionState>,
 }
 
+/// The state of one group in one partition.
 #[derive(Debug, Clone, PartialEq)]
 struct SharePartitionState {
+    /// The fencing token of the current owner, or `NO_OWNER`.
     token: Token,
+    /// The leader epoch of the last claim. A claim with a lower epoch is fenced.
     leader_epoch: LeaderEpoch,
+    /// The number of the owner's last write, by which a repeated write is recognised.
     sequence: u64,
+    /// The share-partition's start offset, or `None` if it has not been chosen yet.
     start: Option<Offset>,
+    /// The delivery state of the offsets from `start` on.
     ranges: Ranges,
     /// Where in the dead-letter topic a new leader starts to search for records that were already
     /// copied there.
     mark: Option<DeadLetterMark>,
+    /// How many records were deleted from the log before the group had finished them.
     expired: ExpiredCount,
     /// Updates since the snapshot.
     updates: i16,
@@ -297,6 +312,7 @@ impl Store {
         Ok(outcome)
     }
 
+    /// Creates the group's state for a topic, unless it exists.
     fn initialize(
         &mut self,
         topics: &dyn Topics,
@@ -329,6 +345,7 @@ impl Store {
         self.bytes -= size_of_val(&*old);
     }
 
+    /// Makes the leader of `leader_epoch` the owner, and returns the state with a new token.
     fn claim(
         &mut self,
         key: &Key,
@@ -400,6 +417,7 @@ impl Store {
         stored.filter(|stored| stored.token == token).ok_or(StateError::Fenced)
     }
 
+    /// Applies an owner's changes and index pages. A repeated write has no effect.
     fn write(
         &mut self,
         write: &Write,
@@ -442,6 +460,7 @@ impl Store {
         Ok(outcome)
     }
 
+    /// Replaces a share-partition's state, and fences its owner.
     fn reset(
         &mut self,
         key: &Key,
@@ -564,6 +583,7 @@ impl Store {
         false
     }
 
+    /// Lists the group's progress in the partitions after `after`, as far as it fits one step.
     fn describe(
         &self,
         topics: &dyn Topics,

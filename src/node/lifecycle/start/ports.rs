@@ -22,7 +22,8 @@ use purlin_replication::partition::serve::ReplicaServer;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
 
-/// Serves probes from now on, so that an orchestrator can see why the node is not ready.
+/// Serves liveness and readiness probes from now on, so that an orchestrator can see why the node
+/// is not ready.
 pub(super) fn serve_admin(
     startup: &Startup,
     socket: TcpListener,
@@ -47,8 +48,7 @@ pub(super) fn serve_admin(
     Ok((probes, startup.spawn_control("admin port", probed)))
 }
 
-/// Answers other nodes from now on: the metadata group needs that before it can take this node
-/// in.
+/// Answers other nodes from now on: the metadata quorum needs that before it can admit this node.
 pub(super) fn serve_nodes(
     startup: &Startup,
     listener: TcpListener,
@@ -70,6 +70,7 @@ pub(super) fn serve_nodes(
         .within_descriptors(Shares::current().rpc);
     let broker = Arc::clone(broker);
     let seeds = startup.config.seeds.clone();
+    // Replenishing raises the replication factor of topics as nodes join.
     let replenishing = replenish::run(broker.node_id(), metadata.clone(), stop.clone());
     let pinging =
         Arc::clone(&control.links).run(metadata.clone(), membership.pool.clone(), stop.clone());

@@ -24,6 +24,8 @@ pub(crate) async fn run(
     }
 }
 
+/// Runs one check, which takes at least `METADATA_CHECK_MS`, and stores the result in `vitals`,
+/// from which the node's health is reported.
 async fn check(metadata: &purlin_metadata::Handle, vitals: &Vitals) {
     let committed = metadata.quorum().await.map_or(0, |quorum| quorum.high_watermark);
     let applied = metadata.image().applied_count();

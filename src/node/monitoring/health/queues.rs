@@ -16,6 +16,8 @@ pub(super) fn findings(
     reconciler: &Reconciler,
     metadata: &purlin_metadata::Handle,
 ) -> Vec<Finding> {
+    // Each entry has the statistics of one share-partition. Its `waits` describes the jobs that are
+    // waiting to be delivered.
     let mut queues = delivery.figures();
     // Redrive groups, which track the resending of dead letters, are skipped, because they have
     // only a position and no jobs.

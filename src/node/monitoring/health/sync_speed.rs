@@ -11,19 +11,23 @@ const WINDOWS_TO_SLOW: u32 = 4;
 const WINDOWS_TO_RECOVER: u32 = 4;
 
 /// Each relapse doubles the windows needed to recover, up to this many times, because a disk that
-/// is slow only under load recovers once it has none.
+/// is slow only under load seems to recover whenever the load is taken off it.
 const DOUBLINGS_MAX: u32 = 6;
 
 /// A sync counts as slow from `purlin.disk.timeout.ms` divided by this.
 const TIMEOUT_DIVISOR: u64 = 6;
 
+/// The assessment of one disk as slow or fast, with the current window's measurements.
 #[derive(Debug, Default)]
 pub(super) struct SyncSpeed {
     window_start_ms: u64,
+    /// The number of syncs that have finished in the current window.
     syncs: u64,
+    /// The total time of those syncs.
     sync_ms: u64,
     /// Windows in a row that contradict the assessment.
     contradicting_windows: u32,
+    /// How often the disk has gone from slow to fast.
     recoveries: u32,
     /// The mean sync time with which the disk was found slow. `None` while it counts as fast.
     slow_ms: Option<u64>,

@@ -38,20 +38,27 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the last reports of a dead node may take to be read.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The running nodes of the cluster. A node's index is one less than its id.
 pub(super) struct Nodes {
+    /// The cluster's random name, from which its directory's name is derived.
     name: String,
     directory: PathBuf,
+    /// The settings that each node starts with.
     settings: Vec<String>,
     /// The value of `group.coordinator.rebalance.protocols`, if it was given.
     protocols: Option<String>,
+    /// The password generated for `--secure`, if that was given.
     password: Option<String>,
     /// The seed of `--chaos`. If there is one, the nodes log only if `PURLIN_LOG` is set.
     seed: Option<u64>,
+    /// Counts the faults that the application under test has experienced.
     tracker: FaultTracker,
     /// Whether the cluster serves tests. Its nodes then ignore settings in the environment, which
     /// could name another cluster's address or bucket.
     is_for_tests: bool,
+    /// The process of each node, by index.
     children: Vec<Child>,
+    /// What each node reported at its first start, such as its addresses, by index.
     started: Vec<StartedNode>,
     /// For each node's index, the task that reads its reports and returns how many connections it
     /// left open.
@@ -106,6 +113,7 @@ impl Nodes {
             .join(",")
     }
 
+    /// The credentials for clients, if the cluster is secure.
     pub(super) fn login(&self) -> Option<Login> {
         Some(Login::new(&serve::data_dir(&self.name, 0), self.password.as_ref()?))
     }
@@ -127,6 +135,7 @@ impl Nodes {
         Ok(Cluster::connect_with(options, security.unwrap_or_default()).await?)
     }
 
+    /// Starts one more node. The first creates the cluster, and later ones join it.
     pub(super) async fn add(&mut self) -> Result<(), Failure> {
         let start =
             self.started.first().map_or(Start::Init, |node| Start::Join(node.addresses.rpc));
@@ -175,6 +184,7 @@ impl Nodes {
         writeln!(self.children[index].stdin.as_ref().expect("invariant: it is piped"), "{line}")
     }
 
+    /// Sends a spawned process its settings, and waits for the result of its start.
     async fn start(&mut self, index: usize, start: Start) -> StartResult {
         let spec = NodeSpec {
             cluster: self.name.clone(),

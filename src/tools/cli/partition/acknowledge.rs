@@ -29,6 +29,7 @@ pub(crate) struct AcknowledgeArgs {
     cluster: ClusterArgs,
 }
 
+/// A partition whose finding was cleared.
 #[derive(Serialize)]
 struct Row {
     topic: String,

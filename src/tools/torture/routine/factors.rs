@@ -19,6 +19,7 @@ impl Operator<'_> {
     /// Waits until each pair's topic has the expected number of replicas, and reports one that does
     /// not in time. The cluster has had as few as `fewest` nodes since the factors were last set.
     pub(super) async fn expect_factors(&mut self, fewest: usize) -> Result<(), StopReason> {
+        // An explicitly chosen factor is lowered when nodes leave, and does not grow again.
         let due = |partition: &PairPartition| match self.world.is_chosen(partition.pair) {
             true => partition.pair.factor.min(fewest),
             false => partition.pair.factor,
@@ -48,7 +49,7 @@ impl Operator<'_> {
     }
 
     /// Restores the replication factor of each pair's topic. Chores change it, and so do the
-    /// commands that a refusal recommends.
+    /// commands that the CLI recommends when it refuses a chore.
     pub(super) async fn restore_pairs(&mut self) -> Result<(), StopReason> {
         let replicas = self.pair_replicas().await?;
         let mut changed = BTreeMap::new();

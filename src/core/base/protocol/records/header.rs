@@ -17,6 +17,9 @@
 //! 57  record count           i32
 //! 61  records
 //! ```
+//!
+//! A *delete horizon* is the time after which compaction may remove the batch's tombstones and
+//! transaction markers.
 
 use crate::types::idempotency::{KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};

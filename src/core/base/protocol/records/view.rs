@@ -10,6 +10,7 @@ pub struct RecordView<'a> {
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     header_count: usize,
+    /// The headers, still encoded.
     headers: &'a [u8],
 }
 

@@ -4,6 +4,8 @@
 //! Each entry holds the batches of one flush of one log. It begins with its file's salt, a random
 //! number by which entries are found. An entry with a higher generation cancels its log's earlier
 //! entries.
+//!
+//! A *masked* file is one whose unreadable blocks read as corrupt bytes instead of failing.
 
 use super::entry::{EntryLocation, FileId, HEADER_BYTES_MAX, Header};
 use crate::batch::scan::Scanner;
@@ -30,6 +32,7 @@ pub(super) struct StoredEntry {
     pub(super) file: Arc<dyn DiskFile>,
     /// Where its batches are in that file.
     pub(super) bytes: Range<u64>,
+    /// Which offsets its batches have, and where they belong in their log's segment.
     pub(super) location: EntryLocation,
     /// The checksum and leader epoch of its first batch; `None` if its batches are corrupt.
     pub(super) first_batch: Option<(u32, LeaderEpoch)>,
@@ -50,7 +53,7 @@ pub(crate) struct LogEntries {
     pub(super) entries: Vec<StoredEntry>,
 }
 
-/// Bytes that were durable, and are no intact entries.
+/// A range of a file that was durable, but does not hold intact entries.
 #[derive(Debug, Clone)]
 pub(crate) struct Corruption {
     pub(crate) path: PathBuf,
@@ -72,12 +75,16 @@ pub(crate) struct Contents {
 
 /// An entry whose header is intact.
 struct ScannedEntry {
+    /// Its position among the entries of its file, counted from 0.
     number: u32,
+    /// Where it is in the file, including its header.
     bytes: Range<u64>,
+    /// The name of its log's directory.
     name: String,
     generation: u64,
     topic_id: TopicId,
     stored: StoredEntry,
+    /// Whether its batches are complete and match their checksum.
     is_intact: bool,
 }
 
@@ -273,8 +280,8 @@ fn entries(
     Ok((scanned, synced))
 }
 
-/// Whether the writer could have made this header. Its name and position decide what replay writes
-/// to.
+/// Whether the writer could have made this header. This is checked because the header's log name
+/// and position decide where replay writes.
 fn is_plausible(header: &Header<'_>) -> bool {
     u64::from(header.length) <= WAL_ENTRY_BYTES_MAX
         && header.generation < u64::MAX / 2

@@ -53,22 +53,25 @@ pub(crate) struct BatchMetadata {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) epoch: ProducerEpoch,
+    /// The coordinator epoch of the producer's last marker, or -1 if it has none.
     pub(crate) coordinator_epoch: i32,
     /// The timestamp of the producer's last batch or marker.
     pub(crate) timestamp: TimestampMs,
+    /// The first offset of the producer's open transaction, if it has one.
     pub(crate) transaction_start: Option<Offset>,
     /// The last batches of this epoch, oldest first.
     pub(crate) batches: VecDeque<BatchMetadata>,
     /// This log has seen the epoch begin, so its first sequence is 0. Files do not record this.
     saw_epoch_begin: bool,
     /// Batches below this offset were aborted, so a retry must not count as their duplicate. It is
-    /// `NONE` if only a snapshot knows of the last marker, since that does not record its kind.
+    /// `NONE` if the last marker is known only from a snapshot, because a snapshot does not say
+    /// whether a marker was an abort.
     pub(crate) aborted_upto: Offset,
     /// When this replica last saw a batch or marker of the producer, by its own clock.
     last_seen: TimestampMs,
     /// When this replica first saw the open transaction, by our clock.
     transaction_opened: TimestampMs,
-    /// The last marker that this replica appended as leader without an epoch bump.
+    /// The offset of the last marker that this replica appended as leader without an epoch bump.
     ended_at: Offset,
 }
 
@@ -154,6 +157,7 @@ pub(crate) struct CompletedTransaction {
 #[derive(Debug, Clone, Default)]
 pub struct Producers {
     by_id: table::Table,
+    /// The idempotency keys of HTTP writes.
     pub(crate) keys: Keys,
     /// Open transactions by first offset.
     open: BTreeMap<Offset, ProducerId>,
@@ -165,7 +169,8 @@ pub struct Producers {
     undecided: Option<(Offset, Offset)>,
     /// The end of the last corrupt range that a replay skipped.
     skipped_upto: Option<Offset>,
-    /// The lowest sequence that each new producer has sent for verification, with its epoch.
+    /// For each new producer whose transaction is being verified with the coordinator, its epoch
+    /// and the lowest sequence that it has sent.
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
     /// Whether the log has markers of producers that have expired. A snapshot stores this as a row
     /// without a producer id.
@@ -284,6 +289,7 @@ impl Producers {
         None
     }
 
+    /// Ends the transaction that began at `first`. `header` is that of its marker.
     fn complete(
         &mut self,
         header: &BatchHeader,
@@ -350,6 +356,7 @@ impl Producers {
         }
     }
 
+    /// Forgets the longest idle producers if `id` is new and the table is full.
     fn ensure_capacity(&mut self, id: ProducerId) {
         if self.by_id.len() < PRODUCERS_PER_LOG_MAX || self.by_id.contains_key(&id) {
             return;
@@ -431,6 +438,7 @@ impl Producers {
         self.len() == 0
     }
 
+    /// Describes every remembered producer, as DescribeProducers reports it.
     pub(crate) fn active(&self) -> Vec<ActiveProducer> {
         self.by_id
             .iter()
@@ -449,6 +457,7 @@ impl Producers {
         self.by_id.iter()
     }
 
+    /// The producers, followed by the idempotency keys in the form of producers.
     pub(crate) fn iter_with_keys(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
         self.iter().chain(self.keys.as_producers().map(|(id, key)| (id, Cow::Owned(key))))
     }
@@ -494,6 +503,7 @@ impl Producers {
         }
     }
 
+    /// Whether any producer, remembered or expired, has written a transaction marker.
     pub(crate) fn has_markers(&self) -> bool {
         self.had_markers || self.has_producer_with_marker()
     }

@@ -24,7 +24,7 @@ const USUAL_MILLIS: u64 = 4_102_444_800_000;
 const MILLIS_MAX: u64 = 253_402_300_800_000;
 /// The timestamps `infinity` and `-infinity`, as the JDBC driver gives them.
 const INFINITIES: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
-/// Holds the 147,455 digits of the largest `numeric`.
+/// The longest accepted decimal in bytes, which holds the 147,455 digits of the largest `numeric`.
 const DECIMAL_BYTES_MAX: usize = 64 * 1024;
 const REMEDY: &str = "for Debezium's default encodings, give the column the source's type, and set debezium_types = true";
 
@@ -43,6 +43,7 @@ pub(super) enum Producer {
 #[derive(serde::Deserialize)]
 struct VariableScale {
     scale: i32,
+    /// The unscaled digits as a big-endian integer, in base64.
     value: String,
 }
 
@@ -75,6 +76,7 @@ impl Producer {
         Ok(converted.and_then(|text| to_raw_value(&text).ok()))
     }
 
+    /// Converts a number to the text of a date, time, timestamp or interval, if it needs that.
     fn time(self, column: &Column, number: i64) -> Result<Option<String>, String> {
         let is_millis = column.modifier.is_some_and(|precision| precision <= 3);
         let since = if is_millis {
@@ -126,8 +128,8 @@ impl Producer {
             }
             // A number is refused if it may be milliseconds, and not microseconds. Read as
             // microseconds, milliseconds up to the year 9999 give a time before 1978. Real times
-            // from then have no fractions of a second, so whole seconds are refused only in a
-            // narrower range.
+            // before 1978 are whole seconds, so a whole number of seconds is refused only below
+            // `USUAL_MILLIS`.
             _ if may_be_millis(if number % 1_000_000 == 0 { USUAL_MILLIS } else { MILLIS_MAX }) => {
                 return Err(unclear());
             }
@@ -140,6 +142,7 @@ impl Producer {
         })
     }
 
+    /// Converts a decimal that is encoded as bytes to its text. Returns `None` for other values.
     fn decimal(self, column: &Column, json: &RawValue) -> Result<Option<String>, String> {
         let digits = |base64: &str| {
             let bytes = STANDARD
@@ -178,6 +181,7 @@ impl Producer {
     }
 }
 
+/// Formats the time that lies `since` after 1970 as a PostgreSQL timestamp in UTC.
 fn after_epoch(since: SignedDuration) -> Option<String> {
     let at = EPOCH.checked_add(since).ok()?;
     let (year, era) = if at.year() > 0 { (at.year(), "") } else { (1 - at.year(), " BC") };

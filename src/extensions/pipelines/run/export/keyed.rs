@@ -1,7 +1,10 @@
 //! The extra steps of a pipeline whose sink keeps one row for each key. They keep each key's
 //! records in order, and detect tombstones that compaction removed before the sink read them.
 //!
-//! A *round* reads a batch of records from the topics and writes it to the sink.
+//! A *round* reads a batch of records from the topics and writes it to the sink. `Export` is the
+//! running pipeline. A *claim* is a partition that it reads, with the sink's progress there. A key
+//! can be in several partitions if partitions were added to its topic, and `order` then decides
+//! which of the key's records is the later one.
 
 use super::super::partition_additions::PartitionAdditions;
 use super::super::reader::Offsets;
@@ -64,6 +67,7 @@ impl Export<'_> {
                 best_effort(tombstones::query(cluster, &Vec::from_iter(led_partitions.cloned())))
                     .await;
             let mut reported = reported.transpose()?.unwrap_or_default();
+            // Below `applied_below`, compaction has removed the records that tombstones delete.
             reported.retain(|_, reported| reported.applied_below > Offset::ZERO);
             if reported.is_empty() {
                 continue;
@@ -93,6 +97,7 @@ impl Export<'_> {
     /// Fails if compaction has removed tombstones that the sink needs. With `deleted_records =
     /// "skip"`, it only warns.
     async fn check_tombstones(&mut self, input: &VecDeque<Record>) -> Result<(), Error> {
+        // Only partitions with gaps in their offsets can have lost tombstones.
         let gaps = tombstones::with_gaps(input, &self.written_offsets(), &self.reader.positions());
         for (topic_partition, reported) in tombstones::query(self.attempt.cluster, &gaps).await? {
             let Some(claim) = self.claims.get_mut(&topic_partition) else { continue };
@@ -122,6 +127,7 @@ impl Export<'_> {
         offsets
     }
 
+    /// Loads what is known of the partitions that were added to the topic after its creation.
     async fn partition_additions(&self, topic: &str) -> Result<PartitionAdditions, Error> {
         let count = self.reader.partition_count(topic) as usize;
         PartitionAdditions::load(self.attempt.cluster, topic, count).await

@@ -3,7 +3,8 @@
 //! *Active* records are tracked in `Runs`, and only they can be acquired. *Waiting* records are
 //! kept in a compact set until they are activated. A *repeat* is a retry, or the next record of a
 //! *busy key*: one whose previous record has just finished, under key order. A *poison* record
-//! fails on every delivery.
+//! fails on every delivery. A *run* is a range of consecutive offsets with the same state. *Key
+//! order* is the mode in which the records of one key are delivered one at a time.
 //!
 //! The caller asks what to read ([`SharePartition::next_read_range`]), reads without the state's
 //! lock, and offers the batches ([`SharePartition::acquire`]), which decides again from the current
@@ -33,15 +34,18 @@ pub(crate) struct Batch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Acquired {
     pub(crate) offsets: Range<Offset>,
+    /// The delivery count of these records, including this delivery.
     pub(crate) deliveries: u16,
 }
 
 /// One fetch's share of one partition, built over several reads.
 #[derive(Debug)]
 pub(crate) struct Acquisition {
+    /// The member and share session that get the locks.
     owner: Owner,
+    /// How many more records the fetch may take.
     records_left: i64,
-    /// Whether the limit holds within a batch too (KIP-1206).
+    /// Whether the fetch's record limit holds within a batch too (KIP-1206).
     is_exact: bool,
     /// Whether the response has no records of other partitions.
     is_first: bool,
@@ -52,6 +56,7 @@ pub(crate) struct Acquisition {
     /// The delivery count that all records of this fetch must have, if they are suspected to be
     /// poison.
     suspect: Option<u16>,
+    /// Whether the fetch has a suspected poison record on its last allowed delivery.
     is_last_attempt: bool,
     /// Whether the fetch skips retries and the next records of busy keys, so that others get a
     /// turn.
@@ -92,8 +97,8 @@ impl Acquisition {
         self.acquired.iter().map(|range| len(&range.offsets)).sum()
     }
 
-    /// Whether the response must have no other record, so that no other's failure counts against
-    /// this one.
+    /// Whether the response must have no other record, so that another record's failure cannot use
+    /// up this record's last delivery attempt.
     pub(crate) fn is_last_attempt(&self) -> bool {
         self.is_last_attempt
     }
@@ -203,6 +208,7 @@ impl Capacity {
 
 const END: Offset = Offset(i64::MAX);
 
+/// The classes of waiting records that a fetch may take.
 fn ready_classes(skips_repeats: bool) -> &'static [WaitClass] {
     if skips_repeats { &[WaitClass::Fetch] } else { &[WaitClass::Fetch, WaitClass::Repeat] }
 }
@@ -225,7 +231,8 @@ impl SharePartition {
         self.activate_for(acquisition);
     }
 
-    /// Ends a fetch. Returns whether its response must wait for the next write.
+    /// Ends a fetch. Returns whether its response must wait until its locks are written to the
+    /// share coordinator's store.
     pub(crate) fn end(&mut self, acquisition: &Acquisition) -> bool {
         if acquisition.acquired.is_empty() {
             return false;
@@ -252,6 +259,7 @@ impl SharePartition {
         });
     }
 
+    /// Activates enough waiting records for this fetch.
     pub(super) fn activate_for(&mut self, acquisition: &Acquisition) {
         let count = acquisition.records_left.min(self.policy.locks_max);
         self.activate(acquisition.readable_from, count, false);
@@ -270,6 +278,7 @@ impl SharePartition {
         is_idle
     }
 
+    /// Activates waiting records from `from` on, until `count` and a few spare ones are ready.
     fn activate(&mut self, from: Offset, count: i64, skips_repeats: bool) {
         let classes = ready_classes(skips_repeats);
         if self.waiting.total(classes) > 0 {
@@ -422,6 +431,7 @@ impl SharePartition {
         });
     }
 
+    /// Locks the picked offsets for the fetch's owner, and counts their delivery.
     fn lock(&mut self, acquisition: &Acquisition, picks: &[(Range<Offset>, ())], now_ms: i64) {
         let lock =
             Lock { owner: acquisition.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };

@@ -45,7 +45,8 @@ layouts! {
 impl VersionedValue for OffsetValue {
     const VERSION_MAX: i16 = 4;
     fn version(&self) -> i16 {
-        // Only version 1 can say when an offset expires; it knows neither epoch nor topic id.
+        // Only version 1 can say when an offset expires; it is used only for that, because it lacks
+        // the leader epoch and the topic id.
         if self.expire_time == TimestampMs::NONE { Self::VERSION_MAX } else { 1 }
     }
 }

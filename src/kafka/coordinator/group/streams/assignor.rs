@@ -10,6 +10,10 @@
 //!   to its number of threads, unless standbys have just taken over.
 //! - The same holds for the stateful tasks, and for all tasks. Among processes with different
 //!   numbers of threads, the balance of all tasks can be off by one more.
+//!
+//! A member is *warm* for a task if it has the task's state. A *load* is the number of copies that
+//! a member or process has been given so far. A `Cell` is the index of a stage, paired with the
+//! index of a member or process.
 
 use super::apportion::{Affinity, Cell, Holder, divide};
 use super::tasks::{Role, Task, Tasks};
@@ -17,10 +21,13 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// What the assignor needs to know of one member.
 pub(super) struct AssignorMember<'a> {
+    /// The id of the process in which the member runs.
     pub(super) process: &'a str,
     /// The member's value for each tag in which the copies of a task should differ.
     pub(super) tags: Vec<Option<&'a str>>,
+    /// The active and standby tasks of its previous assignment.
     pub(super) previous: &'a Tasks,
     /// Further tasks whose state it has on disk.
     pub(super) stored: Vec<Task>,
@@ -29,8 +36,11 @@ pub(super) struct AssignorMember<'a> {
 /// How current a member's state of a task is, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum StateFreshness {
+    /// The task was active on the member.
     Active,
+    /// The member kept a standby of the task.
     Standby,
+    /// The member only has the task's state on disk.
     Stored,
 }
 
@@ -39,12 +49,15 @@ struct Placement<'a> {
     task: &'a Task,
     /// The position of its subtopology among the stateful, or the stateless ones.
     stage: usize,
+    /// The members that have the task's state, the most current first.
     warm: Vec<(StateFreshness, usize)>,
+    /// The members that get the task. The first runs it, and the others keep standbys.
     owners: Vec<usize>,
 }
 
 /// The task counts during an assignment. Members and processes are identified by index.
 struct Loads {
+    /// The process of each member.
     process_of: Vec<usize>,
     /// The members of each process.
     threads: Vec<Vec<usize>>,
@@ -52,12 +65,13 @@ struct Loads {
     process_loads: Vec<usize>,
     /// The active tasks that a member may still take, by stage and member.
     vacancies: BTreeMap<Cell, usize>,
-    /// Each member's share of all copies, and how many may still take one more.
+    /// Each member's share of all copies, rounded down.
     quota: usize,
+    /// How many members may still take one copy more than `quota`.
     extras: usize,
-    /// The part of `extras` that is still reserved for each process. A process may also take one of
-    /// the `unreserved` rest.
+    /// The part of `extras` that is still reserved for each process.
     reserved: Vec<isize>,
+    /// The rest of `extras`, which any process may take.
     unreserved: isize,
     /// The number of standbys, by the process that runs the active task and the process that holds
     /// the standby.
@@ -113,6 +127,7 @@ impl Loads {
             - self.reserved.iter().filter(|reserved| **reserved > 0).sum::<isize>();
     }
 
+    /// Whether the member is below its quota, or may take one of the `extras`.
     fn has_capacity(&self, member: usize) -> bool {
         let quota = self.reserved[self.process_of[member]] + isize::from(self.unreserved > 0);
         self.member_loads[member] < self.quota + usize::from(self.extras > 0 && quota > 0)
@@ -153,6 +168,7 @@ impl Loads {
     fn compute_vacancies(&mut self, placements: &[Placement<'_>]) -> BTreeSet<Cell> {
         let sizes: Vec<_> =
             placements.chunk_by(|a, b| a.stage == b.stage).map(<[_]>::len).collect();
+        // An `Affinity` counts a stage's tasks that a process or thread can take without a restore.
         let mut process_affinities: BTreeMap<Cell, Affinity> = BTreeMap::new();
         let mut thread_affinities = vec![BTreeMap::<Cell, Affinity>::new(); self.threads.len()];
         for Placement { stage, warm, .. } in placements {
@@ -236,6 +252,7 @@ impl Loads {
         }
     }
 
+    /// Chooses the member on which each task is active.
     fn place_active(&mut self, placements: &mut [Placement<'_>]) {
         self.update_quotas(placements.len());
         let gaining = self.compute_vacancies(placements);
@@ -275,6 +292,7 @@ impl Loads {
         });
     }
 
+    /// Gives each task up to `count` standbys, each in a different process.
     fn place_standbys(
         &mut self,
         placements: &mut [Placement<'_>],

@@ -1,6 +1,9 @@
 //! The stop check, by which `purlin node drain`, `maintenance` and `remove` ask whether the cluster
 //! can spare a node. It refuses the command if waiting would lower the cost of the stop (the
 //! availability that is lost), or if the check gets no response.
+//!
+//! A cost is *avoidable* if it ends once other nodes are back or have caught up. An `Absence` is
+//! the reason why such a node is missing.
 
 use super::{name, poll, prerequisite_steps, target_arguments};
 use purlin_base::protocol::ErrorCode;
@@ -30,6 +33,7 @@ pub(crate) struct ForceFlag {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StopGuard {
     is_enabled: bool,
+    /// How long the check waits for an avoidable cost to end before it refuses.
     timeout: Duration,
     /// Whether the command itself waits for the partition reassignments that are under way.
     awaits_moves: bool,
@@ -42,7 +46,9 @@ impl From<ForceFlag> for StopGuard {
 }
 
 impl StopGuard {
+    /// Runs the check with the default timeout.
     pub(crate) const ON: Self = Self { is_enabled: true, timeout: TIMEOUT, awaits_moves: false };
+    /// Skips the check, as `--force` does.
     pub(crate) const OFF: Self = Self { is_enabled: false, ..Self::ON };
 
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
@@ -118,6 +124,7 @@ impl StopGuard {
     fn blocking_cost(self, cost: &StopCost) -> StopCost {
         let mut blocking_cost = cost.avoidable();
         if self.awaits_moves {
+            // `Receiving` means that a reassignment is still copying a replica to the node.
             let is_other = |absence: &Absence| *absence != Absence::Receiving;
             blocking_cost.costs.retain(|entry| entry.waits_for.values().any(is_other));
         }
@@ -159,6 +166,7 @@ fn cost_of(
     }
 }
 
+/// The error that lists why the cluster cannot spare the nodes now, and what to do first.
 fn refusal(target: &Target, cost: &StopCost) -> Failure {
     Failure::new(
         format!(

@@ -1,4 +1,7 @@
 //! Posts records to several partitions, and retries at other nodes with the same `Idempotency-Key`.
+//!
+//! This is a client of a torture run. A `Key` identifies a partition, not a record key, and a
+//! `Value` is a number that is written to it.
 
 use super::client::abandon_some;
 use super::{Failure, Http, back_off_after, record_wait};
@@ -11,6 +14,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// The name under which this client's waits and failures are recorded.
 const ROLE: &str = "HTTP writer";
 
 const RECORDS_MAX: u64 = 4;
@@ -25,6 +29,7 @@ struct Post {
     records: Vec<(Key, Value)>,
     /// Whether it has an `Idempotency-Key`. Without one the client sends it only once.
     has_key: bool,
+    /// When the request was first sent.
     begun: Instant,
 }
 

@@ -15,9 +15,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
+/// The name under which these workers' waits and failures are recorded.
 const ROLE: &str = "http worker";
 
 struct Worker {
+    /// The workload that this worker is part of.
     run: QueueWorkload,
     http: Arc<Http>,
     rng: Seeded,
@@ -29,6 +31,7 @@ struct Worker {
 /// A job that an HTTP worker has received, with its receipt.
 struct Received {
     job: Job,
+    /// How often the job has been delivered, as the node reports it.
     deliveries: i16,
     receipt: String,
     /// Whether the job is the original record, and not a copy resent from the dead-letter topic.
@@ -92,6 +95,7 @@ impl Worker {
         Ok(all)
     }
 
+    /// Pretends to process the jobs, with random stalls, and usually acknowledges them.
     async fn work(&mut self, jobs: &[Received]) {
         let lock = Duration::from_millis(self.run.queue.lock_ms);
         match self.rng.below(100) {

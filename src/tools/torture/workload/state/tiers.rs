@@ -1,4 +1,7 @@
 //! Clients of the tiered topics: they watch the tier's offsets, read uncommitted, and seek by time.
+//!
+//! They are part of a torture run, and record what they see for a checker. `record_reached` counts
+//! a rare state that the run has reached, for the coverage report.
 
 use super::context::Context;
 use super::readers::bounds;
@@ -45,6 +48,7 @@ impl TierClient {
         }
     }
 
+    /// Records the offsets of every tiered partition periodically, until the run is over.
     pub(super) async fn watch_tiers(self) {
         while self.context.sleep_unless_over(700).await {
             let Ok(cluster) = self.context.world.cluster("torture-state").await else { continue };
@@ -57,6 +61,8 @@ impl TierClient {
         }
     }
 
+    /// Asks a partition's leader where its local and remote records begin and end, and records
+    /// that.
     async fn record_offsets(
         &self,
         cluster: &Cluster,
@@ -88,6 +94,7 @@ impl TierClient {
         Ok(())
     }
 
+    /// Runs `read_and_seek` on random tiered partitions, until the run is over.
     pub(super) async fn seek_periodically(self) {
         let mut rng = self.context.new_rng();
         while self.context.sleep_unless_over(2_000).await {
