@@ -6,6 +6,8 @@ use super::risks::{self, Risk};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACTION_LAG: &str = "min.compaction.lag.ms";
+/// Whether deletions also remove the remote objects that a restore took over from another cluster
+/// or topic.
 const DELETE_ATTACHED: &str = "purlin.remote.delete.attached";
 const RETENTION_BYTES: &str = "retention.bytes";
 const RETENTION_MS: &str = "retention.ms";
@@ -41,6 +43,7 @@ pub enum Loss {
     EarlierCompaction,
     /// Tiered storage is turned off, which deletes the records that only the object store holds.
     RemoteTier,
+    /// Unclean leader election is turned on, so a replica that lacks records can become the leader.
     UncleanElections,
     /// `write.caching` is turned on, so a power loss on all replicas can lose acknowledged records.
     CachedWrites,
@@ -71,7 +74,7 @@ impl Loss {
     }
 }
 
-/// Gives the value in force of each of [`CONFIGS`].
+/// A function that returns the effective value of each of [`CONFIGS`], given its name.
 #[derive(Clone, Copy)]
 pub struct Values<'a>(pub &'a dyn Fn(&str) -> Option<String>);
 

@@ -4,8 +4,9 @@
 //! bucket). A *manifest* lists its objects, and a *block* is the run of batches that is downloaded
 //! and cached as a unit.
 //!
-//! Replication calls a [`RemoteReader`] and an extension implements it, so the log knows no object
-//! store. The trait lives here because backups use the same objects without replication.
+//! Replication calls a [`RemoteReader`] and an extension implements it, so the log does not depend
+//! on any object store. The trait lives here because backups use the same objects without
+//! replication.
 
 use crate::types::tier::Pointer;
 use crate::types::{
@@ -55,8 +56,8 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
         offsets: Range<Offset>,
     ) -> BoxFuture<'static, Result<Option<TimestampedOffset>, Error>>;
 
-    /// The first record among `offsets` with their largest timestamp, if that is at least
-    /// `min_timestamp`.
+    /// The first record that has the largest timestamp among `offsets`, if that timestamp is at
+    /// least `min_timestamp`.
     fn newest(
         &self,
         tier: TierRef,
@@ -159,6 +160,7 @@ impl From<std::io::Error> for Error {
 pub enum Miss {
     /// A download is in progress. The channel closes when it ends.
     Loading(watch::Receiver<()>),
+    /// The data could not be downloaded.
     Failed(Error),
 }
 

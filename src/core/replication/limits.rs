@@ -24,13 +24,15 @@ pub const REPLICA_CATCH_UP_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// `replica.fetch.wait.max.ms`).
 pub const REPLICA_FETCH_WAIT_MS: u32 = 500;
 
-/// Milliseconds that a leader holds a follower's fetch whatever it asks for.
+/// The most milliseconds that a leader holds a follower's fetch, even if the fetch asks for a
+/// longer wait.
 pub const REPLICA_FETCH_WAIT_MS_MAX: u32 = 30_000;
 
-/// Fetches of a session that may wait at the leader. One more ends the wait of the oldest.
+/// The most fetches of one follower's session that may wait at the leader. When another arrives,
+/// the oldest stops waiting.
 pub(crate) const REPLICA_PIPELINE_DEPTH: usize = 3;
 
-/// Partitions of one fetch session.
+/// The most partitions in one fetch session.
 pub const REPLICA_SESSION_PARTITIONS_MAX: usize = PARTITIONS_MAX;
 
 /// Milliseconds that a follower waits for a response beyond the time that the leader may hold it.

@@ -19,8 +19,10 @@ use std::{fmt, io};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-/// The calls of one service. Variants are only ever appended.
+/// The enum of one service's calls. New variants must go at the end, because nodes of other
+/// versions decode them.
 pub trait Message: Serialize {
+    /// The service whose handler receives these calls.
     const SERVICE: Service;
 
     /// How long the caller waits for the response.
@@ -57,6 +59,7 @@ pub struct Request<T> {
 }
 
 impl<T: DeserializeOwned> Request<T> {
+    /// Encodes the call that `message` builds around the `Reply` marker.
     pub fn new<M: Message>(message: impl FnOnce(Reply<T>) -> M) -> Self {
         let message = message(Reply(PhantomData));
         let payload = Payload::encode(&message);
@@ -129,6 +132,8 @@ impl Peers {
         self.exchange(node, (service, payload, limit), slot).await?.decode()
     }
 
+    /// Sends an encoded call and returns the encoded response. `slot` is a guard that is kept until
+    /// the call ends.
     async fn exchange(
         &self,
         node: NodeId,

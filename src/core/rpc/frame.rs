@@ -43,7 +43,8 @@ const RPC_IOVECS_MAX: usize = 64;
 const HEADER_BYTES: usize = 22;
 /// Bytes of the length field.
 const LENGTH_BYTES: usize = 4;
-/// A head up to this size is copied behind its header, so that small frames are one piece.
+/// A head (the encoded payload) up to this size is copied after its header, so that a small frame
+/// is one piece.
 const JOINED_HEAD_BYTES_MAX: usize = 4096;
 
 /// The type of a frame.
@@ -284,9 +285,11 @@ impl FrameReader {
 /// Frames on their way out: payload bytes stay where they are until the socket takes them.
 #[derive(Debug, Default)]
 pub(super) struct FrameWriter {
+    /// The queued headers and payloads, in the order in which they are written.
     pieces: VecDeque<Bytes>,
     /// The buffer for frame headers, which is reused once they are written.
     headers: BytesMut,
+    /// The total size of `pieces`.
     bytes: usize,
 }
 

@@ -15,14 +15,15 @@ use purlin_client_core::bulk::{BROKER_TIMEOUT_MS, check, omitted};
 use purlin_client_core::{requests, writer};
 use purlin_records::copying::Rewriter;
 
-/// What a run did for one partition.
+/// What a restore did for one partition.
 #[derive(Debug, Default)]
 pub(super) struct LoadStats {
     pub(super) sent_bytes: u64,
+    /// The transactions that the backup left open, and that the restore aborted.
     pub(super) aborted_transactions: usize,
 }
 
-/// One partition of the target.
+/// Loads one partition of the target cluster.
 pub(super) struct Loader<'a> {
     pub(super) session: &'a Session<'a>,
     /// The value of the topic's config `purlin.restore`, which names the restore that is loading
@@ -31,6 +32,7 @@ pub(super) struct Loader<'a> {
     pub(super) topic: &'a Topic,
     /// The topic's id in the target.
     pub(super) target_id: TopicId,
+    /// The partition's index.
     pub(super) index: i32,
     /// Whether the target supports the idempotency keys of HTTP writes, so that batches may keep
     /// them.
@@ -84,6 +86,7 @@ impl Loader<'_> {
         }
     }
 
+    /// Raises the partition's log start offset to `start`, with retries.
     pub(super) async fn set_start(&self, start: Offset) -> Result<(), purlin_client_core::Error> {
         if start > Offset::ZERO {
             let raise = async || self.raise_start(start).await;
@@ -150,6 +153,7 @@ impl Loader<'_> {
         self.session.retrying(Some(&[&self.topic.name]), produce).await
     }
 
+    /// Makes one attempt to raise the log start offset, by a DeleteRecords request.
     async fn raise_start(&self, offset: Offset) -> Result<(), purlin_client_core::Error> {
         let before = [(self.index, offset)];
         let request = requests::delete_records(&self.topic.name, &before, BROKER_TIMEOUT_MS);

@@ -3,7 +3,9 @@
 //! The *catalog* describes the cluster, and lists its current and earlier (*kept*) restore points.
 //! A *snapshot* has the records that were uploaded for a restore point. A *part* is a separate
 //! object with a kept point or a large field of the catalog. The *keeper* is the node that writes
-//! the catalog, and the *grace period* is how long deleted data stays in the bucket.
+//! the catalog, and the *grace period* is how long deleted data stays in the bucket. An *orphan* is
+//! a snapshot that only a listing of the bucket finds. The ids of snapshots and parts have the type
+//! `ClusterId`, although they name no cluster.
 
 use super::service::{CatalogService, current_image};
 use crate::limits::CATALOG_STALE_MS;
@@ -31,7 +33,7 @@ pub(super) struct Sweeper {
     bucket: Bucket,
     /// The ids of the snapshots and parts that the catalog itself references.
     roots: BTreeSet<ClusterId>,
-    /// The snapshots of each kept point.
+    /// The snapshots of each kept point, by the id of the part that holds the point.
     snapshots_by_point: BTreeMap<ClusterId, Vec<ClusterId>>,
     /// All ids in `roots` and `snapshots_by_point`, which must not be deleted.
     referenced: BTreeSet<ClusterId>,
@@ -65,6 +67,7 @@ impl Sweeper {
         }
     }
 
+    /// Makes a later sweep list the bucket to find orphans.
     pub(super) fn expect_orphans(&mut self) {
         self.may_have_orphans = true;
     }
@@ -73,8 +76,8 @@ impl Sweeper {
         self.is_orphan_scan_postponed = is_postponed;
     }
 
-    /// Deletes what is due, and otherwise sends no request. `stored` must be in the bucket, and no
-    /// point may be under way.
+    /// Deletes the unused objects whose wait is over. `stored` must be the catalog as it is in the
+    /// bucket, and no restore point may be in the making.
     pub(super) async fn sweep(
         &mut self,
         service: &CatalogService,
@@ -88,8 +91,9 @@ impl Sweeper {
                 Ok(()) => self.remove(service, point.id, grace_ms).await,
                 failed => failed,
             };
-            // After a failure, the next attempt lists the bucket. The sweeper does not see the
-            // catalog versions until then, and so would miss snapshots that only they reference.
+            // After a failure, sweeps pause for a while. The sweeper misses the catalog versions of
+            // that time, and any snapshots that only they reference. The next attempt therefore
+            // lists the bucket.
             self.may_have_orphans |= removed.is_err();
             self.failed = removed.is_err().then(Instant::now);
 
@@ -137,6 +141,8 @@ impl Sweeper {
         }
     }
 
+    /// Lists the bucket if orphans are expected, and deletes the unused ids whose wait is over.
+    /// `point` is the id of the latest restore point.
     async fn remove(
         &mut self,
         service: &CatalogService,

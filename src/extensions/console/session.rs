@@ -21,13 +21,15 @@ use std::time::{Duration, Instant};
 /// How long replica sizes are reused. They cost more to collect than metadata.
 const SIZES_AGE_MS: u64 = 4_000;
 
-/// A user's client, and what it last learned.
+/// A user's Kafka client, with the cached results of its recent requests.
 pub(super) struct Session {
     pub(super) cluster: Arc<Cluster>,
     pub(super) admin: Admin,
+    /// The client of the cluster's schema registry.
     pub(super) registry: Registry,
     topics: Cached<Snapshot>,
     topics_and_moves: Cached<(Snapshot, Moves)>,
+    /// The responses from which the cluster's health is judged.
     facts: Cached<Facts>,
     disks: Cached<DiskUsage>,
 }
@@ -55,6 +57,7 @@ impl Session {
         Ok(self.facts.get(METADATA_AGE_MS, self.admin.health().facts()).await?)
     }
 
+    /// The disk usage that the brokers report, which includes the sizes of replicas.
     pub(super) async fn disks(&self) -> Arc<DiskUsage> {
         let load = async { Ok::<_, Infallible>(fan_out::disks(&self.cluster).await) };
         let Ok(disks) = self.disks.get(SIZES_AGE_MS, load).await;
@@ -95,6 +98,7 @@ impl Sessions {
         Self(SessionCache::new(SESSIONS_MAX, idle_max, Eviction::Always))
     }
 
+    /// Returns the caller's session, and connects to the cluster first if there is none.
     pub(super) async fn open(
         &self,
         local: &Local,

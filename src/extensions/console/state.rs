@@ -16,10 +16,14 @@ const RECORD_READS_MAX: usize = 4;
 
 /// The state that requests share.
 pub(super) struct Console {
+    /// The console's access to the node that it runs on.
     pub(super) host: Arc<dyn Host>,
     pub(super) sessions: Sessions,
+    /// Limits the requests that read or encode records at once.
     pub(super) record_reads: FairSemaphore,
+    /// The state of users' searches through records.
     pub(super) searches: Searches,
+    /// The cached result of the method `queues`.
     queues: Cached<ClusterQueues>,
 }
 
@@ -34,8 +38,8 @@ impl Console {
         }
     }
 
-    /// The backlog and delivery counts of all share groups. They are cached for all users, so each
-    /// request must apply the ACLs.
+    /// The backlog and delivery counts of all share groups (queues). One cached result serves all
+    /// users, so each request must filter it by its user's ACLs.
     pub(super) async fn queues(&self) -> Arc<ClusterQueues> {
         let load = async { Ok::<_, Infallible>(self.host.queues().await) };
         let Ok(queues) = self.queues.get(METADATA_AGE_MS, load).await;

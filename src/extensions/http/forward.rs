@@ -32,6 +32,7 @@ type Head = (Vec<String>, Vec<(String, String)>);
 /// between nodes.
 pub(crate) const ADVERTISED_URL: &str = "purlin-advertised-url";
 
+/// Writes a request or a response. `start` is its start line, as in `Head`.
 pub(crate) async fn write(
     to: &mut PipeWriter,
     start: &[&str],
@@ -51,6 +52,7 @@ pub(crate) async fn write(
     Ok(())
 }
 
+/// Reads the length that precedes a head or a body, and fails if it exceeds `length_max`.
 pub(crate) async fn read_length(from: &mut PipeReader, length_max: usize) -> io::Result<usize> {
     let length = from.read_u32().await? as usize;
     if length <= length_max { Ok(length) } else { Err(io::ErrorKind::InvalidData.into()) }
@@ -109,6 +111,7 @@ pub(crate) async fn send(
         // The other node needs to know whether records reached the client, so it is sent a byte
         // after the delivery. Only a 200 response can have records.
         if response.status() == StatusCode::OK {
+            // This guard delays the port's stop until the byte is sent.
             let stop = caller.port().delay_stop();
             Delivery::attach(&mut response, move || {
                 drop(spawn::spawn("http confirmation", async move {

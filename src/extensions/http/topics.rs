@@ -9,7 +9,7 @@ use purlin_base::types::{NodeId, ProducerId, TopicId};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// A topic in this node's metadata.
+/// The settings and leaders of a topic, as this node's metadata has them.
 #[derive(Debug, Clone)]
 pub struct TopicRules {
     pub name: Arc<str>,
@@ -18,8 +18,10 @@ pub struct TopicRules {
     pub leaders: Vec<Option<NodeId>>,
     /// When the topic got more partitions, and how many it had before.
     pub growths: Vec<Growth>,
-    /// How long the topic's partitions remember an idempotency key.
+    /// How long the topic's partitions remember an idempotency key, which a client sends so that
+    /// its retry is not stored twice.
     pub key_lifetime_ms: i64,
+    /// The size of the largest batch that the topic accepts.
     pub batch_bytes_max: usize,
     pub is_compacted: bool,
     /// How far a record's timestamp may be from now.
@@ -28,6 +30,7 @@ pub struct TopicRules {
     pub retention: Option<RetentionTime>,
     /// Whether records keep the timestamps that they were sent with.
     pub keeps_timestamps: bool,
+    /// Whether leaders check records against the schema registry.
     pub validates_schemas: bool,
 }
 

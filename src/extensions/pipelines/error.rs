@@ -41,7 +41,9 @@ impl Error {
     }
 }
 
+/// How the stored text of a bad record's error begins.
 const BAD_RECORD: &str = "bad record in ";
+/// What replaces the cause in that text. An instance is a process that runs the pipeline.
 const CAUSE_OMITTED: &str = ": the instance's output has the cause";
 
 /// Removes the cause of a bad record from a stored error. An earlier release (1691147) stored the

@@ -6,11 +6,12 @@ use std::sync::Arc;
 /// A record's position in its source, for errors and dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// A line of a file, by its first byte.
+    /// A line of a file. `byte` is the position at which the line begins.
     File { path: Arc<str>, byte: u64 },
     /// A record of a topic.
     Topic { topic: Arc<str>, partition: i32, offset: i64 },
-    /// A row of `schema.table`, with the LSN of its commit or snapshot.
+    /// A row of the PostgreSQL table `schema.table`, with the log sequence number (LSN) of its
+    /// commit or snapshot.
     Table { table: Arc<str>, lsn: u64 },
 }
 

@@ -1,8 +1,10 @@
-//! The progress of a source, which connectors report and the state topic stores.
+//! The progress of a pipeline's source. The source's connector reports it, and the pipelines' state
+//! topic stores it.
 
 use std::collections::BTreeMap;
 
-/// How far a source has been read, under keys of its own choice. `describe` shows them.
+/// How far a source has been read, under keys that the source chooses. Describing the pipeline
+/// shows them.
 pub(crate) type Positions = BTreeMap<String, serde_json::Value>;
 
 /// Changes to [`Positions`]. `None` removes a key.

@@ -22,10 +22,13 @@ pub use purlin_security::tls::Secret;
 /// Kubernetes rotates tokens in that way.
 pub struct LiveSecret {
     source: SecretSource,
+    /// The value that was last read successfully.
     last: Mutex<Secret>,
 }
 
+/// Where a secret is read from.
 enum SecretSource {
+    /// The name of an environment variable.
     Variable(String),
     File(PathBuf),
     /// A string, which may have references to variables and files.
@@ -65,6 +68,7 @@ pub struct Settings<'a> {
     /// Where the table starts in the text.
     start: Option<usize>,
     table: DeTable<'a>,
+    /// The keys that a getter has asked for, whether present or not.
     known: Vec<&'static str>,
 }
 
@@ -258,6 +262,7 @@ impl<'a> Settings<'a> {
         Ok(secrets)
     }
 
+    /// Determines where the secret `value` comes from, and reads it for the first time.
     fn resolve(&self, key: &str, value: &DeValue<'_>) -> Result<LiveSecret, Error> {
         let found = match value.as_table().filter(|table| table.len() == 1) {
             Some(table) => table
@@ -314,6 +319,7 @@ impl<'a> Settings<'a> {
         })
     }
 
+    /// The keys of the table that no getter has asked for.
     fn unknown(&self) -> impl Iterator<Item = &str> {
         let keys = self.table.iter().map(|(key, _)| &**key.get_ref());
         keys.filter(|key| !self.known.iter().any(|known| known == key))
@@ -357,8 +363,9 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
     Ok(purlin_base::encoding::decode(&bytes).map_err(io::Error::other)?.into_owned())
 }
 
-/// Says why `path` looks like a Windows path, a URL or a remote path. A path whose first part
-/// exists is local, because an earlier release may have created it.
+/// Says why `path` looks like a Windows path, a URL or a remote path. A path whose first component
+/// exists counts as local, because an earlier release may have accepted the path and created that
+/// directory.
 fn foreign_path(path: &str) -> Option<&'static str> {
     let first = path.split('/').next().unwrap_or_default();
     match first.split_once(':') {
@@ -374,7 +381,8 @@ fn foreign_path(path: &str) -> Option<&'static str> {
     }
 }
 
-/// Passes every string in `value` through [`placeholders::resolve`].
+/// Passes every string in `value` through [`placeholders::resolve`], which replaces references such
+/// as `${env:NAME}`.
 fn resolve_all(value: &mut DeValue<'_>, kind: Kind) -> Result<(), String> {
     match value {
         DeValue::String(text) => *text = placeholders::resolve(text, kind)?.into(),
@@ -424,6 +432,7 @@ fn line_at(text: &str, at: usize) -> usize {
     text.as_bytes()[..at.min(text.len())].split(|byte| *byte == b'\n').count()
 }
 
+/// Whether the key `found` is probably a misspelling of `known`.
 fn is_similar(found: &str, known: &str) -> bool {
     let found = found.to_lowercase().replace(['-', '.'], "_");
     strsim::osa_distance(&found, known) <= if known.len() > 4 { 2 } else { 1 }

@@ -41,6 +41,7 @@ impl From<SchemaId> for Id {
 /// The subjects that a topic's subject name strategy can lead to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Subjects {
+    /// The one subject with this name.
     Exactly(Name),
     /// Subjects that consist of this prefix and the name of a record.
     Prefixed(Name),
@@ -49,6 +50,7 @@ pub(super) enum Subjects {
 /// The leader's response for an id that exists. Soft-deleted versions count.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct LookupResponse {
+    /// The subjects under which the id is registered, among those that the lookup asked about.
     pub(super) subjects: BTreeSet<Name>,
     /// The schema with its references, if the lookup asked for it.
     pub(super) bundle: Option<ResolvedSchema>,

@@ -1,4 +1,6 @@
-//! Where tiering reads and commits metadata: the quorum, or the deterministic simulation.
+//! The interface through which tiering reads and commits metadata. The Raft quorum implements it,
+//! and so does the deterministic simulation. Tiering uploads log segments to a *bucket* in an
+//! object store.
 
 use futures::future::BoxFuture;
 use purlin_base::env::rng;
@@ -24,10 +26,11 @@ pub enum Proposal {
 /// The part of [`purlin_metadata::Handle`] that tiering uses. A simulation also replaces the random
 /// ids and the bucket through this trait.
 pub trait Quorum: std::fmt::Debug + Send + Sync {
+    /// The cluster metadata that this node has applied so far.
     fn image(&self) -> Arc<Image>;
 
     /// Waits until this node has applied more than `applied` metadata entries, for at most
-    /// `within`.
+    /// `within`. Returns whether it has.
     fn changed(&self, applied: u64, within: Duration) -> BoxFuture<'_, bool>;
 
     /// Succeeds once the proposal is applied on this node.

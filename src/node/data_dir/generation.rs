@@ -13,14 +13,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The previous generation's metadata.
+/// The directory in which the previous generation's metadata is kept.
 const PREVIOUS: &str = "metadata.previous";
 
 /// The directory's next identity.
 pub(crate) struct Generation {
     pub(crate) identity: MetaProperties,
     pub(crate) version: MetadataVersion,
-    /// Set if the node gets its metadata from the cluster.
+    /// The record of an unfinished join. It is set if the node must get its metadata from the other
+    /// nodes.
     pub(crate) joining: Option<Joining>,
 }
 
@@ -31,7 +32,8 @@ pub(crate) fn switch(
     next: &Generation,
     write_raft: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
-    // The next identity may have a later version, and a node that rejoins does not migrate.
+    // Logs of an old format are prepared now. The new `meta.properties` may record a later metadata
+    // version, and a node that rejoins the cluster does not migrate its logs itself.
     prepare_old_logs(disk, root).map_err(io::Error::other)?;
     let metadata = staged(root, METADATA);
     for old in [&metadata, &root.join(PREVIOUS)] {
@@ -76,6 +78,7 @@ pub(crate) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The path at which the new `name` waits until the switch.
 fn staged(root: &Path, name: &str) -> PathBuf {
     root.join(format!("{name}.next"))
 }

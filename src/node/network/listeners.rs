@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
+/// How often certificates, token keys and other nodes' listeners are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(CERTIFICATE_CHECK_MS);
 
 /// The bound listeners; there is at least one.
@@ -38,11 +39,13 @@ pub(crate) struct Listeners {
 #[derive(Debug)]
 struct BoundListener {
     config: ListenerConfig,
-    /// The socket, until the client port takes it.
+    /// The socket, until the server for Kafka clients takes it.
     socket: Option<TcpListener>,
     address: SocketAddr,
     advertised: HostPort,
+    /// The TLS acceptor, or `None` without TLS or until the certificate is loaded.
     acceptor: Option<Arc<Acceptor>>,
+    /// Validates OAuth tokens, if the listener takes them.
     tokens: Option<Arc<TokenValidator>>,
 }
 
@@ -69,7 +72,8 @@ fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor
     Ok(Some(Arc::new(acceptor)))
 }
 
-/// Checks the operator's certificate files and the addresses of the optional ports, as a start would.
+/// Checks the operator's certificate files, and the addresses of the schema registry's port and the
+/// HTTP port, as a start would.
 pub fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
     web_ports::hosts(config)?;
     let listeners = config.listeners().unwrap_or_default();
@@ -103,7 +107,8 @@ impl Listeners {
         })
     }
 
-    /// Loads the node's own certificate, which it has once it is a member.
+    /// Loads the certificate that the cluster's built-in CA issued to this node. The node has it
+    /// once it is a member of the cluster.
     pub(crate) fn load_built_in(&mut self) -> Result<(), Error> {
         for bound in self.kafka.iter_mut().filter(|bound| bound.acceptor.is_none()) {
             bound.acceptor = load(&bound.config, true)?;
@@ -161,7 +166,7 @@ impl Listeners {
         [list(|bound| &bound.config.bind), list(|bound| &bound.advertised)]
     }
 
-    /// Hands the sockets to the client port.
+    /// Hands each socket and its security settings to the server for Kafka clients.
     pub(crate) fn take(&mut self) -> Vec<(TcpListener, Listener)> {
         let open = |bound: &mut BoundListener| {
             let security = bound.config.security.clone();

@@ -1,7 +1,7 @@
 //! The results of a run of `purlin bench`, as JSON and as a text summary.
 //!
 //! A record's due time is when its writer was scheduled to send it. The backlog is the records that
-//! were written before the readers started.
+//! were written before the readers started. A group is a consumer group of the run's readers.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -103,7 +103,7 @@ pub struct Outcome {
     /// The longest time without an acknowledgement from a partition. It is `None` unless the run
     /// has a fixed rate, because otherwise there may have been nothing to acknowledge.
     pub silence_ms_max: Option<f64>,
-    /// Records that were given up, in the whole run.
+    /// The records whose write failed for good, in the whole run.
     pub failed: u64,
     /// The error of the first failed record.
     pub first_error: Option<String>,

@@ -14,6 +14,7 @@ const BLOCK_BITS: u64 = BLOCK_WORDS as u64 * WORD_BITS;
 #[derive(Debug)]
 struct Block {
     words: [u64; BLOCK_WORDS],
+    /// The number of bits that are set.
     count: u64,
 }
 
@@ -57,7 +58,7 @@ impl SeenNumbers {
     }
 }
 
-/// The records that one group has read.
+/// The records that one consumer group has read.
 #[derive(Debug, Default)]
 pub(super) struct SeenRecords {
     /// The numbers that were read, by run id and writer index.

@@ -54,8 +54,8 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     Ok(Layout { brokers, partitions })
 }
 
-/// Whether a node is drained, in maintenance or cordoned. It is false if the node's configs cannot
-/// be read.
+/// Whether a node takes no new replicas, because it is drained, in maintenance, or has all its log
+/// directories cordoned. It is false if the node's configs cannot be read.
 async fn takes_no_replicas(admin: &Admin, node: NodeId) -> bool {
     let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await;
     let blocks_replicas = |entry: &purlin_client_core::admin::ConfigEntry| {

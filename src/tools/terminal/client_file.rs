@@ -11,6 +11,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use zeroize::Zeroizing;
 
+/// The keys and values of a client file, in order.
 type Entries = Vec<(String, String)>;
 
 /// Renders the settings as a file. Paths become absolute, so that it works in any directory.

@@ -28,8 +28,8 @@ pub fn trim() {}
 
 /// Lets the allocator reuse the memory of large requests. By default, glibc returns it to the
 /// system once about two such blocks are free, and each page then faults again. Every arena keeps
-/// its own free blocks, so their size is limited to 1/64 of `budget_bytes`, the node's memory
-/// budget.
+/// its own free blocks, which multiplies the idle memory. The size of a reused block is therefore
+/// limited to 1/64 of `budget_bytes`, the node's memory budget.
 pub fn reuse_large_blocks(budget_bytes: u64) {
     REUSED_BYTES_MAX.fetch_min(i32::try_from(budget_bytes / 64).unwrap_or(i32::MAX), Relaxed);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -86,10 +86,12 @@ mod arenas {
     /// The size of the block that is kept in each arena. It is too large for a thread's cache,
     /// which mixes the blocks of all arenas.
     const ANCHOR_BYTES: usize = 2048;
-    /// Twice the smallest block for which `free` tries to trim the end of the heap.
+    /// The size to which an anchor is grown. It is twice the smallest block for which `free` tries
+    /// to trim the end of the heap.
     const LARGE_BYTES: usize = 128 * 1024;
     const ANCHORS_MAX: usize = 1024;
 
+    /// The anchors, at most one for each heap.
     static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
     /// Sets whether arenas keep the free memory at their ends. The thresholds are at most half of
@@ -108,6 +110,7 @@ mod arenas {
         }
     }
 
+    /// Allocates an anchor in the calling thread's heap, unless that heap has one.
     pub(super) fn register_current() {
         let heap = |block: &Vec<u8>| block.as_ptr().addr() / HEAP_BYTES;
         let anchor = Vec::with_capacity(ANCHOR_BYTES);

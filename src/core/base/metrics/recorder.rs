@@ -21,19 +21,27 @@ type Labels<const N: usize> = [(&'static str, &'static str); N];
 /// Holds a node's metrics. The functions of [`super`] update the recorder of the calling thread.
 #[derive(Debug)]
 pub struct Recorder {
-    /// Whether single requests and batches are measured.
+    /// Whether metrics are also recorded for each request, batch and disk sync.
     pub(super) is_detailed: bool,
+    /// The time to handle a request, by API.
     pub(super) requests: Family<Labels<1>, Histogram>,
+    /// The number of error codes in responses.
     pub(super) errors: Family<Labels<2>, Counter>,
+    /// The records and bytes that were produced and fetched, by topic.
     pub(super) topics: Topics,
+    /// The time to sync to disk.
     syncs: Family<Labels<1>, Histogram>,
+    /// The number of operations that ACLs denied.
     pub(super) denials: Family<Labels<2>, Counter>,
+    /// The seconds of delay that quotas imposed, by quota.
     pub(super) throttle: Family<Labels<1>, Counter<f64>>,
     pub(super) login_failures: Family<Labels<2>, Counter>,
     pub(super) tls_failures: Family<Labels<2>, Counter>,
     /// When each certificate expires, in Unix seconds, by its name.
     pub(super) certificates: Mutex<BTreeMap<String, i64>>,
+    /// The number of group rebalances, by group protocol.
     pub(super) rebalances: Family<Labels<1>, Counter>,
+    /// The number of completed transactions, by outcome.
     pub(super) transactions: Family<Labels<1>, Counter>,
     pub(super) unclean_elections: Counter,
 }

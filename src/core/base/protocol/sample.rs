@@ -11,6 +11,7 @@ use bytes::Bytes;
 /// The input bytes from which values are generated.
 #[derive(Debug, Clone)]
 pub struct Tape<'a> {
+    /// The bytes that have not been used yet.
     rest: &'a [u8],
     vocabulary: Option<&'a Vocabulary>,
     /// The field that is being generated, as `Struct.field`.
@@ -26,6 +27,7 @@ pub struct Vocabulary {
     pub texts: Choices<String>,
     pub bytes: Choices<Bytes>,
     pub ids: Choices<[u8; 16]>,
+    /// Tagged fields to add to a structure, each as its tag and content.
     pub tags: Choices<(u32, Bytes)>,
 }
 

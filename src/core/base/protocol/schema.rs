@@ -7,6 +7,8 @@
 //! Invariant: a field that a version does not carry decodes to its default, and is left out when
 //! encoding. Null is written only where the version allows it; elsewhere an empty value goes out
 //! instead (an unexpected null crashes a client).
+//!
+//! The `sample` methods generate test values from a `Tape`, which is a supply of input bytes.
 
 use super::primitives::{DecodeError, Reader, Writer};
 use super::sample::Tape;
@@ -120,6 +122,8 @@ impl<T: WireNullable> Wire for Option<T> {
     }
 }
 
+/// Implements `Wire` for types that travel as one big-endian number. Each line gives the type, the
+/// number's type, and the conversions from and to the number.
 macro_rules! wire_number {
     ($($ty:ty => $inner:ty, $wrap:expr, $unwrap:expr;)*) => {$(
         impl Wire for $ty {

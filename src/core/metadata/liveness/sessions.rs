@@ -1,7 +1,8 @@
 //! The session of each registered broker, and the rules that fence or unfence it.
 //!
-//! A session is renewed only by a heartbeat with the broker epoch and incarnation of its
-//! registration.
+//! A session is renewed only by a heartbeat with the broker epoch and incarnation (the id of one
+//! run of the process) of its registration. A *probe* is the controller's attempt to connect to a
+//! broker whose connections have closed, to learn whether its process is gone.
 
 use super::silence::Silence;
 use super::{
@@ -16,7 +17,8 @@ use std::collections::BTreeMap;
 /// That is enough time to learn whether the voters can still connect to the controller.
 pub(crate) const FENCING_HOLD_MS_MAX: u64 = 6_000;
 
-/// The sessions of all brokers. Does nothing outside of a term.
+/// The sessions of all brokers. It does nothing outside of a term in which this node is the
+/// controller.
 #[derive(Debug, Clone)]
 pub struct Liveness {
     config: LivenessConfig,
@@ -31,6 +33,7 @@ pub struct Liveness {
 /// What is known of one registered broker.
 #[derive(Debug, Clone)]
 struct Session {
+    /// Its registration, as the applied metadata has it.
     view: BrokerView,
     /// When its last heartbeat arrived, or when its session began.
     last_heartbeat_ms: u64,
@@ -178,6 +181,7 @@ impl Liveness {
         self.sessions.as_mut()?.get_mut(&node_id)
     }
 
+    /// Handles a broker's new registration, or a change of its status in the metadata.
     fn registered(&mut self, now_ms: u64, view: BrokerView) -> Vec<Output> {
         let rules = self.rules();
         let Some(sessions) = self.sessions.as_mut() else { return Vec::new() };
@@ -217,6 +221,8 @@ impl Liveness {
         propose(session, now_ms, &rules).into_iter().collect()
     }
 
+    /// Requests a probe of a broker whose connections have closed, unless it is fenced, known to be
+    /// gone, or being probed.
     fn suspected(&mut self, now_ms: u64, node_id: NodeId) -> Vec<Output> {
         let repeat_ms = self.config.repeat_ms;
         let Some(session) = self.session(node_id) else { return Vec::new() };
@@ -228,6 +234,7 @@ impl Liveness {
         vec![Output::Probe { node_id, broker_epoch: session.view.broker_epoch }]
     }
 
+    /// Handles the outcome of a probe, and proposes fencing if the process is gone.
     fn probed(
         &mut self,
         now_ms: u64,
@@ -281,7 +288,8 @@ impl Liveness {
         session.and_then(|session| session.beat.as_ref()).is_some_and(|beat| beat.wants_shutdown)
     }
 
-    /// What is known of each fenced broker, as of the last input.
+    /// For each fenced broker, how long it has sent no heartbeat and whether it was shutting down,
+    /// as of the last input.
     pub(super) fn silences(&self) -> impl Iterator<Item = (NodeId, Silence)> {
         let fenced = self.sessions.iter().flatten().filter(|(_, session)| session.view.fenced);
         fenced.map(move |(id, session)| {

@@ -14,11 +14,12 @@
 //! recovering, quarantine/ only after a loss (`salvage`)
 //! ```
 //!
-//! The state store (`store`) has a directory of its own, and can be deleted at any time.
+//! The state store (`store`) keeps the applied state on disk, so that a start need not replay the
+//! log. It has a directory of its own, and can be deleted at any time.
 //!
-//! Votes and entries are durable before they are acknowledged. A start uses only a state that is
-//! proven to lie on the log's own history. A member that has lost acknowledged state does not vote
-//! until it has caught up, and does not start if it has no peers.
+//! Votes and entries are durable before they are acknowledged. At a start, a saved state is used
+//! only if it provably results from this log's entries. A member that has lost acknowledged state
+//! does not vote until it has caught up, and does not start if it has no peers.
 
 mod campaign;
 mod checked_file;
@@ -92,6 +93,7 @@ pub(super) struct Member {
     trust: Trust,
     /// The record of the previous run's clean stop, if it matches the files.
     stop: Option<CleanStop>,
+    /// Hands each new metadata image to its subscribers.
     publisher: Arc<Publisher>,
 }
 
@@ -124,7 +126,8 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     make_dir(&*options.disk, &snapshot_dir)?;
     let opened = Snapshots::open(Arc::clone(&options.disk), snapshot_dir.clone());
     let (snapshots, newest) = opened.map_err(Error::io(&snapshot_dir))?;
-    // A killed process may have left the newest name unsynced, and purges rely on it.
+    // A killed process may not have synced the directory entry of its newest snapshot. That entry
+    // must be durable before the log is purged up to the snapshot.
     options.disk.sync_dir(&snapshot_dir).map_err(Error::io(&snapshot_dir))?;
     let snapshots = Arc::new(snapshots);
     let disk_retry = DiskFullRetry::new();
@@ -165,7 +168,7 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
 }
 
 /// The number of entries up to and including the last unapplied change of ACLs or users, or 0 if
-/// there is no such change. An unreadable entry counts as one.
+/// there is no such change. An unreadable entry counts as such a change.
 fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBounds) -> u64 {
     let leaves_access_unchanged = |index: u64| {
         let payload = log.entry(index).ok().flatten().map(|entry| entry.payload);
@@ -178,7 +181,7 @@ fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBou
 }
 
 /// Inspects the files. It either fails without changing them, or leaves a directory that can be
-/// opened.
+/// opened. Returns how far the files can be trusted, and the state store if it could be opened.
 fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<OpenStore>), Error> {
     let MetadataOptions { disk, dir, state_dir, .. } = options;
     let local_id = raft_id(owner.node_id);
@@ -271,6 +274,7 @@ enum StoreConsistency {
     Inconsistent,
 }
 
+/// Decides whether replay can continue from `stored`, the content of the state store.
 fn check_store_against_log(
     log: &LogStore,
     bounds: LogBounds,
@@ -351,8 +355,8 @@ impl Running {
         self.log.checkpoint().await
     }
 
-    /// The write that records a clean stop, if this member's files can be trusted. Get the closure
-    /// while the engine runs, and call it once the threads have ended.
+    /// Returns a closure that records a clean stop on disk, if this member's files can be trusted.
+    /// Get the closure while the engine runs, and call it once the threads have ended.
     pub(super) fn last_write(&self, version: MetadataVersion) -> Option<impl FnOnce() + use<>> {
         let voter = Arc::clone(&self.voter);
         let file = self.stop_file.clone();

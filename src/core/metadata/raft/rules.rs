@@ -1,4 +1,5 @@
-//! When a member may vote or stand for election. Pure: `voter` and `campaign` act on it.
+//! The rules for when a Raft member may vote or stand for election. They are pure functions, and
+//! the modules `voter` and `campaign` act on their results.
 //!
 //! Raft assumes that a member never forgets a vote or an entry, but a corrupt or restored disk
 //! makes it forget. These rules withhold votes and candidacies, to keep Raft safe when one member
@@ -6,7 +7,8 @@
 //!
 //! A poll is the pre-vote, which asks the other voters for their vote and log end. A member is
 //! rolled back if it lacks entries that it once held. A `Mutant` is a deliberate bug that tests can
-//! switch on.
+//! switch on. A `Vote` is openraft's: a term and a node. It is *committed* once a quorum has
+//! granted it, so that the node is the leader.
 
 use crate::messages::types::{LogId, NO_VOTE, Vote};
 use purlin_base::types::mutant::Mutant;
@@ -36,14 +38,14 @@ pub(super) fn is_quorum(voters: &Voters, counts: impl Fn(u64) -> bool) -> bool {
     !voters.is_empty() && voters.iter().all(majority)
 }
 
-/// The highest vote in a poll, uncommitted.
+/// The highest vote in a poll, marked as not committed.
 fn highest_vote(poll: &PollResponses) -> Vote {
     let highest = poll.values().flatten().map(|report| report.vote.leader_id).max();
     Vote { leader_id: highest.unwrap_or(NO_VOTE.leader_id), committed: false }
 }
 
-/// The vote to adopt before standing for election, if the poll shows a higher term. It keeps a
-/// rolled-back leader from leading a forgotten term again.
+/// The vote to adopt before standing for election, if the poll shows a higher term. Without it, a
+/// rolled-back leader could lead again in a term that it has forgotten.
 pub(super) fn vote_to_adopt(local_vote: Vote, poll: &PollResponses) -> Option<Vote> {
     let term = highest_vote(poll).leader_id.term;
     (term > local_vote.leader_id.term && !Mutant::SurveyedTermIgnored.is_active())
@@ -57,14 +59,16 @@ pub(super) fn misses_a_term(local_id: u64, voters: &Voters, poll: &PollResponses
     voters.iter().flatten().any(|id| *id != local_id && !poll.get(id).is_some_and(has_reported))
 }
 
-/// The vote with which a member starts: it knows no leader, and has no lease. openraft resumes no
-/// leadership, so a former leader that still counted itself as one would never stand again.
+/// The vote with which a member starts. It is not committed, so the member knows no leader and has
+/// no lease. openraft does not resume a leadership after a restart, so a former leader that still
+/// counted itself as the leader would never stand for election again.
 pub(super) fn vote_at_start(stored: Vote) -> Vote {
     Vote { committed: stored.committed && Mutant::LeadershipResumed.is_active(), ..stored }
 }
 
 /// Whether the other voters can form a quorum, and so hold everything that was committed. `since`
-/// is the entry that named the voters; a later vote for another node shows that there are more.
+/// is the log entry that named `voters`. If this member has voted for another node after that
+/// entry, `voters` is out of date, and the member also counts as having peers.
 pub(super) fn has_peers(
     local_id: u64,
     voters: &Voters,
@@ -86,6 +90,7 @@ pub(super) fn is_behind_learner(last: Option<LogId>, learner: &Report) -> bool {
 /// How far a member trusts its own files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trust {
+    /// The files hold all that the member has acknowledged.
     Full,
     /// The files look intact, but too few voters have responded to confirm that.
     Assumed,
@@ -126,6 +131,7 @@ impl Trust {
 /// restarted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
+    /// The voters for which the target was determined.
     voters: Voters,
     vote: Vote,
     last: Option<LogId>,
@@ -136,6 +142,7 @@ pub(super) struct Target {
 /// What a member accepts from a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AppendPolicy {
+    /// The member accepts every entry.
     All,
     /// The member accepts entries up to and including the next membership change, because its
     /// catch-up target says nothing about later voters.
@@ -182,10 +189,10 @@ impl TrustStatus {
         self.target.as_ref().is_none_or(is_outdated)
     }
 
-    /// The catch-up target, if the respondents are a quorum without the member `local_id`: they
-    /// then intersect every quorum that it was part of. They must include the voters that they have
-    /// voted for, because such a leader may still complete a quorum with an acknowledgement that
-    /// the member has lost.
+    /// The catch-up target, if the respondents are a quorum without the member `local_id`, because
+    /// they then intersect every quorum that the member was part of. Every other voter for which a
+    /// respondent has voted must have responded too. Such a voter may be a leader, and may still
+    /// complete a quorum with an acknowledgement that the member has lost.
     pub(super) fn target_of(
         &self,
         local_id: u64,
@@ -193,8 +200,8 @@ impl TrustStatus {
         poll: &PollResponses,
     ) -> Option<Target> {
         // Abstentions count towards the quorum unless this member is known to have lost state. Only
-        // one faulty voter is tolerated, so if that is another voter, files that look intact here
-        // are intact.
+        // one faulty voter is tolerated. If the abstaining voter is the faulty one, this member's
+        // files, which look intact, really are intact.
         let abstentions_count =
             self.trust != Trust::Lost || Mutant::TargetCountsAbstention.is_active();
         let counts = |id: u64| {
@@ -263,23 +270,28 @@ pub(super) struct Candidate {
     pub(super) id: u64,
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
-    /// Whether it still refrains from campaigning when a voter answers the poll as a working
-    /// leader, although no heartbeats arrive from that leader.
+    /// Whether it waits if a voter answers the poll as a working leader, although that leader's
+    /// heartbeats do not arrive. This turns false once the leader has been silent for too long.
     pub(super) believes_leader: bool,
-    /// Whether it still leaves the election to a voter with a longer log.
+    /// Whether it leaves the election to a voter with a longer log. This turns false after several
+    /// polls.
     pub(super) defers: bool,
 }
 
 /// The outcome of a pre-vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PreVoteOutcome {
+    /// The member does not stand for election now.
     Wait,
+    /// A quorum would vote for the member, so it stands for election.
     Campaign,
-    /// A majority was rolled back, but every voter responded and none has more than this one.
+    /// The member stands for election although a majority was rolled back, because every voter has
+    /// responded and none has a longer log.
     CampaignAfterLoss,
 }
 
 impl Candidate {
+    /// Decides from a poll whether this member stands for election.
     pub(super) fn decide(&self, voters: &Voters, poll: &PollResponses) -> PreVoteOutcome {
         let report = |id: u64| poll.get(&id).copied().flatten();
         let outranked = poll.keys().any(|id| {
@@ -312,8 +324,9 @@ impl Candidate {
 
 /// A member's role in the quorum, according to its own log.
 ///
-/// Only a voter campaigns. So a member that an uncommitted change has made a learner could
-/// block the election with a longer log, while the others still need its vote.
+/// If an uncommitted change has made a member a learner, that member does not campaign. The others
+/// may still need its vote, and if its log is longer than theirs, Raft's rule would make it refuse.
+/// No leader could then be elected.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OwnMembership {
     pub(super) is_voter: bool,
@@ -334,15 +347,16 @@ impl OwnMembership {
             && !Mutant::LearnerBlocksElection.is_active()
     }
 
-    /// The last entry that such a candidate must have.
+    /// The last entry that a candidate must have to get a vote by `waives_log_for`.
     pub(super) fn required_entry(&self) -> Option<LogId> {
         let change = self.committed_change.filter(|_| !Mutant::LearnerWaivesChange.is_active());
         self.committed.max(change)
     }
 }
 
-/// Whether a log that ends at `last` has the entry `required_entry`. After a fork, a later log may
-/// lack it. `entry_at_index` is the log's entry at that index, unless that is purged.
+/// Whether a log that ends at `last` has the entry `required_entry`. If the logs have forked, even
+/// a log that ends later may lack it. `entry_at_index` is the log's entry at that index, unless
+/// that is purged.
 pub(super) fn has_required_entry(
     required_entry: LogId,
     entry_at_index: Option<LogId>,

@@ -1,4 +1,5 @@
-//! The applied state in sled, so that a start need not replay the log.
+//! The *state store*: keeps the metadata state that Raft has applied in sled, an embedded database,
+//! so that a start need not replay the log.
 //!
 //! The store is one sled tree. The key `m` describes its content: cluster, node, last applied
 //! entry, membership, and count and fingerprint of all records; keys that begin with `r` are the
@@ -30,6 +31,7 @@ const METADATA_STORE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
 /// Free space below which a node runs without sled, which handles a full disk badly.
 const STATE_STORE_FREE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 
+/// The format version of the value under `META_KEY`.
 const VERSION: u8 = 1;
 const META_KEY: &[u8] = b"m";
 const RECORD_PREFIX: u8 = b'r';
@@ -226,8 +228,9 @@ impl Store {
     }
 }
 
-/// sled writes its own snapshots under a name that its reader mistakes for finished ones. After a
-/// kill during such a write, the store would never open again.
+/// Removes the snapshot files that sled had not finished. sled writes them under a name that its
+/// reader mistakes for that of a finished one. After a kill during such a write, the store would
+/// otherwise never open again.
 fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     for entry in RealDisk.list(dir)? {
         if entry.name.starts_with("snap.") && entry.name.ends_with(".generating") {
@@ -241,13 +244,17 @@ fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) before: State,
+    /// Which parts of the state have changed.
     pub(super) delta: Delta,
     pub(super) after: AppliedState,
 }
 
+/// A request to the store's thread.
 enum Job {
     Write(Box<Step>),
+    /// Replaces the whole content with this state.
     Reset(Box<AppliedState>),
+    /// Flushes the store, and then signals the sender.
     Flush(oneshot::Sender<()>),
 }
 
@@ -397,6 +404,8 @@ impl OpenStore {
     }
 }
 
+/// The store's thread. It runs jobs until the writer is dropped or a job fails, and deletes the
+/// store after a failure.
 fn run(mut store: Store, dir: &Path, reset: Option<AppliedState>, mut jobs: mpsc::Receiver<Job>) {
     let mut result = match reset {
         Some(applied) => store.reset(&applied),

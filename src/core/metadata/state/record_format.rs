@@ -24,7 +24,8 @@ pub fn fingerprint(key: &[u8], value: &[u8]) -> u64 {
     let low = crc32c::crc32c_append(crc32c::crc32c(key), value);
     let high = crc32c::crc32c_append(crc32c::crc32c(value), key);
     let mut mixed = (u64::from(high) << 32) | u64::from(low);
-    // The finalizer of splitmix64: a sum of bare CRCs would let differences cancel out.
+    // The finalizer of splitmix64 mixes the bits, because in a sum of plain CRCs the changes of two
+    // records could cancel out.
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)

@@ -20,13 +20,14 @@ pub struct ChangeCount(u64);
 /// One partition's count of changes, and the watchers that wait for the next change.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// The count is written only under the lock of `registry`.
+    /// The number of changes so far. It is written only under the lock of `registry`.
     count: AtomicU64,
     registry: Mutex<WatcherRegistry>,
 }
 
 #[derive(Debug, Default)]
 struct WatcherRegistry {
+    /// The id that was given to the newest watch.
     last_id: u64,
     by_id: BTreeMap<u64, Box<dyn Watcher>>,
 }
@@ -59,6 +60,8 @@ impl Changes {
         Some(ChangeGuard { id: self.add(seen, watcher)?, changes: Arc::downgrade(self) })
     }
 
+    /// Registers the watcher, or calls it at once if the count is no longer `seen`. Returns the id
+    /// of the watch, or `None` if the partition has too many watchers.
     fn add(&self, seen: ChangeCount, watcher: Box<dyn Watcher>) -> Option<u64> {
         let mut registry = self.registry.lock();
         registry.last_id += 1;

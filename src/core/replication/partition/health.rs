@@ -1,5 +1,5 @@
-//! What the node's supervision asks of a replica: whether its writes stall, whether its leader is
-//! silent, and whether reopening would bring it back.
+//! The checks by which the node supervises a replica: whether its writes stall, whether its leader
+//! has stopped responding, and whether reopening it would make it work again.
 
 use super::Partition;
 use super::progress::Stall;
@@ -52,7 +52,8 @@ impl Health<'_> {
         self.0.leader_contact.is_silent(self.0.clock.monotonic_ms())
     }
 
-    /// Whether the replica is stopped although its disk works, so that reopening brings it back.
+    /// Whether the replica has stopped after a failure although its disk works, so that reopening
+    /// it makes it work again.
     #[must_use]
     pub fn can_reopen(&self) -> bool {
         let inner = self.0.lock();

@@ -31,6 +31,7 @@ struct ReadAheadState {
 /// A piece that is being read ahead, or has been.
 #[derive(Debug)]
 struct PendingRead {
+    /// The offset at which the piece begins.
     from: Offset,
     piece: oneshot::Receiver<ReadAheadPiece>,
 }
@@ -57,6 +58,7 @@ impl ReadAhead {
         self.0.lock().pending = Some(PendingRead { from, piece });
     }
 
+    /// Drops the pending piece, if it begins at `from`.
     pub(super) fn discard(&self, from: Offset) {
         // The piece is bound to a name, so that it is freed after the lock is released.
         let discarded = self.0.lock().pending.take_if(|pending| pending.from == from);

@@ -40,7 +40,8 @@ impl Replicas {
         self.isr.len() == self.count
     }
 
-    /// Whether another replica has a copy. `None` if there are others, but none of them is in sync.
+    /// Whether another replica has a copy of the log. Returns `None` if there are several replicas
+    /// but at most one is in sync.
     pub(super) fn has_peers(&self) -> Option<bool> {
         (self.count == 1 || self.isr.len() > 1).then_some(self.has_multiple())
     }

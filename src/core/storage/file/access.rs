@@ -77,7 +77,8 @@ struct FileCache {
     uses: u64,
 }
 
-/// Open files of segments that are not written to: the least recently used is closed first.
+/// A cache of the open files of segments that are not written to. When it is full, the least
+/// recently used file is closed.
 pub(crate) struct OpenFiles {
     opened: Mutex<FileCache>,
     count_max: usize,

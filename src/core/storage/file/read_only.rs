@@ -20,6 +20,7 @@ pub(crate) trait View: Send + Sync + fmt::Debug {
 #[derive(Debug)]
 pub(crate) struct ReadOnly<T>(pub(crate) T);
 
+/// The error of every attempt to change or sync a view.
 fn refused() -> io::Result<()> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }

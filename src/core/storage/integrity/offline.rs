@@ -36,12 +36,13 @@ pub struct Inspection {
     pub start: Offset,
     /// Where the log ends after recovery.
     pub end: Offset,
+    /// The size of the batches that passed their checks.
     pub intact_bytes: u64,
     /// The corrupt ranges. An incomplete last write does not count as one.
     pub corruption: Vec<CorruptRange>,
     /// Whether the directory is gone.
     pub is_missing: bool,
-    /// The segments that have bad blocks.
+    /// The segments that have disk blocks which cannot be read.
     unreadable: Vec<PathBuf>,
 }
 
@@ -49,8 +50,11 @@ pub struct Inspection {
 #[derive(Debug)]
 pub struct OfflineLogs {
     disk: Arc<dyn Disk>,
+    /// The directory `logs` within `data_dir`.
     dir: PathBuf,
+    /// What all logs of the node share, such as `durable-offsets`.
     shared: Arc<SharedResources>,
+    /// All partitions, including those in `missing`.
     partitions: Vec<TopicPartition>,
     /// The partitions without a directory, each with its topic id if that is known.
     missing: BTreeMap<TopicPartition, Option<TopicId>>,
@@ -58,6 +62,7 @@ pub struct OfflineLogs {
     unnamed: Vec<PartitionId>,
     /// For each partition, the offset below which the checkpoint files say that it was flushed.
     flushed: BTreeMap<TopicPartition, Offset>,
+    /// Whether the node left the marker file of a clean shutdown.
     clean_shutdown: bool,
     data_dir: PathBuf,
     /// The contents of the write-ahead log. The replay before the first repair empties them.
@@ -267,6 +272,8 @@ fn inspect(
 ) -> Result<Inspection, Error> {
     // The topic's settings are not known here, so gaps are allowed.
     let evidence = Evidence::new(hints, durable, OffsetGaps::Possible);
+    // The overlay is one segment as it will be after the write-ahead log is replayed. It is read in
+    // place of the stored file, which may not exist yet.
     let mut listing = Listing::read(disk, dir)?;
     let overlaid =
         overlay.as_ref().and_then(|overlay| parse_name(overlay.path.file_name()?.to_str()?));
@@ -311,6 +318,7 @@ fn inspect(
         let offsets = segment_hole.hole.offsets;
         corruption.push(CorruptRange { from: offsets.start.max(start), upto: offsets.end, kind });
     }
+    // The ledger is the log's stored record of its known corruption.
     let mut ledger = CorruptionLedger::read(shared, disk, dir)?;
     if let Some(missing) = plan.missing {
         ledger.add_missing(missing);

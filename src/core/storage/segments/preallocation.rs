@@ -23,7 +23,8 @@ use std::io;
 /// The segment size from which disk blocks are allocated ahead of the writes.
 const SEGMENT_AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 
-/// Preallocation is worthwhile only if it covers this many appends of the last one's size.
+/// Zeros are written only if they make room for at least this many appends as large as the latest
+/// append.
 const APPENDS_MIN: u64 = 4;
 
 /// The most bytes that are allocated ahead of the end of a segment of this size.
@@ -84,8 +85,8 @@ impl Segment {
         }
         self.length = end;
         let zero_bytes = end.min(SEGMENT_PREALLOCATION_BYTES_MAX);
-        // If earlier appends already wait for the next sync, they share its cost, so zeros gain
-        // little.
+        // A dirty segment has earlier appends that wait for the next sync. Those appends share the
+        // cost of that sync, so zeros gain little.
         let is_worth_it = is_wanted && !self.dirty && zero_bytes >= APPENDS_MIN * written_bytes;
         if !is_worth_it || !self.files.try_deduct_space(zero_bytes) {
             return Ok(());
@@ -98,8 +99,8 @@ impl Segment {
         }
     }
 
-    /// Removes the zeros that a crash left in a sealed segment that ends at `next`. Reads detect
-    /// any other trailing bytes, and missing batches.
+    /// Removes the zeros that a crash left in a sealed segment, whose batches should end at the
+    /// offset `next`. Other trailing bytes and missing batches are left for reads to detect.
     pub(crate) fn trim_sealed(&mut self, next: Offset) -> Result<(), Error> {
         // The next flush syncs the file in any case, because the last process may have removed the
         // zeros without a sync.

@@ -13,10 +13,12 @@ use purlin_remote::heads;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// What can be restored from one cluster's bucket.
 #[derive(Debug, Serialize)]
 pub struct Listing {
+    /// The id of the cluster that wrote the bucket.
     pub source_cluster: String,
-    /// Oldest first.
+    /// The restore points, oldest first.
     pub points: Vec<ListedPoint>,
     pub deleted_topics: Vec<DeletedTopic>,
 }
@@ -32,7 +34,8 @@ pub struct ListedPoint {
     pub offsets: i64,
 }
 
-/// A deleted topic that the bucket still has.
+/// A deleted topic that the bucket still has. `offsets` is the number of offsets in its last state,
+/// summed over its partitions.
 #[derive(Debug, Serialize)]
 pub struct DeletedTopic {
     pub name: String,
@@ -61,6 +64,8 @@ async fn list_unboxed(
     let cluster = tier.only_source().await?;
     let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
     let catalog = Catalog::newest(tier.store.bucket(), cluster, skipped).await?.unwrap_or_default();
+    // A head is an object that describes one partition's uploaded records. A retired head is the
+    // last one before records were dropped, and is kept while they can still be restored.
     let mut heads = heads::all(&tier.store, cluster).await.map_err(|error| tier.failed(error))?;
     let past = BucketHistory::read(tier, cluster, Some(&catalog), filter, meter).await?;
     let retired = past.last_heads(&tier.store, &heads).await.map_err(|error| tier.failed(error))?;
@@ -78,6 +83,7 @@ async fn list_unboxed(
     }
     for (id, states) in past.topics() {
         for state in states {
+            // A cut is the offsets that a partition had at the restore point.
             let at_ms = state.moment.cut_ms;
             let cuts = state.topic.partitions.iter();
             let offsets: i64 =
@@ -99,13 +105,16 @@ async fn list_unboxed(
     })
 }
 
-/// The latest state of a topic that the bucket has.
+/// The latest state of a topic that the bucket has. `offsets` counts as in `ListedPoint`.
 struct LastState<'a> {
+    /// The topic's description, such as its name, creation time and partition count.
     facts: &'a TopicFacts,
     at_ms: TimestampMs,
     offsets: i64,
 }
 
+/// Selects the topics that were created before the catalog (the bucket's description of the
+/// cluster) was taken, and that it no longer lists.
 fn deleted(catalog: &Catalog, topics: &BTreeMap<TopicId, LastState<'_>>) -> Vec<DeletedTopic> {
     let mut rows = Vec::new();
     for (id, &LastState { facts, at_ms, offsets }) in topics {

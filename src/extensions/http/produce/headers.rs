@@ -56,8 +56,8 @@ impl RequestHeaders {
                 seen.push(parsed);
             }
         }
-        // An attribute is dropped if `header` or `copy_header` already sets a record header of that
-        // name, so that records do not get it twice.
+        // An attribute is dropped if the query parameter `header` or `copy_header` already sets a
+        // record header of that name, so that records do not get it twice.
         event.retain(|attribute| {
             let sets_attribute = |text: &[u8]| {
                 text.strip_prefix(&*attribute.key).is_some_and(|rest| rest.starts_with(b":"))
@@ -70,8 +70,8 @@ impl RequestHeaders {
 
     /// Adds the headers to the digest by which a retry with the same idempotency key is compared
     /// with the first request. A copied header adds only its size, because its value, such as a
-    /// trace id, may change in a retry. The size must not, because it decides which records share a
-    /// batch.
+    /// trace id, may change in a retry. The size must stay the same, because it decides which
+    /// records share a batch.
     pub(super) fn add_to_digest(&self, key: &mut Key) {
         for Header { key: name, value } in &self.event {
             key.add_to_digest(

@@ -27,10 +27,12 @@ pub(super) struct BatchPlan {
     pub(super) partition: i32,
     /// The indexes of the records in their request, in ascending order.
     pub(super) indexes: Vec<usize>,
+    /// An upper bound on the encoded size of the records.
     pub(super) bytes: usize,
 }
 
 impl BatchPlan {
+    /// Adds the planned records to `batch`. `records` are all records of the request.
     pub(super) fn append_to(
         &self,
         batch: &mut BatchBuilder,
@@ -40,6 +42,7 @@ impl BatchPlan {
         self.indexes.iter().for_each(|index| append(batch, &records[*index], now));
     }
 
+    /// Encodes the planned records as one batch. `records` are all records of the request.
     pub(super) fn batch(
         &self,
         records: &[ProducerRecord],
@@ -55,6 +58,7 @@ impl BatchPlan {
     }
 }
 
+/// Starts an uncompressed batch with room for `bytes`.
 pub(super) fn builder(bytes: usize, stamp: Option<ProducerStamp>) -> BatchBuilder {
     let mut batch = BatchBuilder::with_capacity(Compression::None, bytes);
     if let Some(ProducerStamp { id, epoch, sequence }) = stamp {
@@ -76,7 +80,7 @@ pub(super) fn single_record_batch(record: &ProducerRecord, now: TimestampMs) -> 
     batch.build()
 }
 
-/// The bytes of records that may share a batch.
+/// The most bytes of records that one batch of this topic may hold.
 pub(super) fn capacity(topic: &TopicRules) -> usize {
     topic.batch_bytes_max.min(BATCH_BYTES_MAX).saturating_sub(BatchHeader::SIZE)
 }

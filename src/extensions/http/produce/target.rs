@@ -41,8 +41,8 @@ const COMPUTE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The most bytes of JSON that an async worker parses itself.
 const INLINE_BYTES_MAX: usize = 128 * 1024;
 
-/// Records without a key stay with one partition for this many bytes, or 32 requests, to share
-/// batches.
+/// Records without a key go to one partition for this many bytes, or for 32 requests if that comes
+/// first, so that they can share batches.
 const STICKY_BYTES: usize = 32 * 1024;
 
 /// Counters of the bytes written, indexed by two bytes of the topic's id. A topic's counter selects
@@ -80,6 +80,7 @@ struct WriteState {
     records: Arc<Records>,
     /// The idempotency key, and the partition count by which the records were divided.
     key: Option<(Key, usize)>,
+    /// When the write began. Records without a timestamp get this one.
     now: TimestampMs,
     deadline: Instant,
     /// Whether a leader has refused this attempt because the topic now has more partitions.
@@ -87,6 +88,7 @@ struct WriteState {
 }
 
 impl WriteState {
+    /// Sets `is_outdated` if the leader refused because the topic now has more partitions.
     fn record_result(&self, result: &Result<StoredPosition, Failure>) {
         if result.as_ref().is_err_and(Failure::is_outdated) {
             self.is_outdated.store(true, Relaxed);
@@ -95,6 +97,8 @@ impl WriteState {
 }
 
 impl Target {
+    /// Authorises the caller and looks up the topic. Fails if the caller would have to wait for its
+    /// quota for longer than `SHORT_WAIT`.
     pub(crate) async fn open(caller: &Caller, name: &str) -> Result<Self, Error> {
         caller.require(Operation::Write, Resource::topic(name))?;
         let topic = match caller.port().host().topics().rules(name) {
@@ -126,6 +130,7 @@ impl Target {
         &self.client.topic
     }
 
+    /// The memory budget of the HTTP port.
     pub(crate) fn memory(&self) -> &Memory {
         self.client.port.memory()
     }
@@ -207,8 +212,9 @@ impl Target {
             key.add_record_keys_to_digest(write_state.records.list());
         }
         let mut result = self.attempt(&mut write_state, key).await;
-        // If the topic has gained partitions, the write is repeated with the new count. That is
-        // safe, because only a write with an idempotency key gets this refusal.
+        // If the topic has gained partitions, the write is repeated with the new count. That stores
+        // no duplicates, because only a write with an idempotency key is refused for an outdated
+        // count.
         while write_state.is_outdated.swap(false, Relaxed)
             && Box::pin(self.adopt_added_partitions()).await
         {
@@ -282,6 +288,7 @@ impl Target {
         })
     }
 
+    /// Checks the records against the topic's schemas.
     async fn validate(&self, write_state: &WriteState, parts: &[BatchPlan]) -> Result<(), Fault> {
         for part in parts {
             let batch = part.batch(write_state.records.list(), write_state.now, None);
@@ -333,9 +340,10 @@ impl Target {
         Ok(None)
     }
 
-    /// Fails if a different request has used the idempotency key in partitions that this one does
-    /// not write to. Leaders are probed only if this node's own replicas have the key in such
-    /// partitions alone, so a new key or a true retry costs no request.
+    /// Fails if a different request has used the idempotency key in partitions that this request
+    /// does not write to. It first looks for the key in this node's own replicas, and probes
+    /// leaders only if it finds the key in none but such partitions. A new key or a true retry
+    /// therefore costs no probe.
     async fn check_key_in_other_partitions(
         &self,
         write_state: &WriteState,
@@ -374,6 +382,8 @@ impl Target {
         responses
     }
 
+    /// Sends the parts of all partitions concurrently, and returns the outcomes in the order of the
+    /// request's records.
     async fn send_all(
         &self,
         write_state: &WriteState,
@@ -381,8 +391,8 @@ impl Target {
     ) -> Result<Vec<Outcome>, Error> {
         let mut responses = Vec::new();
         if let Some(key) = write_state.key {
-            // All partitions are probed first. Otherwise, those that have not seen a reused key
-            // would store their records.
+            // All partitions are probed first. If a different request has used the key, the
+            // partitions that have not seen the key would otherwise store their records.
             responses =
                 self.probe(write_state, key, partitions(parts), Instant::now() + SHORT_WAIT).await;
             reject_key_reuse(&responses)?;

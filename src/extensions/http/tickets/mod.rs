@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants:
-//! - Only the issuing node knows a ticket, in its memory. Other nodes ask it to redeem the ticket,
-//!   so it works once.
+//! - Only the issuing node knows a ticket, in its memory. Other nodes ask that node to redeem (use
+//!   up) the ticket, so the ticket works only once in the whole cluster.
 //! - No error or log line quotes a ticket.
 
 mod store;
@@ -42,11 +42,15 @@ const REDEEM_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Scope {
     pub(crate) topic: String,
+    /// The read's parameter `key`: the record key that it asks for.
     pub(crate) key: Option<Vec<u8>>,
+    /// Whether records are decoded with their schemas.
     pub(crate) decodes: bool,
 }
 
 impl Scope {
+    /// The scope of a request: that of its ticket if it used one, and otherwise that of its path
+    /// and parameters.
     pub(crate) fn of(call: &Call, params: &Params) -> Result<Self, Error> {
         let topic = call.name(0).to_owned();
         match call.head().extensions.get::<Self>() {
@@ -67,12 +71,14 @@ impl Scope {
     }
 }
 
-/// The login and the read that a ticket grants.
+/// The login and the read that a ticket grants. A `Voucher` is a verified login in a form that
+/// another node can take over.
 type Grant = (Voucher, Scope);
 
 /// A parsed ticket. It has no `Debug`, so that it cannot reach a log.
 struct Ticket {
     node: NodeId,
+    /// The number under which the issuing node, `node`, keeps the ticket.
     number: u64,
     secret: Secret,
 }
@@ -94,12 +100,14 @@ impl Ticket {
         })
     }
 
+    /// Uses up a ticket that this node issued, and returns its `Grant` as JSON.
     fn redeem_here(&self, port: &Port) -> Option<Bytes> {
         port.state::<IssuedTickets>().0.lock().redeem(Instant::now(), self.number, &self.secret)
     }
 
     /// Uses up the ticket at the node that issued it, and returns its `Grant` as JSON. `None` means
-    /// that the ticket is used, expired or unknown.
+    /// that the ticket is used, expired or unknown. `bearer` is the client that presents it, which
+    /// is still anonymous.
     async fn redeem(&self, bearer: Caller) -> Result<Option<Bytes>, Error> {
         if self.node == bearer.port().host().node_id() {
             return Ok(self.redeem_here(bearer.port()));
@@ -120,6 +128,7 @@ impl Ticket {
     }
 }
 
+/// The tickets that this node has issued, and that are not used yet.
 #[derive(Default)]
 struct IssuedTickets(Mutex<TicketStore>);
 

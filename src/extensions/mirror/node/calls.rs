@@ -1,4 +1,5 @@
-//! The calls that this cluster's nodes make to each other about a mirror.
+//! The calls that this cluster's nodes make to each other about a mirror. A *mirror* keeps topics
+//! and groups as copies of those of another cluster, its *source*.
 
 use super::Task;
 use super::logs::LogEnd;
@@ -24,7 +25,9 @@ use std::time::Duration;
 pub(crate) struct GroupPositions {
     pub(crate) group: String,
     pub(crate) offsets: Vec<CommittedOffset>,
+    /// A share group's progress in each partition.
     pub(crate) shares: Vec<SharePosition>,
+    /// Which of the group's offsets the mirror may write.
     pub(crate) mode: CopyMode,
 }
 
@@ -37,13 +40,15 @@ pub(crate) enum Call {
     Sync(Reply<Vec<String>>),
     /// Asks a leader where its logs end. With `aborts`, it first aborts open transactions.
     Ends {
+        /// The partitions that the node is believed to lead, each with the expected leader epoch.
         led: Vec<(PartitionId, LeaderEpoch)>,
         aborts: bool,
         reply: Reply<Vec<(PartitionId, LogEnd)>>,
     },
     /// Asks a coordinator to store a group's positions. The reply is the cause of a refusal.
     Group(GroupPositions, Reply<Option<String>>),
-    /// Starts or polls the comparison with this id between these partitions and their source.
+    /// Starts or polls a comparison of these partitions with their source. The number is the
+    /// comparison's id.
     Verify(i32, Vec<PartitionId>, Reply<Verification>),
     /// Asks a leader how much of each partition lies beyond the given offset.
     Sizes(Vec<(PartitionId, Offset)>, Reply<Vec<(PartitionId, Size)>>),

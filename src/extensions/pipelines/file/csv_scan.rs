@@ -1,4 +1,5 @@
-//! Reads the CSV files of a source for `connect check`, and says what a run would not send.
+//! Reads the CSV files of a pipeline's source for `connect check`, and reports the rows that the
+//! pipeline would not send.
 
 use super::rows::AWAITS_WRITER;
 use crate::connector::Context;
@@ -23,6 +24,7 @@ const LISTED_MAX: usize = 20;
 /// The findings of one check, collected over all files.
 pub(super) struct CsvScan {
     options: Options,
+    /// Whether the pipeline has a dead-letter topic. Without one, a bad row fails the check.
     has_dead_letters: bool,
     /// Receives the parsed rows, so that the check can try the rest of the pipeline on them.
     preview: Option<mpsc::Sender<Vec<Record>>>,
@@ -60,6 +62,7 @@ impl CsvScan {
             let record = |row: Row| Record::new(row.key, Some(row.json), origin);
             let row = row.map(|row| records.borrow_mut().push(record(row)));
             let row = row.map_err(|cause| format!("line {}: {cause}", span.line));
+            // An open row is the file's last row, if it has no line end yet.
             if span.is_open {
                 last_open = Some(row);
             } else if let Err(cause) = row {

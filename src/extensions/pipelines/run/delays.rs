@@ -1,8 +1,9 @@
 //! Finds the records that a pipeline's sink topic would refuse because of their header
 //! `purlin-deliver-at`, which delays a record's delivery until a given time.
 //!
-//! They are found before they are sent, because the leader's refusal would fail the whole
-//! transaction, without naming a record that could become a dead letter.
+//! The pipeline looks for them before it sends them, because the leader's refusal would fail the
+//! whole transaction. The refusal would not name the record, so the pipeline could not set it aside
+//! as a dead letter.
 
 use crate::error::Error;
 use crate::record::Record;
@@ -16,7 +17,7 @@ use purlin_base::types::version::Feature;
 use purlin_client_core::{Admin, Cluster};
 use std::sync::Arc;
 
-/// Marks the records that `topic` would refuse as bad, by setting their `fault`.
+/// Sets `fault`, the reason why a record is bad, on each record that `topic` would refuse.
 pub(super) async fn reject(
     cluster: &Arc<Cluster>,
     topic: &str,
@@ -32,6 +33,7 @@ pub(super) async fn reject(
     // The metadata version and the retention are fetched each time, because both may change while
     // the pipeline runs.
     let version = Admin::new(cluster.clone()).features().metadata_version().await?;
+    // Before this feature, leaders refuse no record because of its delay.
     if !version.supports(Feature::DelaysByDefault) {
         return Ok(());
     }

@@ -20,7 +20,7 @@ use std::str::FromStr;
 
 /// The most subjects that a listing may have.
 const SUBJECTS_MAX: usize = 1_000_000;
-/// A listing with fewer names is taken to be complete.
+/// A page of a listing with fewer names than this is taken to be the last.
 const SHORT_LIST_MAX: usize = 1_000;
 
 /// The characters that are percent-encoded in a URL.
@@ -61,6 +61,7 @@ impl fmt::Display for Selector {
 pub enum Mode {
     ReadWrite,
     ReadOnly,
+    /// Schemas are registered under ids and version numbers that the client gives.
     Import,
 }
 
@@ -85,6 +86,7 @@ pub struct Version {
     pub subject: String,
     pub version: i32,
     pub id: i32,
+    /// The schema's format, text and references.
     pub source: Source,
     /// Whether the version is soft-deleted. Not every registry reports this; [`Registry::history`]
     /// sets it for all.
@@ -135,6 +137,7 @@ impl Entry {
     }
 }
 
+/// The response to a registration.
 #[derive(Deserialize)]
 struct Registered {
     id: i32,
@@ -146,9 +149,11 @@ struct CompatibilityResult {
     messages: Option<Vec<String>>,
 }
 
+/// One page of an export.
 #[derive(Deserialize)]
 struct Export {
     entries: Vec<Value>,
+    /// The value of `after` that asks for the next page, if there is one.
     next: Option<u64>,
 }
 
@@ -199,6 +204,8 @@ impl Registry {
         self.call("GET", path, None).await
     }
 
+    /// Sends a DELETE. "Not found" counts as success if an earlier attempt may have been carried
+    /// out.
     async fn remove(&self, path: String) -> Result<(), Error> {
         match self.send("DELETE", path, None).await? {
             Outcome { body: Err(error), may_be_duplicate: true } if error.is_not_found() => Ok(()),
@@ -294,6 +301,7 @@ impl Registry {
         self.get::<Entry>(path).await?.into_version(subject)
     }
 
+    /// The format, text and references of the schema with this id.
     pub async fn source(&self, id: SchemaId) -> Result<Source, Error> {
         Ok(self.get::<Entry>(id_path(id)).await?.source())
     }

@@ -29,9 +29,11 @@ pub(super) struct Scan<'a> {
 struct FieldValidator {
     /// 0 for keys, and 1 for values.
     index: usize,
+    /// The subjects under which a record's schema may be registered.
     subjects: Subjects,
     /// Whether the payload is checked against the schema, and not only the schema's id.
     is_full: bool,
+    /// What is known of each schema id that the batch has named so far.
     ids: BTreeMap<SchemaId, SchemaLookup>,
     /// The last accepted magic byte and id. It is set only if the payload is not checked, so that
     /// records with the same prefix can be skipped.
@@ -41,7 +43,9 @@ struct FieldValidator {
     accepted_name: Option<(SchemaId, Vec<u32>)>,
 }
 
+/// What is known of one schema id.
 enum SchemaLookup {
+    /// A response from this node's cache, which may lack subjects that were registered since.
     Cached(Arc<RegisteredSchema>),
     /// The leader's response for this batch.
     Fresh(Result<Arc<RegisteredSchema>, String>),
@@ -55,7 +59,7 @@ pub(super) struct PendingLookup {
     part: usize,
     id: SchemaId,
     pub(super) lookup: Lookup,
-    /// A cached response that is due for a check.
+    /// The cached response, if there is one that is old enough to be confirmed with the leader.
     pub(super) stale: Option<Arc<RegisteredSchema>>,
 }
 
@@ -63,6 +67,7 @@ pub(super) struct PendingLookup {
 pub(super) struct PassResult {
     /// Each record's index in the batch, and the reason.
     pub(super) rejected: Vec<(usize, String)>,
+    /// The ids that the leader must be asked about before the next pass.
     pub(super) missing: Vec<PendingLookup>,
 }
 
@@ -88,6 +93,7 @@ impl<'a> Scan<'a> {
         }
     }
 
+    /// Stores the leader's response to the lookup `missing`, for the next pass.
     pub(super) fn record_lookup(
         &mut self,
         missing: &PendingLookup,
@@ -152,6 +158,7 @@ impl FieldValidator {
         Lookup { id: id.into(), subjects: self.subjects.clone(), wants_schema }
     }
 
+    /// Adds a lookup of `id` to `missing`, and marks the id as requested.
     fn request(
         &mut self,
         id: SchemaId,

@@ -35,6 +35,8 @@ impl FileTotals {
     }
 }
 
+/// Builds the summary of a snapshot. `is_rewrite` says that the snapshot only reorganises files,
+/// and leaves the table's rows the same. `total` covers all files of the snapshot.
 pub(super) fn summary(
     is_rewrite: bool,
     added: FileTotals,

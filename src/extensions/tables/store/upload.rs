@@ -1,4 +1,4 @@
-//! A file that is written piece by piece, and appears once it is complete.
+//! Uploads a file to an object store piece by piece. The file appears once it is complete.
 
 use super::{Store, failed};
 use bytes::Bytes;
@@ -9,13 +9,16 @@ use purlin_pipelines::Error;
 /// The smallest part that S3 takes. Some stores also need parts of equal size.
 const PART_BYTES: usize = 5 << 20;
 
-/// An upload in progress, which holds at most one part in memory. A smaller file takes a single
-/// request.
+/// An upload in progress, which holds at most one part in memory. A file that fits in one part
+/// takes a single request.
 pub(crate) struct Upload {
     store: Store,
     url: String,
+    /// The bytes of the next part, which have not been sent.
     chunks: Vec<Bytes>,
+    /// The total size of `chunks`.
     buffered: usize,
+    /// The store's multipart upload, from the first part until the file is complete.
     parts: Option<Multipart>,
 }
 

@@ -1,5 +1,6 @@
 //! Converts a share-partition's stored state between the types of the leader's state machine and
-//! those of the share coordinator.
+//! those of the share coordinator. A *mark* is the position from which a new leader searches the
+//! dead-letter topic for records that were already copied there.
 
 use super::state::{Mark, Stored, StoredRange, StoredState};
 use purlin_admin_api::receipts::Holder;
@@ -34,6 +35,8 @@ pub(super) fn from_claim(
     Stored { start, ranges: claimed.ranges.iter().map(range), mark: claimed.mark.map(mark) }
 }
 
+/// Converts the leader's state into a write to the coordinator. `token` is the leader's right to
+/// write the share-partition `key`, and `sequence` numbers the writes under that token from 1.
 pub(super) fn to_write(stored: &Stored, key: Key, token: Token, sequence: u64) -> Write {
     let range = |range: &StoredRange| Range {
         first: range.offsets.start,

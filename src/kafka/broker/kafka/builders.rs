@@ -12,7 +12,8 @@ use std::task::Poll;
 /// Limits the threads that build responses whose size grows with the cluster.
 #[derive(Debug)]
 pub(super) struct ResponseBuilders {
-    /// Turns are shared by kind of work, so that many requests of one kind leave turns for others.
+    /// The turns. One kind of work gets at most half of them, rounded up, so that many requests of
+    /// one kind leave turns for others.
     turns: FairSemaphore,
 }
 
@@ -21,6 +22,7 @@ impl ResponseBuilders {
         Self { turns: FairSemaphore::new(threads, threads.div_ceil(2)) }
     }
 
+    /// Waits for a turn, and then runs the blocking `work` on this thread.
     pub(super) async fn run<T>(&self, kind: &str, work: impl FnOnce() -> T) -> T {
         let _turn = self.turns.take(kind).await;
         spawn::in_place(work)

@@ -1,4 +1,5 @@
-//! The services and state that the client port shares with the rest of the node.
+//! The services and state that the server for Kafka clients (the *client port*) shares with the
+//! rest of the node.
 
 use super::tiered_storage::{Saver, TieredStorage};
 use futures::future::BoxFuture;
@@ -18,6 +19,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 pub struct Hooks {
     /// The schema registry, which validates produced records.
     pub registry: Option<Arc<dyn super::Registry>>,
+    /// The open client connections, which the node can close.
     pub sockets: Arc<ClientSockets>,
     /// Accepts the connections that a node opens for a caller whom it has authenticated itself,
     /// such as a client of the HTTP port.
@@ -26,6 +28,7 @@ pub struct Hooks {
     pub pools: Arc<super::Pools>,
     /// Says whether an outage, such as a lost metadata quorum, limits this node to reads.
     pub read_only: Arc<super::ReadOnly>,
+    /// Provides the node's health report, and the measurements that are made on demand.
     pub reporter: Option<Arc<dyn Reporter>>,
     /// Issues join tokens and rotates the CA, on a secure node.
     pub trust: Option<Arc<dyn purlin_security::trust::control::Handler>>,
@@ -70,7 +73,7 @@ pub struct ClientSockets {
 #[derive(Debug)]
 struct Client {
     socket: Weak<OwnedWriteHalf>,
-    /// Whether the previous `sweep` saw this connection with `evict` set.
+    /// Whether the previous `sweep` ran with `evict` set while this connection was open.
     marked: bool,
 }
 
@@ -88,6 +91,7 @@ impl ClientSockets {
         Arc::clone(&self.producers)
     }
 
+    /// Whether any open connection has produced records.
     pub fn has_producers(&self) -> bool {
         Arc::strong_count(&self.producers) > 1
     }

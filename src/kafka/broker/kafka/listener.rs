@@ -2,8 +2,8 @@
 //!
 //! Invariant: the number of client connections never exceeds the two caps (in total, and per
 //! address), nor the share of the file descriptors that is set aside for clients. A connection that
-//! would is closed at once and counted. Connections that arrive faster than the allowed rate wait
-//! in the listeners' backlogs.
+//! would exceed a limit is closed at once, and counted as refused. Connections that arrive faster
+//! than the allowed rate wait in the listeners' backlogs.
 
 use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
@@ -46,7 +46,9 @@ pub(super) struct ConnectionCaps {
 
 /// Spaces new connections out, after a burst of one second's worth.
 struct AcceptRate {
+    /// A token bucket, from which each connection takes one token.
     bucket: Throttle,
+    /// The time from which the bucket's milliseconds count.
     began: Instant,
 }
 
@@ -84,7 +86,7 @@ struct Counts {
     by_address: HashMap<IpAddr, usize>,
 }
 
-/// One counted connection, until dropped.
+/// A guard that counts one connection until it is dropped.
 #[derive(Debug)]
 struct CountedConnection {
     owner: Arc<ConnectionCounts>,
@@ -178,6 +180,7 @@ pub(super) async fn accept_all<F, S>(
         if let Err(error) = configure(&socket) {
             purlin_base::debug!(%peer, %error, "a socket option was refused");
         }
+        // The connection takes one descriptor from the budget that it shares with open files.
         let lease = FileCache::global().lease().await;
         let connection = serve(index, socket, peer);
         let alive = alive.clone();

@@ -1,4 +1,5 @@
-//! Counts that the client port keeps, for the admin port to print.
+//! Counts that the server for Kafka clients (the *client port*) keeps, and that the admin port
+//! reports as metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

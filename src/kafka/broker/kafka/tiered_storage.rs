@@ -1,5 +1,5 @@
-//! What the handlers ask of tiered storage. Extensions implement these traits, so the broker knows
-//! no object store.
+//! What the Kafka request handlers ask of tiered storage. Extensions implement these traits, so the
+//! broker does not depend on any object store.
 //!
 //! The *bucket* is the cluster's object store. A *restore point* is a state of the cluster, as of
 //! one moment, that can be restored from the bucket.
@@ -40,8 +40,8 @@ pub trait TieredStorage: std::fmt::Debug + Send + Sync {
     /// Has the cluster take a restore point. Returns whether that succeeded in time.
     fn take_restore_point(&self) -> BoxFuture<'_, bool>;
 
-    /// Carries out an operator's choice about a bucket that holds later uploads than the cluster's
-    /// metadata knows of, and returns its effects.
+    /// Resolves a conflict in which the bucket holds later uploads than the cluster's metadata
+    /// knows of, in the way that the operator chose. Returns the effects.
     fn resolve(
         &self,
         choice: Resolution,
@@ -84,6 +84,7 @@ pub struct Removal {
 }
 
 impl Removal {
+    /// The removals that deleting the whole topic causes, one for each partition.
     pub fn of_topic(topic: &Topic) -> Vec<Self> {
         topic.partitions().map(|(index, _)| Self { topic: topic.id, index, upto: None }).collect()
     }

@@ -1,7 +1,9 @@
 //! Deletes topics and records, and reports which of those records the bucket lacks.
 //!
 //! The *bucket* is the cluster's object store. For a topic that uses it, a broker uploads (*saves*)
-//! the records before it deletes them, so that the deletion can be undone.
+//! the records before it deletes them, so that the deletion can be undone. Purlin's own tagged
+//! field `UNSAVED_TAG` asks a broker to refuse a deletion of unsaved records, and describes those
+//! records in the response.
 
 use super::controller::{self, is_not_controller};
 use super::errors::{check, omitted_error};

@@ -20,7 +20,7 @@ impl<'a> Features<'a> {
     }
 
     /// Whether the cluster is Purlin, judged by its support for Purlin's metadata version feature.
-    /// The first release lacks that feature, and so counts as Kafka.
+    /// Purlin's first release lacks that feature, and so counts as Kafka.
     pub async fn is_purlin(self) -> Result<bool, Error> {
         let response = self.cluster.call_any(&requests::api_versions()).await?;
         check("the cluster's features".to_owned(), response.error_code, None)?;

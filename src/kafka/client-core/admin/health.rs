@@ -39,10 +39,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The overall result.
 #[derive(Default, Serialize)]
 pub struct Health {
+    /// Whether there are no `reasons`.
     pub healthy: bool,
     /// `healthy`; `degraded` while all partitions can be read and written; `impaired` while some
     /// cannot, or the metadata cannot change.
     pub status: &'static str,
+    /// The cluster's id.
     pub cluster: String,
     pub controller: Option<i32>,
     pub brokers: usize,
@@ -61,7 +63,7 @@ pub struct Health {
     /// Partitions whose writes with `acks=all` wait. Either their leader reports that, or an
     /// in-sync replica is down while there is no controller to take it out of the ISR.
     pub(crate) stalled: Vec<String>,
-    /// Partitions with a leader that cannot read some of their remote records.
+    /// Partitions whose leader cannot read some of their records from tiered storage.
     pub(crate) unreadable: Vec<String>,
     /// Partitions with an in-sync replica on a hung or full disk: `acks=all` fails.
     pub(crate) disk_blocked: Vec<String>,
@@ -76,7 +78,8 @@ pub struct Health {
     pub(crate) single_replica: Vec<String>,
     /// The metadata quorum, or `None` if no node describes it.
     pub quorum: Option<Quorum>,
-    /// Nodes that are being replaced or are in maintenance, and disks that fill.
+    /// Nodes that are in maintenance or being replaced, and disks that are filling up. A node that
+    /// is down is replaced by copying its replicas to other nodes.
     pub healing: HealingStatus,
     /// What the nodes report about themselves.
     pub findings: Vec<NodeFinding>,
@@ -108,17 +111,24 @@ pub enum Cause {
     NodeDiverged(NodeId),
     NodeFenced(NodeId),
     NodeUnreachable(NodeId),
+    /// The node reports this problem about itself.
     Finding(NodeId, Finding),
+    /// Some partitions have no leader.
     Offline,
     LeaderUnreachable,
     ReadOnly,
     BelowMinIsr,
     Stalled,
+    /// Some partitions have an in-sync replica on a hung or full disk.
     DiskBlocked,
     UnderReplicated,
+    /// A metadata voter is down, but a majority remains.
     VoterMissing,
+    /// Some partitions have one replica, although the cluster has several nodes.
     SingleReplica,
+    /// The node is down, and its replicas have been moved to other nodes.
     NodeReplaced(NodeId),
+    /// The node is in maintenance, so it is not replaced while it is down.
     Maintenance(NodeId),
 }
 
@@ -154,12 +164,15 @@ pub struct Quorum {
 pub struct Facts {
     pub cluster: ClusterInfo,
     pub topics: Snapshot,
+    /// The reassignments in progress.
     pub moves: Moves,
+    /// Nodes that were not heard from.
     pub unreachable: BTreeSet<NodeId>,
     pub quorum: Option<QuorumInfo>,
     /// `min.insync.replicas` of the topics that have a replica out of sync or unreachable, as far
     /// as brokers report it.
     pub min_isr: BTreeMap<String, usize>,
+    /// What each node reports about itself.
     pub reports: BTreeMap<NodeId, Report>,
     pub healing: HealingStatus,
 }
@@ -195,9 +208,10 @@ impl<'a> HealthCheck<'a> {
         Ok(evaluate(&facts))
     }
 
+    /// Asks the nodes for everything that `evaluate` needs.
     pub async fn facts(self) -> Result<Facts, Error> {
-        // Topics are listed first, because that metadata refresh moves the client from a node
-        // without a quorum to the majority.
+        // Topics are listed first, because that refreshes the client's metadata. If the client was
+        // using a node that is cut off from the quorum, it then switches to a node of the majority.
         let (topics, moves) = self.admin.replicas().topics_and_moves().await?;
         let cluster = self.admin.describe_cluster().await?;
         let requested =
@@ -294,6 +308,7 @@ fn access(
     Access::All
 }
 
+/// Derives the cluster's health from the responses, without further requests.
 pub fn evaluate(facts: &Facts) -> Health {
     let Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing } = facts;
     let mut findings = Vec::new();
@@ -390,7 +405,8 @@ pub fn evaluate(facts: &Facts) -> Health {
 }
 
 /// Pairs each partition that `list` selects from a report with the node that reported it. Callers
-/// count only the current leader, because a former one with stale metadata keeps reporting.
+/// count only the report of the current leader, because a former leader with stale metadata keeps
+/// reporting the partition.
 fn partitions_with_reporter(
     reports: &BTreeMap<NodeId, Report>,
     list: fn(&Report) -> &[String],
@@ -428,8 +444,8 @@ fn no_controller_reason(health: &Health) -> Option<String> {
     }
     let responding = health.brokers.saturating_sub(health.unreachable.len());
     let cause = match &health.quorum {
-        // With at most one silent node, the text does not blame missing voters. Two silent nodes
-        // may be most of the voters, however many nodes there are.
+        // If at most one node is unreachable, the text does not blame missing voters. Two
+        // unreachable nodes may be most of the voters, however many nodes there are.
         None if responding > 1 && health.unreachable.len() < 2 => format!(
             "the metadata quorum does not respond, although {responding} of {} nodes do",
             health.brokers
@@ -565,6 +581,7 @@ fn is_replaceable(facts: &Facts, node: NodeId) -> bool {
     })
 }
 
+/// How far the replacement of a node that is down has come.
 fn down_state(health: &Health, node: NodeId) -> Option<DownState> {
     health.healing.down.iter().find(|status| status.node == node).map(|status| status.state)
 }

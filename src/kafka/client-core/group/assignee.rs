@@ -45,12 +45,15 @@ impl Assignee {
         let member = &mut self.0;
         Box::pin(async move {
             let _poll_guard = PollGuard::begin(&member.shared);
-            // Each step only adds or only removes partitions, so their count shows any change.
+            // Each change of the assignment either only adds partitions or only removes them. The
+            // number of assigned (`held`) partitions therefore shows any change.
             let count = member.held.len();
             while member.held.len() == count {
                 if member.reconcile()? || member.held.len() != count {
                     continue;
                 }
+                // `start_lookup` finds the offsets at which new partitions start. Its result is not
+                // applied while a heartbeat is in flight.
                 let may_begin = !member.shared.lock().member.has_heartbeat_in_flight();
                 tokio::select! {
                     biased;

@@ -110,12 +110,13 @@ pub struct Lock {
     pub session: u64,
     /// When the fetch was sent. The lock began between this time and `received`.
     pub requested: Instant,
+    /// When the response to the fetch arrived.
     pub received: Instant,
     /// The time by which the lock has certainly expired.
     expires: Instant,
 }
 
-/// A partition of one incarnation of a topic.
+/// A partition, with its topic's id, which tells it from one of an earlier topic of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Partition {
     topic_id: TopicId,
@@ -135,8 +136,11 @@ impl ShareRecord {
     }
 }
 
+/// The completion of a background task.
 enum Event {
+    /// A request to this broker has ended.
     Responded(NodeId, Result<Response, Error>),
+    /// A refresh of the cluster's metadata has ended.
     Refreshed(Result<(), Error>),
 }
 
@@ -145,19 +149,25 @@ enum Event {
 pub struct ShareConsumer {
     requester: Arc<Requester>,
     options: ShareOptions,
+    /// This consumer's membership of the share group: its member id, heartbeats and assignment.
     membership: Membership,
+    /// The share session with each broker.
     sessions: BTreeMap<NodeId, Session>,
+    /// How many sessions were created, which is also the id of the newest.
     sessions_opened: u64,
+    /// The requests and metadata refreshes that are in flight.
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     /// The records that are acquired, and not polled yet.
     ready: VecDeque<ShareRecord>,
     /// Whether the next requests also renew the locks of the records in `ready`.
     renews_ready: bool,
+    /// The results of acknowledgements, which the next commit reports.
     outcomes: Outcomes,
     /// Since when each partition has had retriable errors.
     failing: BTreeMap<PartitionId, Instant>,
     /// An error that the next poll returns.
     error: Option<Error>,
+    /// Whether a failure calls for a refresh of the metadata.
     wants_metadata: bool,
     is_refreshing: bool,
     lock_duration: Option<Duration>,
@@ -532,6 +542,7 @@ impl ShareConsumer {
         sent.fetched
     }
 
+    /// Handles a partition's error. The next poll returns it, unless it is transient.
     fn fail(&mut self, partition: &Partition, error: Error) {
         if is_transient(&error) {
             self.note_failure(partition.id(), &error);
@@ -540,6 +551,8 @@ impl ShareConsumer {
         }
     }
 
+    /// Notes a transient failure. Once the partition has failed for `patience_ms`, the next poll
+    /// returns an error.
     fn note_failure(&mut self, partition: PartitionId, cause: &dyn std::fmt::Display) {
         self.wants_metadata = true;
         let waited = self.failing.entry(partition).or_insert_with(Instant::now).elapsed();

@@ -31,6 +31,7 @@ pub(super) struct Requester {
     pub(super) member: Str,
 }
 
+/// The most records and bytes that one fetch may acquire, and how long it may wait for them.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FetchLimits {
     records: i32,
@@ -53,8 +54,11 @@ impl From<&ShareOptions> for FetchLimits {
 
 #[derive(Debug)]
 pub(super) enum Purpose {
+    /// Acquires records from the `wanted` partitions.
     Fetch { wanted: BTreeSet<Partition>, limits: FetchLimits },
+    /// Only sends acknowledgements.
     Acknowledge,
+    /// Ends the share session.
     Close,
 }
 
@@ -63,6 +67,7 @@ pub(super) struct Request {
     pub(super) node: NodeId,
     /// The session's connection, or `None` for its first request.
     pub(super) connection: Option<Connection>,
+    /// The share session's epoch.
     pub(super) epoch: i32,
     pub(super) purpose: Purpose,
     /// The partitions that join the session or have acknowledgements. Each acknowledgement is a
@@ -77,8 +82,11 @@ pub(super) struct Request {
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) connection: Connection,
+    /// When the response arrived.
     pub(super) received: Instant,
+    /// How long a record stays locked, if the broker has reported that.
     pub(super) lock_duration: Option<Duration>,
+    /// How long the broker asks the client to pause because of a quota.
     pub(super) throttle: Duration,
     /// The result for each partition. A fetch response may omit those that have nothing to report.
     pub(super) partitions: BTreeMap<Partition, PartitionResponse>,
@@ -86,7 +94,9 @@ pub(super) struct Response {
 
 #[derive(Debug)]
 pub(super) struct PartitionResponse {
+    /// The result of the partition's acknowledgements.
     pub(super) acknowledged: Result<(), Error>,
+    /// The records that were acquired, or why the fetch failed.
     pub(super) fetched: Result<Acquired, Error>,
 }
 

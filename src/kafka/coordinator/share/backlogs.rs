@@ -18,6 +18,8 @@ const BACKLOG_REPORT_MS: u64 = 2_000;
 pub(super) struct Backlogs(Mutex<BTreeMap<Key, Instant>>);
 
 impl Backlogs {
+    /// Records a leader's report that these share-partitions have a backlog, and drops the reports
+    /// that have expired.
     pub(super) fn note(&self, keys: Vec<Key>) {
         let mut all = self.0.lock();
         let now = Instant::now();

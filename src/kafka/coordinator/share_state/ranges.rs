@@ -9,12 +9,16 @@ use purlin_base::types::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::sync::Arc;
 
-/// Ranges that are packed together, and rewritten if one of them changes.
+/// The most ranges in a block. A block is rewritten whole if one of its ranges changes.
 const BLOCK_RANGES_MAX: usize = 128;
 
+/// The bits of a range's first byte that hold its state.
 const STATE_BITS: u8 = 0b111;
+/// A flag in the first byte: the distance from the previous range follows as a varint.
 const HAS_GAP: u8 = 1 << 3;
+/// A flag in the first byte: the range's length minus one follows as a varint.
 const HAS_LENGTH: u8 = 1 << 4;
+/// The position of the delivery count in the first byte.
 const DELIVERIES_SHIFT: u8 = 5;
 /// In the three highest bits of a range's first byte, which hold the delivery count, this value
 /// means that the count follows as a varint.
@@ -25,11 +29,14 @@ const MANY_DELIVERIES: u16 = 7;
 pub struct Ranges {
     blocks: Vec<Block>,
     len: usize,
+    /// The packed size of all blocks.
     bytes: usize,
 }
 
+/// Neighbouring ranges in their packed form, with totals that save unpacking them.
 #[derive(Debug, Clone)]
 struct Block {
+    /// The last offset of the block's last range.
     last: Offset,
     len: usize,
     /// The number of offsets that are acknowledged or archived.
@@ -133,6 +140,7 @@ impl Ranges {
         self.bytes
     }
 
+    /// The number of offsets that are acknowledged or archived.
     pub(crate) fn finished_offsets(&self) -> i64 {
         self.blocks.iter().map(|block| block.finished).sum()
     }
@@ -146,12 +154,14 @@ impl Ranges {
             .filter(move |range| range.state.needs_letter() && range.last >= from)
     }
 
+    /// The index of the first block that ends at or above `offset`.
     fn block_index(&self, offset: Offset) -> usize {
         self.blocks.partition_point(|block| block.last < offset)
     }
 
-    /// Lays `changes` over the ranges, in order, and drops what is below the start. Returns the
-    /// start, past any finished prefix.
+    /// Lays `changes` over the ranges, in order. `start` is the share-partition's start offset. It
+    /// is advanced past the acknowledged or archived offsets that directly follow it, and returned.
+    /// Everything below it is dropped.
     pub(crate) fn overlay(&mut self, changes: &[Range], mut start: Offset) -> Offset {
         for mut sorted in changes.chunk_by(|before, after| before.last < after.first) {
             while let Some(change) = sorted.first() {
@@ -185,6 +195,7 @@ impl Ranges {
         start
     }
 
+    /// Repacks these blocks with `changes` laid over them, and without the offsets below `start`.
     fn rewrite(
         &mut self,
         mut block_indexes: std::ops::Range<usize>,
@@ -201,6 +212,7 @@ impl Ranges {
         self.replace(block_indexes, &merge(below, changes, start));
     }
 
+    /// Replaces these blocks with new ones of about equal size that hold `ranges`.
     fn replace(&mut self, block_indexes: std::ops::Range<usize>, ranges: &[Range]) {
         let size = ranges.len().div_ceil(ranges.len().div_ceil(BLOCK_RANGES_MAX).max(1));
         let new: Vec<Block> = ranges.chunks(size.max(1)).map(Block::new).collect();
@@ -296,6 +308,7 @@ fn merge(below: impl Iterator<Item = Range>, above: &[Range], start: Offset) -> 
     merged.ranges
 }
 
+/// Collects ascending ranges, and joins adjacent ones with the same state and delivery count.
 struct RangeMerger {
     ranges: Vec<Range>,
     /// The first offset that is not merged yet.

@@ -23,14 +23,17 @@ pub(super) struct Membership {
     pub(super) pool: Pool,
 }
 
-/// Makes this node a member of the metadata group. Returns `None` if a signal has ended the wait for
-/// a migration.
+/// Makes this node a member of the metadata group. The returned `Ownership` is this process's claim
+/// to the node id in its data directory. Returns `None` if a signal has ended the wait for a
+/// migration.
 pub(super) fn join_cluster(
     startup: &mut Startup,
     rpc: &TcpListener,
     seed_policy: SeedPolicy,
 ) -> Result<Option<(Ownership, Membership)>, Error> {
     let is_joining = startup.dir.joining().is_some();
+    // A candidate is a node that waits for its seeds, the configured addresses of other nodes, to
+    // let it in. Its `persist` may repeat an attempt while no seed responds.
     let candidate = Candidate {
         own: Newcomer { incarnation: startup.incarnation, would_create_cluster: false },
         seeds: startup.config.seeds.clone(),
@@ -85,6 +88,7 @@ fn known_hosts(startup: &Startup) -> Vec<String> {
 /// Asks the seeds until the cluster has let this directory in. Returns the seed that did.
 fn obtain_admission(startup: &mut Startup, candidate: &Candidate<'_>) -> Result<HostPort, Error> {
     let trust = startup.trust();
+    // The guest asks the seeds about the cluster before this node has an id there.
     let guest = match &startup.security {
         Some(security) => security.guest()?,
         None => Guest::new(startup.dir.root(), None, false),

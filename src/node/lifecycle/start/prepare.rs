@@ -45,6 +45,7 @@ pub struct Options {
     pub security: secure::Options,
     /// An observer of the traffic on the Kafka port.
     pub tap: Option<Arc<dyn kafka::Tap>>,
+    /// Whether another process may reserve the node's ports across its restarts.
     pub ports: Ports,
 }
 
@@ -61,6 +62,8 @@ pub(super) fn prepare(
     seed_policy: SeedPolicy,
     host: Host,
 ) -> Result<(Startup, Sockets), Error> {
+    // `bound` is called once the ports are bound. Only a node that is a process of its own, and not
+    // part of another program, reports that to systemd.
     let bound: fn() = match host {
         Host::Process => notify_systemd,
         Host::Program => || (),
@@ -81,11 +84,14 @@ pub(super) fn prepare(
     let checked_clock = Arc::new(CheckedClock::new(Arc::new(SystemClock)));
     let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked_clock);
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
+    // A founder is a node that creates a new cluster. If it has seeds (the addresses of other
+    // nodes), it first waits for a majority, and fails if a seed already belongs to a cluster.
     let queries_seeds = config.mode == StartMode::Init && !config.seeds.is_empty();
     if queries_seeds && !data_dir::holds_node(&config.data_dir)? {
         let founder_ports =
             founding::FounderPorts { guard: security.early_admin_guard()?, ports, bound };
-        // Connections to the founder's ports end with this runtime.
+        // The wait has its own runtime, so that dropping the runtime closes the connections that
+        // were made to this node's ports meanwhile.
         let waiting = runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
         waiting.block_on(founding::await_majority(
             &config,
@@ -93,6 +99,7 @@ pub(super) fn prepare(
             founder_ports,
         ))?;
     }
+    // `source` says where a joining node gets its certificate, if that is known yet.
     let mut source = None;
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
         control.block_on(advertise::refuse_taken_rpc(&config))?;

@@ -63,8 +63,8 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
     if decision.can_stop {
         return printed;
     }
-    // An error in printing is dropped from here on. A closed pipe would exit with 0, which must not
-    // turn a no into a yes.
+    // An error in printing is dropped from here on. If it were returned, a closed pipe would make
+    // the command exit with 0, and a script would take the no for a yes.
     let mut cause = format!("{} cannot stop now", name(&target));
     if args.wait && decision.waiting_helps {
         cause += &format!(", after a wait of {} s", args.timeout);
@@ -84,6 +84,7 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
     Err(Failure::new(cause, next))
 }
 
+/// The answer (yes, no or unknown) and its reasons, as the command prints them.
 fn text(target: &Target, decision: &StopDecision) -> String {
     let mut text = match (decision.can_stop, &decision.costs) {
         (true, _) => format!("yes: {} can stop\n", name(target)),
@@ -112,7 +113,7 @@ fn target_arguments(target: &Target) -> String {
     }
 }
 
-/// What the operator must do before waiting can end, each step followed by a semicolon.
+/// What the operator must do before `--wait` can succeed, each step followed by a semicolon.
 fn prerequisite_steps(cost: &StopCost) -> String {
     let mut prerequisite_steps: Vec<String> = Vec::new();
     for (node, absence) in cost.waits_for() {

@@ -1,6 +1,7 @@
-//! `purlin node separate` and `purlin node confirm-move`: make a copied data directory part of a
-//! new cluster, or let it replace its original. A directory that has found that it may be a copy is
-//! "barred" from starting at a new address, and `confirm-move` lifts that.
+//! `purlin node separate` and `purlin node confirm-move`, for a data directory that was copied.
+//! `separate` makes the copy part of a new cluster, and `confirm-move` lets it replace its
+//! original. A node that has found that its directory may be a copy is "barred" from starting at a
+//! new address, and `confirm-move` lifts that bar.
 
 use super::recover::{ClusterMove, DRY_RUN, Outcome, address, or_none, partition_table};
 use purlin_base::types::NodeId;
@@ -79,7 +80,8 @@ pub(super) async fn separate(args: SeparateArgs) -> Result<(), Failure> {
     })
 }
 
-/// Moves this copy into the new cluster that was separated on the copy at `seed`.
+/// Moves this copy into the new cluster that `node separate` has created from another copy, which
+/// runs at `seed`.
 async fn join(args: &SeparateArgs, node: &StoppedNode, seed: &HostPort) -> Result<(), Failure> {
     let separated = node.find_separated(seed).await?;
     if args.yes {
@@ -127,6 +129,7 @@ fn dry_run_advice(args: &SeparateArgs, plan: &Plan) -> String {
     )
 }
 
+/// The text that follows a separation: how to start this node, and how the other copies join.
 fn next_steps(plan: &Plan, cluster: &str) -> String {
     let mut text = format!("Separated as cluster {cluster}.\n{START_ADVICE}\n");
     if !plan.survivors.is_empty() {

@@ -34,7 +34,7 @@ impl fmt::Display for ApiError {
     }
 }
 
-/// A StatefulSet. One that is deleted has no replicas.
+/// A StatefulSet. One that is deleted counts as having no replicas.
 #[derive(Debug)]
 pub(super) struct StatefulSet {
     pub(super) replicas: u64,
@@ -42,7 +42,8 @@ pub(super) struct StatefulSet {
     pub(super) revision: Option<String>,
     /// Pods below this ordinal keep their revision, also when they are created again.
     pub(super) partition: u64,
-    /// Whether Kubernetes replaces no pod by itself. A pod that is deleted gets the new revision.
+    /// Whether the update strategy is `OnDelete`: a pod gets the new revision only when someone
+    /// deletes it.
     pub(super) is_on_delete: bool,
     /// How many pods have been ready for `minReadySeconds`.
     pub(super) available: u64,
@@ -76,6 +77,7 @@ impl StatefulSet {
 pub(super) struct Pod {
     pub(super) name: String,
     pub(super) uid: String,
+    /// The revision of the StatefulSet from which the pod was created.
     pub(super) revision: String,
     pub(super) is_ready: bool,
     pub(super) is_terminating: bool,
@@ -139,6 +141,7 @@ impl<'a> Api<'a> {
         Ok(StatefulSet::of(&self.call(self.set_url(), Request::Get).await?))
     }
 
+    /// The URL of the StatefulSet.
     fn set_url(&self) -> &str {
         self.scale_url.strip_suffix("/scale").unwrap_or(self.scale_url)
     }
@@ -176,9 +179,10 @@ impl<'a> Api<'a> {
     /// Sets the field `desired` if the field `expected` has its value, and keeps Helm as the
     /// field's owner.
     ///
-    /// Whoever changes a field becomes its owner. Helm's next server-side apply would then fail
-    /// with a conflict if it sets the field, and keep our value if it omits it. So a second patch
-    /// restores the owners in `managedFields`, which the patch that changes the field cannot do.
+    /// In Kubernetes, whoever changes a field becomes its owner. Helm's next server-side apply
+    /// would then fail with a conflict if it sets the field, and keep our value if it omits the
+    /// field. The patch that changes the field cannot also keep the owners in `managedFields`, so a
+    /// second patch restores them.
     async fn change(&self, url: &str, expected: Field, desired: Field) -> Result<(), ApiError> {
         let object = self.call(url, Request::Get).await?;
         let patch = json!([

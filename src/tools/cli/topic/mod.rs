@@ -135,6 +135,7 @@ struct CreatedRow {
     id: Option<String>,
     partitions: Option<i32>,
     replication_factor: Option<i16>,
+    /// Whether this command created the topic. It is false in a dry run, or if the topic existed.
     created: bool,
 }
 
@@ -279,7 +280,9 @@ struct TopicRow {
     replication_factor: usize,
     replication_factor_max: usize,
     internal: bool,
+    /// The number of under-replicated partitions.
     under_replicated: usize,
+    /// The number of partitions without a leader.
     leaderless: usize,
 }
 
@@ -341,6 +344,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let known =
         if is_stderr_terminal() { admin.all_topics().await?.topics } else { Default::default() };
+    // An assessment describes what a deletion would affect, for the user to review.
     let mut assessments = Vec::new();
     for name in &args.topics {
         if let Some(contents) = internal_contents(name) {
@@ -398,6 +402,7 @@ async fn delete_checking_unsaved<T>(
     assessment: &Assessment,
     delete: impl AsyncFn(bool) -> (T, Option<String>),
 ) -> T {
+    // `is_partial` means that the assessment already says that the bucket lacks some records.
     let is_partial = assessment.undo.as_ref().is_some_and(|undo| undo.is_partial);
     let prompts = confirm.can_prompt() && !(is_partial && super::confirm::is_run_interactively());
     let (mut outcome, mut unsaved) = delete(prompts).await;

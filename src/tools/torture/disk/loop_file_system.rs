@@ -30,7 +30,7 @@ impl FileSystem {
         }
     }
 
-    /// The requirement to report for a fault that cannot run under this file system.
+    /// Describes what a fault needs if it cannot be injected while this file system is in use.
     pub(crate) fn requirement_text(self) -> String {
         format!("a disk without {}", self.name())
     }

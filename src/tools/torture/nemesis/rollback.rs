@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// Makes `target` a copy of `source`, durably, so that a later power cut does not undo a part.
+/// Makes `target` a copy of `source`, and syncs it, so that a later simulated power cut cannot undo
+/// part of the copy.
 pub(super) fn replace(target: &Path, source: &Path) -> io::Result<()> {
     if target.exists() {
         fs::remove_dir_all(target)?;

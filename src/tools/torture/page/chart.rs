@@ -17,6 +17,7 @@ const RIGHT: f64 = WIDTH - 28.0;
 
 const BAR_HEIGHT: f64 = 17.0;
 const BAR_WIDTH_MIN: f64 = 2.0;
+/// The height of the thin bar that shows when a node was the active controller.
 const CONTROLLER_HEIGHT: f64 = 4.0;
 const CURVE_HEIGHT: f64 = 60.0;
 const PADDING: f64 = 7.0;
@@ -25,6 +26,7 @@ const LETTER_WIDTH: f64 = 6.4;
 
 /// How many faults of one lane are drawn above each other.
 const ROWS_MAX: usize = 3;
+/// The most intervals into which the time axis is divided.
 const TICKS_MAX: f64 = 12.0;
 /// The most points in one curve.
 const POINTS_MAX: f64 = 240.0;
@@ -36,6 +38,7 @@ const LATENCY_DECADES: f64 = 4.0;
 
 /// Something that is drawn over a span of time.
 struct Bar {
+    /// The CSS class, which sets the colour.
     class: &'static str,
     span: Span,
     label: String,
@@ -57,7 +60,9 @@ pub(super) fn legend(timeline: &Timeline, results: &CheckResults) -> String {
         let mut spans = timeline.lanes.values().flat_map(|lane| lane.process.spans(timeline.end_s));
         spans.any(|(_, other)| other == state)
     };
+    // A standing cluster is an external one (`--cluster`), which the run did not start.
     let is_standing = timeline.setup.as_ref().is_some_and(|setup| setup.is_standing);
+    // Each key has a CSS class that only picks its colour, a label, and whether it is used.
     let keys = [
         ("fault", "Fault, until recovery", !timeline.faults.is_empty()),
         ("follower", "Leads partitions", timeline.has_leaders),
@@ -95,6 +100,7 @@ impl<'a> Chart<'a> {
         )
     }
 
+    /// The horizontal position of a time, which is given in seconds since the run began.
     fn x(&self, second: f64) -> f64 {
         let share = (second - self.window.from_s) / self.window.length_s();
         LEFT + share.clamp(0.0, 1.0) * (RIGHT - LEFT)
@@ -162,6 +168,7 @@ impl<'a> Chart<'a> {
         }
     }
 
+    /// Draws the faults that name no particular node, if the window has any.
     fn cluster_lane(&mut self) {
         if self.timeline.faults_in(self.window).any(|fault| fault.nodes.is_empty()) {
             self.begin_lane("Cluster");
@@ -300,7 +307,8 @@ impl<'a> Chart<'a> {
         path
     }
 
-    /// Marks the findings, and the end of the faults, across all lanes.
+    /// Marks the findings (anomalies that fail the run), and the time at which all injected faults
+    /// were healed, across all lanes.
     fn event_markers(&mut self, results: &CheckResults) {
         let window = self.window.from_s..=self.window.to_s;
         let bottom = self.y;
@@ -323,7 +331,8 @@ impl<'a> Chart<'a> {
         }
     }
 
-    /// Labels the time axis, also with the clock of the nodes' logs. Returns the lines that go behind the lanes.
+    /// Labels the time axis in seconds since the start, and in UTC as the nodes' logs do. Returns
+    /// the grid lines that go behind the lanes.
     fn axis(&mut self) -> String {
         let bottom = self.y;
         self.svg += &format!("\n<path class=\"rule\" d=\"M0 {}H{WIDTH}\"/>", bottom + 0.5);

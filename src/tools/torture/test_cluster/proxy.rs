@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 /// The directory for the proxy's settings and logs, below the run's folder.
 pub(super) const FOLDER: &str = "proxy";
 
+/// How long the proxy may take to begin listening.
 const START_MAX: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
@@ -43,7 +44,8 @@ impl ProxyKind {
     }
 }
 
-/// Runs until it is dropped. Its clients speak plain HTTP, even if the nodes use TLS.
+/// A proxy process, which runs until this value is dropped. Its clients speak plain HTTP, even if
+/// the nodes use TLS.
 #[derive(Debug)]
 pub(super) struct Proxy {
     address: SocketAddr,
@@ -76,8 +78,8 @@ impl Proxy {
                 command.args(["-db", "-n", "400", "-f"]).arg(&config);
             }
         }
-        // The proxy gets its own process group, so that it survives Ctrl-C. The run's clients still
-        // need it then.
+        // The proxy gets its own process group, so that Ctrl-C does not reach it. The run's clients
+        // still need the proxy after Ctrl-C.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
         let mut proxy = Self { address, child: command.stderr(File::create(&log)?).spawn()? };
         let deadline = Instant::now() + START_MAX;

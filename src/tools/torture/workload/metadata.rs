@@ -25,7 +25,8 @@ const SETTING: &str = "retention.ms";
 /// from every value that a run writes.
 const COMPANION_SETTING: &str = "max.compaction.lag.ms";
 
-/// Added to a value whose two settings disagree, so that the checker sees an unwritten value.
+/// Added to a value that is read if the two settings disagree. The run's checker then sees a value
+/// that nobody wrote, and reports it.
 const TORN_FLAG: u64 = 1 << 40;
 
 /// Added to each value, so that the retention is too long to delete anything.
@@ -49,6 +50,7 @@ pub(super) async fn write(world: Arc<World>) {
         };
         let mut error = None;
         while error.is_none() && !world.is_over() {
+            // The gate is closed while `check_settings_propagated` pauses the writer.
             if !world.write_gate.begin() {
                 tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
@@ -92,7 +94,8 @@ pub(super) async fn read(world: Arc<World>) {
     }
 }
 
-/// Asks every node for what was written last, while nobody writes. Call it when nothing is broken.
+/// Pauses the writer, and asks every node for the value that was written last. Call it only while
+/// no fault is active.
 pub(crate) async fn check_settings_propagated(world: &World) {
     if !world.load.workloads.contains(&Workload::Metadata) {
         return;

@@ -39,6 +39,7 @@ fn name(world: &World, number: u64) -> String {
     format!("{}{number}", prefix(world))
 }
 
+/// The register of topic `number`. `node` is the node whose view is read, if the read concerns one.
 fn register(number: u64, node: Option<i32>) -> Register {
     Register { name: format!("{REGISTER}{number}"), node }
 }
@@ -54,8 +55,8 @@ pub(super) async fn write(world: Arc<World>) {
         };
         let mut succeeded = true;
         while succeeded && !world.is_over() {
-            // A topic whose creation is indeterminate may appear later, so it is never touched
-            // again.
+            // If a creation returns an error, the topic may still appear later. Such a topic is
+            // never changed again.
             let number = world.topics_created.load(Ordering::Relaxed) + 1;
             succeeded = change(&world, process, &admin, number, CREATED).await;
             world.topics_created.store(number, Ordering::Relaxed);
@@ -150,8 +151,8 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> R
     }
 }
 
-/// Reads the run's topics from every node, once it has had time to learn of them. Topics whose last
-/// change is indeterminate are left out.
+/// Reads the run's topics from every node, once that node has had time to learn of them. A topic is
+/// left out if the outcome of its last change is unknown.
 ///
 /// # Errors
 /// When a node does not answer.
@@ -183,7 +184,8 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
     Ok(())
 }
 
-/// The last change of each topic, unless its outcome is unknown.
+/// The last change (`CREATED` or `DELETED`) of each topic by its number, unless the outcome of that
+/// change is unknown.
 fn last_changes(ops: &[Op]) -> BTreeMap<u64, u64> {
     let mut last_changes = BTreeMap::new();
     for op in ops.iter().filter(|op| op.kind != Kind::Invoke) {

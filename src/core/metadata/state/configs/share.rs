@@ -22,7 +22,9 @@ pub const DEAD_LETTER_AUTHOR: &str = "purlin.share.dead.letters.author";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareSettings {
     pub lock_duration_ms: i64,
+    /// The most times that one record is delivered.
     pub delivery_limit: u16,
+    /// The most records of one partition that may be locked at once.
     pub record_locks_max: usize,
     pub offset_reset: OffsetReset,
     pub read_committed: bool,
@@ -155,7 +157,8 @@ fn check_not_reserved(topic: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the topic sets [`DEAD_LETTER_TOPIC_FLAG`].
+/// Whether the topic allows dead letters to be written to it, by setting [`DEAD_LETTER_TOPIC_FLAG`]
+/// to true.
 pub fn accepts_dead_letters(state: &State, topic: &TopicName) -> bool {
     dead_letter_flag(state, topic) == Some(true)
 }

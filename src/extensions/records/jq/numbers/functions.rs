@@ -10,8 +10,10 @@ use jaq_core::ops::{Cmp, Math};
 use jaq_core::{Cv, RunPtr, ValT as _, ValXs};
 use jaq_json::{Val, ValR};
 
+/// The context and the input value with which jaq, the jq engine, calls a function.
 type Call<'a> = Cv<'a, Data>;
 
+/// Applies `work` to the call's input. jaq's `bome` turns the one result into a stream of outputs.
 fn with_input<'a>(
     (context, input): Call<'a>,
     work: impl FnOnce(NumberRules<'a>, Val) -> ValR,
@@ -19,6 +21,7 @@ fn with_input<'a>(
     bome(work(context.data().rules, input))
 }
 
+/// Applies `work` to the call's two arguments, and ignores its input.
 fn with_operands<'a>(
     (mut context, _): Call<'a>,
     work: impl FnOnce(NumberRules<'a>, Val, Val) -> ValR,
@@ -64,12 +67,14 @@ fn round(call: Call<'_>, mode: RoundingMode) -> ValXs<'_, Val> {
     with_input(call, |rules, input| rules.round(input, mode))
 }
 
+/// Sorts the array in the first argument by the keys in the second.
 fn sorted(call: Call<'_>) -> ValXs<'_, Val> {
     with_operands(call, |rules, items, keys| {
         Ok(rules.sorted_groups(&items, keys, true)?.into_iter().flatten().collect())
     })
 }
 
+/// Groups the array in the first argument by the keys in the second.
 fn grouped(call: Call<'_>) -> ValXs<'_, Val> {
     with_operands(call, |rules, items, keys| {
         Ok(rules.sorted_groups(&items, keys, false)?.into_iter().map(Val::from_iter).collect())
@@ -78,7 +83,8 @@ fn grouped(call: Call<'_>) -> ValXs<'_, Val> {
 
 /// Returns the functions by their jq names. The `_shown` functions turn declared numbers into text,
 /// and the `_unquoted` ones into plain numbers. `_spelled` also converts text that spells a number,
-/// and `_number` fails on any other text. `_all_` applies a conversion at every depth.
+/// and `_number` fails on any other text. The prefix `_all_` applies a conversion at every depth.
+/// `_down`, `_up` and `_nearest` round.
 pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
     let unary: [(&str, RunPtr<Data>); 12] = [
         ("_all_numeric", |call| with_input(call, |rules, value| Ok(rules.all_numeric(value)))),

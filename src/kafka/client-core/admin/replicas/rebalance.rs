@@ -59,7 +59,7 @@ impl<'a> Rebalancer<'a> {
         }
     }
 
-    /// Sends an order to the rebalancer, and returns the status after it took effect.
+    /// Sends a command (an `Order`) to the rebalancer, and returns the status after it took effect.
     pub async fn submit(self, order: &Order) -> Result<Status, Error> {
         let timeout_ms = controller::timeout_ms(self.cluster);
         let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
@@ -105,6 +105,7 @@ fn parse_reply(fields: &TaggedFields) -> Result<Reply, Error> {
         .map_err(|_| unsupported("the response is not understood; upgrade this tool"))
 }
 
+/// The error for a reply that is a refusal, or that is not of the expected kind.
 fn refusal_error(reply: Reply) -> Error {
     let message = match reply {
         Reply::Refused(message) => message,

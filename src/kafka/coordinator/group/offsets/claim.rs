@@ -16,8 +16,8 @@ use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
 use purlin_base::types::PartitionIndex;
 use std::cmp::Ordering;
 
-/// What an offset commit is checked by: the member epoch that it carries, and the partitions that
-/// it names, except for those that do not exist.
+/// The facts by which an offset commit is validated: the member epoch that it carries, and the
+/// existing partitions that it names.
 #[derive(Debug)]
 pub(in crate::group) struct CommitClaim<'a> {
     epoch: i32,
@@ -30,7 +30,8 @@ pub(in crate::group) struct CommitClaim<'a> {
 struct Row<'a> {
     topic: &'a Topic,
     partition: PartitionIndex,
-    /// Whether the offset is below the committed one, or one that a transaction has pending.
+    /// Whether the offset is below the committed offset, or below an offset that an open
+    /// transaction has sent.
     is_rewind: bool,
 }
 
@@ -69,7 +70,8 @@ impl<'a> CommitClaim<'a> {
     }
 
     /// Whether a member that is at `member_epoch` may make this commit. `held_since` gives the
-    /// epoch in which it got a partition, if it still holds it.
+    /// epoch in which it got a partition, if it still holds it. `is_revoking` says that the member
+    /// is giving up partitions.
     pub(in crate::group) fn is_valid(
         &self,
         member_epoch: i32,
@@ -80,8 +82,9 @@ impl<'a> CommitClaim<'a> {
         let mut rows = self.rows.iter();
         match self.epoch.cmp(&member_epoch) {
             Ordering::Greater => false,
-            // A revoking member may rewind only partitions that it still holds. It keeps its epoch
-            // through a series of revocations, so those that it gave up first can have a new owner.
+            // A revoking member may rewind only partitions that it still holds. Its epoch stays the
+            // same through a series of revocations, so a partition that it gave up early may
+            // already have a new owner while that epoch is still current.
             Ordering::Equal => {
                 !is_revoking || rows.all(|row| !row.is_rewind || since(row).is_some())
             }

@@ -1,6 +1,7 @@
 //! A randomized test that compares a shard's committed offsets with a plain map (the model),
 //! through commits, deletions, topic changes, expiry and failovers. An acknowledged offset must
-//! never move back, and may vanish only if it expires, is deleted or loses its topic.
+//! never move back, and may vanish only if it expires, is deleted or loses its topic. A shard is
+//! one partition of `__consumer_offsets`.
 //!
 //! `PURLIN_TEST_SEED` selects another random run.
 
@@ -19,6 +20,7 @@ const GROUPS: [&str; 4] = ["", "a", "a\0", "b"];
 const TOPICS: [&str; 3] = ["a", "t", "u"];
 const PARTITIONS: i32 = 3;
 const RETENTION_MS: i64 = 10_000;
+/// How often the shard looks for expired offsets.
 const CHECK_MS: i64 = 1_000;
 
 /// The model's entry for one partition: the committed offset, and when it expires.
@@ -36,14 +38,16 @@ type Model = BTreeMap<(usize, usize, i32), Known>;
 
 /// One random run: the shard under test, and its model.
 struct Life {
+    /// The shard, with its simulated clock and topics.
     script: Script,
     random: Seeded,
     model: Model,
-    /// The next offset to commit: they only grow, so that any step back shows.
+    /// The offset of the latest commit. Each commit uses a higher one, so that any step back shows.
     next: i64,
 }
 
 impl Life {
+    /// A random number below `end`.
     fn below(&mut self, end: usize) -> usize {
         self.random.below(end as u64) as usize
     }
@@ -63,6 +67,7 @@ impl Life {
         self.script.now().time.0
     }
 
+    /// Takes one random action.
     fn step(&mut self) {
         match self.below(100) {
             0..60 => self.commit(),
@@ -160,7 +165,8 @@ impl Life {
                 assert!(self.model.contains_key(row), "{row:?} was taken back");
             }
         }
-        // Offsets that the shard has expired leave the model, so that their return would fail.
+        // Offsets that the shard has expired are removed from the model, so that a later check
+        // fails if one of them reappears.
         let store = &self.script.groups.table.offsets.store;
         self.model.retain(|(group, topic, partition), _| {
             store.get(GROUPS[*group], TOPICS[*topic], PartitionIndex(*partition)).is_some()

@@ -31,9 +31,11 @@ use tokio::time::{sleep, timeout};
 const GROUPS_MAX: usize = 64;
 /// How long a visitor waits for the other members to give up partitions.
 const VISIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between a visitor's heartbeats.
 const VISITOR_HEARTBEAT: Duration = Duration::from_millis(200);
 /// The default of `group.min.session.timeout.ms`.
 const VISITOR_SESSION_MS: i32 = 6_000;
+/// The member epoch by which a heartbeat asks to leave the group.
 const EPOCH_LEAVE: i32 = -1;
 
 /// Assignors of classic groups that need no more than a member's topics. Others, such as those of
@@ -43,12 +45,14 @@ const SUPPORTED_ASSIGNORS: [&str; 5] =
 
 /// The outcome of one attempt to rebalance a group.
 enum RebalanceOutcome {
+    /// A visitor joined and left, or a member was removed.
     Triggered,
     /// The group is rebalancing already.
     AlreadyRebalancing,
     NoMembers,
 }
 
+/// Rebalances each group that `tracker` sees the application use, and never returns.
 pub(super) async fn run(cluster: &Arc<Cluster>, tracker: &FaultTracker, seed: u64) -> Infallible {
     let mut random = Seeded::new(seed);
     let mut names = BTreeSet::new();
@@ -102,8 +106,8 @@ async fn rebalance(
     is_deploy: bool,
     member_index: usize,
 ) -> Result<RebalanceOutcome, Error> {
-    // The tracked members are read before the group is described. If it is empty, only these are
-    // forgotten, and not a member that joins meanwhile.
+    // The tracker's members are read before the group is described. If the group turns out to be
+    // empty, the tracker forgets only those members, and not one that has joined meanwhile.
     let known = tracker.members_of(name);
     let described = Admin::new(Arc::clone(cluster)).describe_group(name).await;
     let mut info = requests::none_if(ErrorCode::GroupIdNotFound, described)?;
@@ -173,7 +177,8 @@ impl<'a> Group<'a> {
     }
 
     /// Sends a request to the coordinator. An error code in the response is not a failure, because
-    /// the application may be changing its group at the same time.
+    /// the application may be changing its group at the same time. `code` extracts that code from
+    /// the response.
     async fn call<R: Request>(
         &self,
         request: &R,
@@ -182,6 +187,7 @@ impl<'a> Group<'a> {
         self.coordinator.call(R::KEY.name(), request, 0..=i16::MAX, code).await
     }
 
+    /// Removes a member by sending a request to leave in its name.
     async fn remove(&self, member_id: Str) -> Result<(), Error> {
         macro_rules! leave {
             ($request:ident) => {{
