@@ -54,6 +54,7 @@ impl Done {
 /// What a run is about to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Intent {
+    /// The topic and partition to which the batch is written.
     pub target: (String, i32),
     pub producer: Producer,
     /// The lowest offset in the target at which the batch can be.
@@ -120,6 +121,7 @@ impl Intent {
         })
     }
 
+    /// The intent's letters followed by its omitted ones, which is their order in any batch.
     fn all_letters(&self) -> impl Iterator<Item = Offset> {
         self.letters.iter().chain(&self.omitted).copied()
     }
@@ -134,6 +136,7 @@ pub enum Step {
     Validate,
     /// Store the intent, unless a later run has begun.
     Announce,
+    /// Write the intent's letters to the target as one batch.
     Write,
     /// Make the target refuse the intent's producer from now on.
     Fence,
@@ -192,8 +195,8 @@ impl Attempt {
             }
             None if !self.has_sent => Step::Validate,
             None if self.is_in_flight => Step::Fence,
-            // The attempt ends if no batch was found and none can arrive, or if the batch is
-            // shorter than the intent. A later run wrote such a batch, and only that run knows its
+            // The attempt ends if no batch was found and none can arrive. It also ends if the batch
+            // is shorter than the intent: a later run wrote that batch, and only that run knows its
             // letters.
             _ => Step::GiveUp,
         };
@@ -216,10 +219,12 @@ impl Attempt {
         };
     }
 
+    /// Records that `Step::Fence` has succeeded.
     pub fn fenced(&mut self) {
         (self.step, self.has_sent, self.is_in_flight) = (Step::Search, true, false);
     }
 
+    /// Records that `Step::Announce` has stored the intent.
     pub fn announced(&mut self) {
         self.step = Step::Write;
     }

@@ -39,7 +39,7 @@ pub trait Handler: Send + Sync {
         false
     }
 
-    /// Further limits on connections: the total, and the number from this address.
+    /// Limits on connections besides the server's own: the total, and the number from this address.
     fn connection_caps(&self, _address: IpAddr) -> (usize, usize) {
         (usize::MAX, usize::MAX)
     }
@@ -62,7 +62,7 @@ pub trait Handler: Send + Sync {
         false
     }
 
-    /// The server calls this when a stalled client is disconnected because others wait for the
-    /// memory of [`Responses`](crate::Responses).
+    /// The server calls this when it disconnects a stalled client to free memory. That happens when
+    /// other requests wait for the budget for response bodies, [`Responses`](crate::Responses).
     fn note_eviction(&self) {}
 }

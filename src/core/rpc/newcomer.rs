@@ -23,6 +23,7 @@ const WOULD_JOIN: NodeId = NodeId(-1);
 /// A process that belongs to no cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Newcomer {
+    /// The random id of this run of the process.
     pub incarnation: IncarnationId,
     /// Whether it waits to create a cluster. Otherwise it waits to join one.
     pub would_create_cluster: bool,
@@ -31,7 +32,9 @@ pub struct Newcomer {
 /// Whether the process at a queried address belongs to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterMembership {
+    /// The process is a node of this cluster.
     Member(ClusterId),
+    /// The process has no cluster yet.
     None(Newcomer),
 }
 
@@ -45,8 +48,9 @@ impl Newcomer {
 
     async fn serve_connection(self, mut socket: TcpStream) -> Option<()> {
         let (class, hello) = read_hello(&mut socket).await.ok()?;
-        // A probe with a zero incarnation id is not from another newcomer, and gets no response.
-        // Its sender would take even a refusal as proof that a node runs here.
+        // A probe is a connection that only asks who is here. One with a zero incarnation id is not
+        // from another newcomer, and gets no response, because its sender would take even a refusal
+        // as proof that a node runs here.
         if class == Class::Probe && hello.incarnation == IncarnationId::ZERO {
             return None;
         }

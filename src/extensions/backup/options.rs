@@ -42,7 +42,7 @@ pub struct RestoreOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Later {
     None,
-    /// The later records of the partitions that have no later transaction.
+    /// Only those of the partitions that have no transaction after the restore point.
     Plain,
     All,
 }

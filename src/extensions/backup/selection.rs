@@ -28,8 +28,10 @@ impl TopicFilter {
             .find(|pattern| !snapshot.topics.iter().any(|topic| pattern.matches(&topic.name)))
     }
 
-    /// Reduces a snapshot to the selected topics, with their group offsets and the schemas. Users
-    /// and configs are left out, because the target may have dropped them on purpose.
+    /// Reduces a snapshot, which is one backup, to the selected topics, with their group offsets
+    /// and the schemas. Fails if a pattern matches no topic. With a selection, users, ACLs, quotas
+    /// and the cluster's configs are left out, because the target cluster may have dropped them on
+    /// purpose.
     pub(super) async fn narrow(&self, store: &Store, snapshot: &mut Snapshot) -> Result<(), Error> {
         if let Some(pattern) = self.unmatched(snapshot) {
             let cause =

@@ -10,24 +10,29 @@ use std::path::PathBuf;
 
 /// An object that appears once it is complete.
 ///
-/// Each step takes the bucket, because an upload can outlast the credentials that began it.
+/// Each method takes the bucket as an argument, to get its current credentials. An upload can
+/// outlast those with which it began.
 #[derive(Debug)]
 pub struct Multipart {
     key: Key,
     parts: Parts,
 }
 
+/// The state of an upload: its id and finished parts in a cloud store, or its writer in a local
+/// directory.
 #[derive(Debug)]
 enum Parts {
     Cloud(MultipartId, Vec<PartId>),
     Local(Box<dyn MultipartUpload>),
 }
 
+/// The panic message for a cloud upload that is continued with a bucket that is not in a cloud.
 const SAME_STORE: &str = "invariant: an upload continues in the store where it began";
 
 impl Multipart {
     pub async fn begin(bucket: &Bucket, name: &str) -> io::Result<Self> {
         let key = bucket.key(name)?;
+        // In a local bucket, this creates the object's directory with a private mode.
         bucket.prepare(name).await;
         let cloud = bucket.client().cloud();
         let parts = match cloud {

@@ -24,7 +24,8 @@ struct Pool {
     throttles: Mutex<BTreeMap<Option<NodeId>, Instant>>,
 }
 
-/// A handle to one session's pool of connections to leaders.
+/// A handle to one session's pool of connections to leaders. A session is the Kafka client that one
+/// caller's requests share.
 #[derive(Clone)]
 pub(crate) struct LeaderConnections {
     cluster: Arc<Cluster>,
@@ -64,8 +65,8 @@ impl LeaderConnections {
     }
 
     /// Returns a connection to the pool after a fetch. If the fetch was throttled, the connection
-    /// is dropped and only the delay is recorded, because the broker has muted it and it would
-    /// delay a ShareAcknowledge that borrowed it next.
+    /// is dropped and only the delay is recorded. The broker has muted such a connection, which
+    /// would delay the next request to borrow it, such as a ShareAcknowledge.
     pub(crate) fn end_fetch(&self, node: Option<NodeId>, connection: Connection, throttle_ms: i32) {
         if let Ok(ms @ 1..) = u64::try_from(throttle_ms) {
             self.pool.throttles.lock().insert(node, Instant::now() + Duration::from_millis(ms));

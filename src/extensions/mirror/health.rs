@@ -28,6 +28,7 @@ pub(crate) fn copy_findings(node: &Arc<Node>) -> impl Iterator<Item = Finding> {
         listing(
             codes::MIRROR_SOURCE_WRITTEN,
             "records were not copied",
+            // These partitions were written at the source after this cluster took them over.
             all.written,
             "move that producer, and send its records again",
         ),
@@ -50,6 +51,8 @@ pub(crate) fn copy_findings(node: &Arc<Node>) -> impl Iterator<Item = Finding> {
 
 /// The findings about whether the source cluster still accepts writes after a mirror's failover.
 pub(crate) fn failover_findings(image: &Image) -> Vec<Finding> {
+    // A fence stops writes to the source. `imposed` means that this cluster is a fenced source,
+    // `returned` that the source is back, and `open` that it is not fenced.
     let Fences { imposed, returned, open } = Fences::of(image);
     let next = "see docs/operating/MIRRORS.md";
     let all = [

@@ -24,6 +24,8 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
+/// A kind of thread. The director's flags are here so that a change of either restarts it.
+/// `is_closed` means that the mirror no longer takes on the source's new topics.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Copier,
@@ -58,7 +60,7 @@ impl Node {
         peers::serve_peer(self, request).await
     }
 
-    /// Authorises and serves a request of `purlin mirror`. Both it and the reply are JSON.
+    /// Authorises and serves a request of `purlin mirror`. The request and the reply are JSON.
     pub fn serve_command(
         self: &Arc<Self>,
         session: Arc<Session>,
@@ -72,7 +74,7 @@ impl Node {
         status::describe_all(self).await
     }
 
-    /// The findings about mirrors on this node.
+    /// The health check's findings about mirrors, as this node sees them.
     pub fn findings(self: &Arc<Self>) -> Vec<Finding> {
         health::copy_findings(self).chain(health::failover_findings(&self.image())).collect()
     }

@@ -25,10 +25,13 @@ pub(super) struct PartitionTier<'a> {
     pub(super) tiering: &'a Tiering,
     pub(super) partition: &'a Arc<Partition>,
     pub(super) epoch: LeaderEpoch,
+    /// The partition's offsets and pointer, as the metadata has them.
     pub(super) bounds: LogBounds,
     pub(super) store: Store,
+    /// The cluster and topic ids in the names of the partition's objects.
     pub(super) home: Home,
     pub(super) index: PartitionIndex,
+    /// The id under which this cluster keeps its objects in the bucket.
     prefix: ClusterId,
 }
 
@@ -61,6 +64,7 @@ impl<'a> PartitionTier<'a> {
         Ok(Self { store, home, bounds: LogBounds::default(), ..*self })
     }
 
+    /// A new, unique id for an object that is written for the manifest of this `generation`.
     pub(super) fn new_id(&self, generation: u64) -> ObjectId {
         let nonce = self.tiering.random();
         ObjectId { generation, leader_epoch: self.epoch, nonce }
@@ -88,6 +92,7 @@ impl<'a> PartitionTier<'a> {
         Ok(self.store.put(&self.home.object(self.index, entry), chunks).await?)
     }
 
+    /// Downloads the index page that `entry` names.
     pub(super) async fn page(&self, entry: &Entry) -> Result<Manifest, Error> {
         Ok(self.store.page(&self.home, self.index, entry).await?)
     }
@@ -101,6 +106,7 @@ impl<'a> PartitionTier<'a> {
     pub(super) async fn manifest(&self) -> Result<Arc<Manifest>, Error> {
         let Some(pointer) = self.bounds.pointer() else { return Ok(Arc::default()) };
         let source = self.source(pointer);
+        // `settled` repeats the call until the downloads that it starts have finished.
         Ok(settled(|| source.manifest()).await?)
     }
 
@@ -115,6 +121,7 @@ impl<'a> PartitionTier<'a> {
 /// The draft of a partition's next manifest.
 pub(super) struct ManifestDraft<'a> {
     pub(super) tier: &'a PartitionTier<'a>,
+    /// The number of this manifest, which is one more than that of the committed one.
     pub(super) generation: u64,
     pub(super) manifest: Manifest,
     /// Whether compaction has left gaps in the offsets that this change uploaded.
@@ -159,6 +166,7 @@ impl ManifestDraft<'_> {
         Ok(())
     }
 
+    /// Cuts the draft off at `end`, and opens the index pages that this requires.
     pub(super) async fn truncate(&mut self, end: Offset) -> Result<(), Error> {
         while let Some(index) = self.manifest.truncate(end) {
             self.unfold(index).await?;
@@ -169,6 +177,7 @@ impl ManifestDraft<'_> {
     /// Writes the manifest and its new pages.
     pub(super) async fn store(&mut self) -> Result<Pointer, Error> {
         let tier = self.tier;
+        // `fold` moves entries of the manifest into a new index page.
         while let Some((page, bytes)) = self.manifest.fold(tier.new_id(self.generation)) {
             tier.put(&page, vec![bytes]).await?;
         }
@@ -178,8 +187,9 @@ impl ManifestDraft<'_> {
         Ok(pointer)
     }
 
-    /// Stores and commits the manifest. With `evict`, its end also becomes the local log start.
-    /// Returns the objects that may be deleted once its head is written.
+    /// Stores and commits the manifest. With `evict`, its end also becomes the local log start, so
+    /// that replicas may delete the records below it from their disks. Returns the objects that may
+    /// be deleted once the head for this manifest is written.
     pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
         let tier = self.tier;
         let pointer = self.store().await?;

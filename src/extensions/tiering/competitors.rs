@@ -1,14 +1,15 @@
 //! What a node knows of other copies of its cluster that need the same bucket, such as a clone that
-//! was started from copied disks. A copy that finds the bucket taken over writes a *dispute*, an
-//! object that blocks the holder's deletions.
+//! was started from copied disks. A copy that finds the bucket taken over by another writes a
+//! *dispute*, an object that stops that other copy from deleting objects.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::ClusterId;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest notice: the time for which a starting node delays deletions, so that another copy of
-/// the cluster can object. Half of the grace period applies if that is shorter.
+/// The longest *notice*, which is the time for which a starting node delays deletions, so that
+/// another copy of the cluster can object. The notice is at most half of the grace period for which
+/// a deleted topic's objects are kept.
 pub(crate) const NOTICE_MS_MAX: u64 = 240_000;
 
 /// What this node knows of other copies that need the bucket.
@@ -17,6 +18,7 @@ pub(super) struct CompetingClusters(pub(crate) Mutex<DisputeState>);
 
 #[derive(Debug, Default)]
 pub(crate) struct DisputeState {
+    /// Until when this node delays deletions.
     pub(crate) notice_ends_at: Option<Instant>,
     /// Whether the bucket had another copy's dispute when this node last read it.
     pub(crate) is_disputed: bool,

@@ -88,7 +88,7 @@ pub struct CreatedTopic {
 pub enum Resource {
     /// A topic by name.
     Topic(String),
-    /// A broker; none means the default of all.
+    /// One broker, or with `None` the defaults for all brokers.
     Broker(Option<NodeId>),
 }
 
@@ -496,8 +496,8 @@ impl Admin {
         Deletions::new(&self.cluster)
     }
 
-    /// Reads and sets a share group's start offsets, and the ranges above them that are never
-    /// delivered again.
+    /// Reads and sets a share group's start offsets, and the ranges of later offsets that the group
+    /// has finished with and never receives again.
     pub fn share_state(&self) -> ShareState<'_> {
         ShareState::new(&self.cluster)
     }
@@ -534,8 +534,8 @@ impl Admin {
         refused.map_or(Ok(()), |row| check(what, row.error_code, row.error_message.as_deref()))
     }
 
-    /// As [`Self::offsets`], but soon leaves out the partitions whose leaders cannot report their
-    /// offsets, such as a new leader without enough in-sync replicas.
+    /// As [`Self::offsets`], but after `ALL_OFFSETS_WAIT` it leaves out the partitions whose
+    /// leaders cannot report their offsets, such as a new leader without enough in-sync replicas.
     pub async fn known_offsets(
         &self,
         name: &str,

@@ -27,7 +27,9 @@ impl Coordinators {
         Self::assemble(local, Settings::of(config), config, Some(network))
     }
 
-    /// One round of [`Self::run_shards`].
+    /// Does one round of [`Self::run_shards`]: tells the shards about the topics that changed in
+    /// `delta`, and starts or stops shards as this node gains or loses their partitions. A shard is
+    /// a coordinator's state for one partition of its internal topic.
     pub fn follow(&self, image: &Image, delta: &Delta) {
         if let Some(change) = change(image, delta) {
             self.groups.all().iter().for_each(|shard| shard.topics_changed(&change));

@@ -4,6 +4,7 @@
 use purlin_base::ordered::SortDyn as _;
 use purlin_replication::partition::Table;
 
+/// The bytes of producer state in all partitions of this node, which `table` lists.
 pub(crate) fn producer_bytes(table: &Table) -> usize {
     let partitions = table.all();
     partitions

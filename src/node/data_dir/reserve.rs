@@ -1,7 +1,8 @@
-//! A file of zeros that shrinks when the disk is full, so that the metadata can still be written.
+//! The *reserve*: a file of zeros that shrinks when the disk is full, so that the metadata can
+//! still be written.
 //!
-//! Produce requests stop well before that, but other programs may fill the disk. A node must write
-//! a few Raft entries to register, to learn that it lost leadership, and to delete topics.
+//! Produce requests stop well before the disk is full, but other programs may fill it. A node must
+//! write a few Raft entries to register, to learn that it lost leadership, and to delete topics.
 
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::shutdown::Shutdown;
@@ -40,13 +41,16 @@ pub(super) fn release(disk: &dyn Disk, root: &Path, kept: u64) -> io::Result<()>
     Ok(())
 }
 
-/// Turns the reserve into an empty file at `path`.
+/// Empties the reserve and renames it to `path`. This creates a marker file on a full disk, where
+/// some file systems need space for a new empty file but not for a rename.
 pub(super) fn give_up(disk: &dyn Disk, root: &Path, path: &Path) -> io::Result<()> {
     disk.open(&root.join(FILE), OpenMode::Write)?.set_len(0)?;
     disk.rename(&root.join(FILE), path)?;
     disk.sync_dir(root)
 }
 
+/// Grows the reserve to its full size, if that leaves `DISK_RESERVE_BYTES` free, the level at which
+/// produce requests stop.
 fn refill(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     if disk.space(root)?.available_bytes < DISK_RESERVE_BYTES + RESERVE_FILE_BYTES {
         return Ok(());
@@ -58,7 +62,8 @@ fn refill(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Maintains the reserve until the shutdown. Half of it is kept for the next start.
+/// Refills and releases the reserve until the shutdown. It releases at most half, so that the next
+/// start of the node has space too.
 pub(crate) async fn maintain(disk: Arc<dyn Disk>, root: PathBuf, mut stop: Shutdown) {
     loop {
         let disk = Arc::clone(&disk);

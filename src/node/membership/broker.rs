@@ -45,7 +45,8 @@ pub(crate) struct RegistrationStatus {
 pub(crate) enum ExitReason {
     /// The cluster has removed this node.
     Removed(String),
-    /// The cluster refuses this directory permanently, although it has not removed the node.
+    /// The cluster refuses this node's data directory permanently, although it has not removed the
+    /// node.
     Permanent(String),
     /// The cluster refuses this process, but may accept a later start.
     Temporary(String),
@@ -76,17 +77,23 @@ impl From<ExitReason> for Error {
 #[derive(Debug)]
 pub(crate) struct Broker {
     pub(crate) metadata: purlin_metadata::Handle,
+    /// Calls other nodes, and remembers their failures and their refusals of this node.
     pub(crate) peers: Arc<PoolPeers>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The registration command. Each attempt sets its time again.
     pub(crate) registration: RegisterBroker,
+    /// What this node knows about the clusters to which its configured seed nodes belong.
     pub(crate) seeds: SeedCheck,
+    /// The broker epoch of the current registration, or -1 before the first.
     epoch: AtomicI64,
     /// Counts the controller's responses.
     responses: AtomicU64,
+    /// Whether this node has opened its partitions and can serve.
     ready: AtomicBool,
     disk_healthy: AtomicBool,
+    /// Whether heartbeats ask the controller for a controlled shutdown.
     leaving: AtomicBool,
+    /// Makes the next heartbeat go out at once.
     heartbeat_now: Notify,
     status: watch::Sender<RegistrationStatus>,
 }
@@ -211,6 +218,7 @@ impl Broker {
         }
     }
 
+    /// Makes the error for a registration that timed out. `last` is the last attempt's failure.
     fn no_controller(&self, last: String, waited: Duration) -> Error {
         let tried = match self.peers.tried() {
             tried if tried.is_empty() => last,

@@ -28,22 +28,25 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct SeedPolicy {
     /// Whether the node waits for its seeds indefinitely, as a command that runs unattended must.
     pub waits_indefinitely: bool,
-    /// How many of the last seeds may not exist yet, so that a founder's majority leaves them out.
+    /// How many seeds at the end of the list may not exist yet. A founder leaves them out when it
+    /// counts its majority.
     pub uncounted: usize,
 }
 
 /// A node that waits for its seeds to let it in.
 pub(crate) struct Candidate<'a> {
+    /// This node, as it presents itself to others while it belongs to no cluster.
     pub(crate) own: Newcomer,
     pub(crate) seeds: Vec<HostPort>,
     pub(crate) waits_indefinitely: bool,
-    /// Its rpc port, unless a cluster has admitted the directory before.
+    /// This node's rpc port. It is `None` if a cluster has admitted the data directory before.
     pub(crate) port: Option<&'a TcpListener>,
 }
 
 impl Candidate<'_> {
-    /// Repeats `attempt` while waiting can help. Meanwhile the port says that this node has no
-    /// cluster, which a founder needs to hear.
+    /// Repeats `attempt` while no seed responds, if this node waits indefinitely or a seed is about
+    /// to found a cluster. Meanwhile the rpc port tells callers that this node has no cluster,
+    /// which a founder needs to hear.
     pub(crate) async fn persist<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, Error>,
@@ -76,12 +79,15 @@ pub(crate) struct Joiner<'a> {
     pub(crate) incarnation: IncarnationId,
     /// Where other nodes reach this one, as `host:port`.
     pub(crate) rpc: &'a str,
-    /// The id that it would like to have.
+    /// The node id that it requires. The join fails if that id is taken.
     pub(crate) wanted: Option<NodeId>,
-    /// Without `wanted`, the id that it takes if that is free.
+    /// Without `wanted`, the node id that it takes if that id is free. Otherwise the cluster
+    /// assigns one.
     pub(crate) preferred: Option<NodeId>,
+    /// The credentials for TLS between nodes, if the cluster uses it.
     pub(crate) trust: Option<&'a Trust>,
-    /// Asks whether a seed's cluster needs a migration.
+    /// Asks, before this node has an id there, whether a seed's cluster must first migrate its
+    /// metadata from an older release.
     pub(crate) guest: &'a Guest,
 }
 
@@ -90,7 +96,7 @@ enum JoinAttempt {
     Admitted(Admitted),
     /// Asking again, there or elsewhere, may help.
     Retry(String),
-    /// The id that it asked for belongs to another directory.
+    /// The requested node id belongs to another data directory.
     IdTaken(Error),
     /// The refusal is permanent.
     Refused(Error),
@@ -253,7 +259,8 @@ async fn send_request(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admissio
     }
 }
 
-/// Whether one of these seeds waits to found a cluster, for which it may need a response of `own`.
+/// Whether one of these seeds waits to found a cluster. To reach its majority, that seed may need
+/// this node, `own`, to stay up and respond.
 async fn is_founding_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
     let responses = join_all(seeds.iter().map(|seed| query_affiliation(own, seed))).await;
     responses

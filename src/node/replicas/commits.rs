@@ -16,11 +16,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// The partitions whose leaders wait for a commit to be recorded. Each leader keeps asking until it
-/// is.
+/// The partitions whose leaders wait for a commit to be recorded. A leader adds its partition again
+/// and again until the metadata has the commit.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommits {
     partition_ids: Mutex<BTreeSet<PartitionId>>,
+    /// Wakes the `record` task when partitions are added.
     added: Notify,
 }
 
@@ -36,7 +37,8 @@ impl PendingCommits {
     }
 }
 
-/// The commits that leaders wait for, and that `image` lacks.
+/// Returns the metadata commands that record the commits which leaders wait for, and which `image`
+/// does not have yet.
 pub(crate) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<AdvanceBounds> {
     let advance = |partition: Arc<Partition>| {
         let commit = partition.commits().withheld_commit()?;

@@ -150,8 +150,10 @@ pub fn run() -> ExitCode {
 
 /// Runs the command, and returns its exit code.
 fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
+    // Tests can turn on a deliberate bug through the environment.
     purlin_base::env::planted_bug::plant_from_environment().map_err(failure::Failure::Usage)?;
     purlin_base::env::signals::emulate_default_action()?;
+    // jq programs run in child processes of this executable, which this call permits.
     purlin_records::jq::process::allow();
     purlin_base::env::spawn::silence_shutdown_panics();
     logging::start(

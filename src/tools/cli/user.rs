@@ -177,6 +177,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
         client_file::create(path, &client_file::render(settings)?)?;
     }
     if let Err(error) = admin.users().set_password(name, password.expose(), args.iterations).await {
+        // The file stays if the outcome is unknown, because its password may have been set.
         if let Some(path) = file.filter(|_| !error.is_outcome_unknown()) {
             let _ = std::fs::remove_file(path);
         }
@@ -196,6 +197,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
     })
 }
 
+/// One user in `user list`. `iterations` has the PBKDF2 count for each of `mechanisms`.
 #[derive(Serialize)]
 struct Row<'a> {
     user: &'a str,

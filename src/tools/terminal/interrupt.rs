@@ -8,8 +8,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Interrupts this close together count as one, because `timeout` sends its signal both to the
-/// process and to its process group.
+/// Interrupts this close together count as one, because the `timeout` command sends its signal both
+/// to the process and to its process group.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// Counts interrupts.

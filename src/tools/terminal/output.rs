@@ -78,7 +78,8 @@ impl Output {
         }
     }
 
-    /// Prints the rows of the steps if the output is JSON. Otherwise `step` has already shown them.
+    /// Prints `rows`, one for each step of a change, if the output is JSON. For a table it prints
+    /// nothing, because `step` has already printed a line for each.
     pub fn steps<T: Serialize>(&self, rows: &[T]) -> Result<(), Failure> {
         self.list(rows, || Ok(String::new()))
     }

@@ -13,6 +13,7 @@ use std::path::Path;
 pub(super) const FILE_MODE: u32 = 0o660;
 const DIRECTORY_MODE: u32 = 0o770;
 
+/// The flags with which a file is opened only to change its mode.
 const FLAGS: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
 /// Creates a closed directory, unless it exists. Missing parents follow the umask, because they may

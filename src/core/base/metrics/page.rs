@@ -40,7 +40,7 @@ impl Page {
         self.add(name, help, ConstCounter::new(value));
     }
 
-    /// A counter of time.
+    /// Adds a counter whose value is a time in seconds.
     pub fn seconds(&mut self, name: &str, help: &str, value: f64) {
         self.add(name, help, ConstCounter::new(value));
     }

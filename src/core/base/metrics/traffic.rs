@@ -47,6 +47,7 @@ impl Counters {
 #[derive(Debug, Default)]
 pub(super) struct Topics {
     by_topic: RwLock<HashMap<String, Counters>>,
+    /// The combined traffic of the topics beyond `TRAFFIC_TOPICS_MAX`.
     other: Counters,
 }
 

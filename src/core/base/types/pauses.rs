@@ -16,8 +16,8 @@ use std::ops::Range;
 /// are stored as a config so that backups, the remote tier and mirrors copy them with the topic.
 pub const PAUSES_CONFIG: &str = "purlin.retention.pauses";
 
-/// The longest value that is written. Each partition's leader scans it whenever it applies
-/// retention.
+/// The longest value of `PAUSES_CONFIG` that is written. It is limited because each partition's
+/// leader scans the value whenever it applies retention.
 const VALUE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Pause {
 }
 
 impl Pauses {
-    /// Reads them from a topic's own configs, and skips malformed entries.
+    /// Reads the pauses from a topic's own configs, and skips malformed entries.
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         configs.get(PAUSES_CONFIG).map(|value| Self::parse(value)).unwrap_or_default()
     }
@@ -96,8 +96,9 @@ impl Pauses {
         other.0.iter().all(|pause| self.0.iter().any(|known| known.time == pause.time))
     }
 
-    /// The config's value. If space is short, the older pauses lose their ends, and so cover more
-    /// offsets. Only beyond a hundred pauses are the oldest left out.
+    /// Encodes the pauses as the value of `PAUSES_CONFIG`. If space is short, the older pauses lose
+    /// their end offsets, and so cover every offset. Only beyond a hundred pauses are the oldest
+    /// left out.
     pub fn value(&self) -> String {
         let times = |pause: &Pause| format!("{}-{}:", pause.time.start, pause.time.end);
         let mut entries = Vec::new();

@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 /// The state of the links as the controller last saw it, and when it next plans leader moves.
 pub(super) struct LinkWatch {
+    /// What this node knows of the others from their calls and responses.
     contacts: Arc<Contacts>,
     links: Arc<Links>,
     /// The earliest time at which `tick` plans leader moves again.
     due_ms: u64,
-    /// The image's applied count when planning last found no leader to move. Planning is skipped
-    /// until that count or the links change.
+    /// The number of applied metadata entries when planning last found no leader to move. Planning
+    /// is skipped until that number or the links change.
     idle_at_count: Option<u64>,
     /// The nodes that miss pings, each with the time of its last Raft response when the pings began
     /// to fail.
@@ -66,7 +67,8 @@ impl LinkWatch {
         moves
     }
 
-    /// Whether the preferred replica could lead without being moved away again.
+    /// Whether the preferred replica could become leader without `tick` moving the leadership away
+    /// again because of a broken link.
     pub(super) fn may_prefer(&self, image: &Image, topic: &str, index: PartitionIndex) -> bool {
         let better = || {
             let topic = image.state().topic_by_name(topic)?;

@@ -48,6 +48,7 @@ pub(crate) struct Contacts {
     /// The addresses that members gave in the handshakes of their own connections. A leader needs
     /// them if its followers have moved, because it cannot commit their new addresses without them.
     advertised_addresses: Mutex<BTreeMap<u64, AdvertisedAddress>>,
+    /// Which network links between nodes are broken, as far as this node knows.
     links: Mutex<Arc<Links>>,
     /// The voters whose heartbeats this member missed when it was last the controller.
     missed: Mutex<Vec<NodeId>>,
@@ -60,7 +61,8 @@ pub(crate) struct Contacts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AdvertisedAddress {
     address: String,
-    /// Whether to try this address next, because the one in the membership failed last.
+    /// Whether to try this address next, because the last call to the address in Raft's membership
+    /// failed.
     preferred: bool,
 }
 
@@ -157,10 +159,12 @@ impl Contacts {
 #[derive(Debug, Clone)]
 pub(super) struct Network {
     pub(super) peers: Arc<dyn Peers>,
+    /// A read-only view of this member's Raft log, and of the other members' known progress.
     pub(super) log: LogView,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) contacts: Arc<Contacts>,
     pub(super) timing: RaftTiming,
+    /// Tells of the node's shutdown, which ends the wait for a call.
     pub(super) disk_retry: DiskFullRetry,
     pub(super) flags: Arc<NetworkFlags>,
 }
@@ -168,11 +172,12 @@ pub(super) struct Network {
 /// Flags that the background tasks set and the connections read.
 #[derive(Debug, Default)]
 pub(super) struct NetworkFlags {
-    /// Send no appends, so that the others elect a new leader.
+    /// Whether this member sends no appends, so that the others elect a new leader.
     pub(super) muted: AtomicBool,
     /// Most voters cannot connect to this member.
     pub(super) cut_off: AtomicBool,
-    /// Count the votes of rolled-back members: the election has no better candidate.
+    /// Whether the votes of rolled-back members count, because the election has no better
+    /// candidate.
     pub(super) count_rolled_back: AtomicBool,
 }
 
@@ -184,7 +189,8 @@ pub(super) struct Connection {
     network: Network,
 }
 
-/// The error for every failed call. After any other error openraft retries at once, and would spin.
+/// The error for every failed call. It is always `Unreachable`, because openraft retries at once
+/// after any other error, and so would spin.
 type CallError = Unreachable<TypeConfig>;
 
 impl Network {
@@ -241,8 +247,9 @@ impl Connection {
         }
         let within = last.map_or(timing.overdue(), |_| Duration::from_millis(RAFT_APPEND_MS_MAX));
         let own_last = log.last();
-        // The member's last acknowledgement is read before the call. Heartbeats and entries
-        // overtake each other, so a later one could make a conflict look like lost entries.
+        // The member's last acknowledgement is read before the call. Calls overtake each other, so
+        // an acknowledgement that arrives during this call could make an ordinary conflict look as
+        // if the member had lost entries.
         let acknowledged = log.progress().acknowledged(self.target, vote);
         let sent = last.or(previous);
         let result = match self.call(RaftCall::Append(wire::pack(&request)), within).await? {
@@ -257,6 +264,8 @@ impl Connection {
                 Err(AppendError::HigherVote(self.sanitized_vote(member_vote, vote)))
             }
             AppendResponse::Conflict => {
+                // If the member lacks an entry that it had acknowledged, a made-up higher vote ends
+                // this term. openraft sends such an entry again only in a new term.
                 if let Some(next) = progress::end_of_term(self.target, vote, previous, acknowledged)
                 {
                     purlin_base::error!(
@@ -369,6 +378,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _: RPCOption,
     ) -> Result<openraft::raft::VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let Network { log, flags, .. } = &self.network;
+        // This is the highest committed index that the member is known to have held. A log that
+        // ends below it was rolled back.
         let held = log.progress().held(self.target);
         // Like an append, a vote waits for the other member's disk.
         let within = Duration::from_millis(RAFT_APPEND_MS_MAX);
@@ -389,8 +400,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let Network { peers, log, contacts, timing, .. } = &self.network;
         let version = log.image().map(|image| image.state().metadata_version());
-        // The announcement is sent only if the metadata version supports it. openraft also calls
-        // this for a removed leader, whose peers may run the previous release.
+        // `Release` tells the member that the leader is handing over. It is sent only if the
+        // metadata version supports it, because openraft also calls this method for a removed
+        // leader, whose peers may run the previous release of Purlin.
         if version.is_some_and(|version| version.supports(Feature::LeaderTransfer)) {
             let release = Release::new(*request.from_leader(), *request.to_node_id());
             let call = wire::pack(&ControlCall::Release(release));

@@ -27,6 +27,7 @@ pub(super) fn alter(
     let statuses = BrokerStatuses::of(state);
     let mut under_way = state.reassignments().count();
     let allows_factor_change = command.allow_replication_factor_change;
+    // `load` counts each node's replicas, to enforce the limit per node.
     let mut load = ReplicaCounts::default();
     let mut alter = |request: Reassignment| {
         let (topic, before) = sweep::by_name(state, &request.topic, request.partition)?;
@@ -45,6 +46,7 @@ pub(super) fn alter(
         if !topic.may_grow(&before, state.metadata_version()) {
             load.check_move(state, &request.topic, &before, &next)?;
         }
+        // `settle` updates the ISR, the ELR and the leader, and completes the move if it can.
         let changed = election.settle(&mut next, &before, &[]);
         // The change is refused if it would replace the leader by a replica that may lack its
         // newest records. A cancellation can do that, because it drops the added replicas at once,
@@ -87,6 +89,7 @@ fn original(partition: &Partition) -> Vec<NodeId> {
     partition.replicas.iter().copied().filter(stays).collect()
 }
 
+/// The partition with its reassignment cancelled, so that only the original replicas remain.
 fn cancelled(before: &Partition) -> Result<Partition, Refusal> {
     if !before.is_reassigning() {
         return Err(Refusal::new(
@@ -136,7 +139,8 @@ fn with_replicas(
     Partition { replicas, adding, removing, isr, elr, ..before.clone() }
 }
 
-/// Refuses a change that at once drops replicas on which the committed records depend.
+/// Refuses a change that would immediately drop too many of the replicas that have all committed
+/// records, which are those in the ISR and the ELR.
 fn check_enough_copies(
     election: &Election<'_>,
     next: &Partition,

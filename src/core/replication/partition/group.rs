@@ -35,7 +35,8 @@ pub struct Written {
 }
 
 impl Group {
-    /// As [`Partition::append`], for a parsed batch. A transactional batch needs its `guard`.
+    /// As [`Partition::append`], for a parsed batch. A transactional batch needs its `guard`, which
+    /// holds the partition's state from when the producer's write began.
     pub fn append(
         &mut self,
         partition: &Partition,
@@ -162,6 +163,7 @@ impl Partition {
 impl Inner {
     /// The outcome of an append, or `None` while it waits for its commit.
     fn outcome_of(&self, appended: &Appended) -> Option<Outcome> {
+        // A `Mutant` is a deliberate bug that only tests turn on.
         if Mutant::AcksNotAwaited.is_active() {
             Some(Outcome::Committed)
         } else if self.condition.failure().is_some() {

@@ -1,5 +1,6 @@
-//! The log start and the compaction horizon from the metadata, as one replica knows them (decision
-//! 050). The horizon is the offset below which tombstones and transaction markers may be dropped.
+//! The log start and the compaction horizon, as one replica knows them. Both are *decided* in the
+//! metadata, so that all replicas discard the same records. The horizon is the offset below which
+//! tombstones and transaction markers may be dropped. See decision 050 in `docs/decisions`.
 //!
 //! A tiered log has two tiers: the local log, and the remote tier in an object store (the bucket).
 //! To evict records is to delete their local copy after the upload.
@@ -24,6 +25,7 @@ pub(super) struct RemoteOnlyRange {
     /// Where the remote tier's manifest is, and what it covers.
     pub(super) pointer: Pointer,
     pub(super) offsets: Range<Offset>,
+    /// An upper bound of the timestamps of the records at these offsets.
     pub(super) max_timestamp: TimestampMs,
 }
 
@@ -34,7 +36,8 @@ pub(super) struct History {
     /// The leader epoch in which this follower copied its whole log from the leader, if there is
     /// one.
     copied_in: Option<LeaderEpoch>,
-    /// Who may append to the partition.
+    /// Who may append to the partition. That is restricted while a mirror fills it, and after its
+    /// topic has moved to another cluster.
     writers: Writers,
     /// The offset below which tombstones could be dropped when the leader epoch began. An earlier
     /// run of this node, or the leader that this log was copied from, may have dropped any
@@ -98,6 +101,7 @@ impl History {
         }
         log.log_end_offset() < self.bounds.horizon
             && self.copied_in != Some(epoch)
+            // A `Mutant` is a deliberate bug that only tests turn on.
             && !Mutant::HorizonIgnored.is_active()
     }
 
@@ -129,6 +133,7 @@ impl History {
         before.tier.is_some() && before.start() != current.start()
     }
 
+    /// Notes the horizon with which a new leader epoch begins.
     pub(super) fn begin_epoch(&mut self) {
         self.inherited_horizon = self.bounds.tombstone_horizon();
     }

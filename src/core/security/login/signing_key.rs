@@ -12,6 +12,7 @@ use serde_json::Value;
 /// A key that may sign tokens.
 #[derive(Debug)]
 pub(super) struct SigningKey {
+    /// The key id (`kid`), by which a token names its key.
     pub(super) id: Option<String>,
     material: Material,
 }
@@ -33,6 +34,7 @@ enum Material {
 #[derive(Debug)]
 struct Curve {
     name: &'static str,
+    /// The names of the JWS algorithms that use this curve.
     algorithms: &'static [&'static str],
     coordinate_bytes: usize,
     verifier: &'static dyn lc::VerificationAlgorithm,

@@ -25,6 +25,7 @@ pub(super) enum Role {
 /// Trusted CAs, and certificates that are trusted by themselves.
 #[derive(Debug)]
 pub struct TrustStore {
+    /// Every certificate in the store. `roots` has the same ones in the form that webpki needs.
     certificates: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
 }

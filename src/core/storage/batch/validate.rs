@@ -22,6 +22,7 @@ const QUICK_VALIDATION_BYTES_MAX: usize = 32 * 1024;
 /// The attempt on the async worker thread gives up after this many decompressed bytes, or after
 /// `QUICK_RATIO_MAX` times the batch's size, which is the most that lz4 expands.
 const QUICK_OUTPUT_BYTES_MAX: usize = 512 * 1024;
+/// The largest ratio of decompressed to compressed bytes in the attempt on the worker thread.
 const QUICK_RATIO_MAX: usize = 255;
 
 /// What the checks learned about a batch.
@@ -42,12 +43,14 @@ pub struct IncomingBatch {
     /// Whether the batch may be queued in memory before it is written to its segment. That is safe
     /// only if the response waits for a flush.
     pub(crate) may_queue: bool,
+    /// Whether each record's `purlin-deliver-at` header is checked. See `with_checked_delays`.
     checks_delays: bool,
 }
 
 /// The memory that holds a batch.
 #[derive(Debug, Clone)]
 pub(crate) enum BatchBytes {
+    /// Immutable bytes, which others may hold too.
     Shared(Bytes),
     /// The batch's own mutable slice of a request's buffer, so that its offset and leader epoch can
     /// be filled in without a copy.
@@ -102,7 +105,8 @@ impl IncomingBatch {
         &self.batch
     }
 
-    /// The bytes, for work that keeps slices of them. Afterwards `is_part` is false.
+    /// Returns the batch as shared bytes, of which the caller may keep slices. Afterwards `is_part`
+    /// is false.
     pub fn share(&mut self) -> Bytes {
         let bytes = match &mut self.batch {
             BatchBytes::Shared(bytes) => std::mem::take(bytes),
@@ -129,7 +133,7 @@ impl IncomingBatch {
         Self { batch: BatchBytes::Shared(Bytes::copy_from_slice(&self.batch)), ..self }
     }
 
-    /// Whether validation takes long enough to be done without the log's lock.
+    /// Whether validation takes so long that it should be done before the log is locked.
     pub fn is_expensive(&self) -> bool {
         self.batch.len() > LOCKED_VALIDATION_BYTES_MAX
             || self.header().is_ok_and(|header| header.compression() != Ok(Compression::None))
@@ -170,6 +174,7 @@ impl IncomingBatch {
     /// write stage). This is for a batch whose response waits for no flush, but which must still
     /// survive a crash of the process.
     pub fn bypassing_write_stage(self) -> Self {
+        // A `Mutant` is a deliberate bug that only tests turn on, so this is normally false.
         Self { may_queue: Mutant::StagedAcknowledged.is_active(), ..self }
     }
 }
@@ -329,7 +334,9 @@ fn scan_without_blocking_worker<T>(
 struct RecordChecks {
     /// Whether each record needs a key.
     requires_keys: bool,
+    /// Whether each record's due time, from its `purlin-deliver-at` header, is checked.
     checks_delays: bool,
+    /// The topic's retention time, if it deletes records by age. A due time must lie within it.
     retention: Option<RetentionTime>,
     now: TimestampMs,
     /// The earliest timestamp that a record may have. `latest` is the upper bound.
@@ -339,6 +346,7 @@ struct RecordChecks {
     /// The index and offset delta of the first record whose delta is not its index.
     offset_gap: Option<(usize, i32)>,
     has_invalid_timestamp: bool,
+    /// The first `RECORD_ERRORS_MAX` refused records. `error_count` counts all of them.
     errors: Vec<RecordError>,
     error_count: usize,
 }

@@ -81,6 +81,7 @@ impl AbortedTransactions {
         })
     }
 
+    /// The aborted transaction whose marker is this batch, if there is one.
     fn ended_by(&self, header: &BatchHeader) -> Option<AbortedTransaction> {
         self.0.get(&(header.producer_id, header.last_offset())).copied()
     }
@@ -89,16 +90,19 @@ impl AbortedTransactions {
 /// Decides what compaction keeps of each batch. It must see them in order, from the log's first.
 #[derive(Debug)]
 pub(super) struct Filter {
+    /// The newest offset of each key.
     keys: KeyMap,
     /// Batches that end here or later are left alone, because their keys are not all in the map.
     upto: Offset,
     now: TimestampMs,
+    /// Below which offset, if any, this round may remove expired tombstones and markers.
     expiry: Expiry,
     delete_retention_ms: i64,
     producers: HashMap<ProducerId, ActiveProducerState>,
     aborted: AbortedTransactions,
     /// The producers whose transaction has records so far, but no marker yet.
     in_transaction: HashSet<ProducerId>,
+    /// The leader epoch of the previous batch.
     last_epoch: Option<LeaderEpoch>,
     /// The aborted transactions whose markers stay. They become the transaction index of the
     /// segment that is being written.
@@ -256,6 +260,7 @@ impl Filter {
             // A record without a key is dropped from a compacted log, as in Kafka.
             let Some(key) = record.key else { continue };
             let is_newest = self.keys.newest(key).is_none_or(|newest| {
+                // A `Mutant` is a deliberate bug that only tests turn on.
                 (offset >= newest) != Mutant::NewestRecordCompacted.is_active()
             });
             let is_past_horizon = self.has_expired(header);
@@ -411,6 +416,7 @@ fn without_records(header: &BatchHeader, reason: KeepReason) -> FilteredBatch {
         remaining.producer_epoch = ProducerEpoch::NONE;
         remaining.base_sequence = Sequence::NONE;
     } else if let Some(time) = header.key_time() {
+        // `key_time` is when a node wrote the batch with an idempotency key.
         remaining.base_timestamp = time;
     }
     let timestamp = match header.timestamp_kind() {

@@ -21,8 +21,8 @@ const COMPACT_WRITE_BYTES: usize = 256 * 1024;
 /// Bytes that compaction writes between two syncs, so that the syncs of other logs never wait for
 /// long.
 const COMPACT_SYNC_BYTES: u64 = 8 * 1024 * 1024;
-/// The most segments that are merged into one, because their files are renamed under the log's
-/// lock.
+/// The most segments that are merged into one. The number is limited because their files are
+/// renamed while the log is locked.
 const COMPACT_SEGMENTS_MERGED_MAX: usize = 32;
 
 /// The most bytes, and the most offsets, that a segment may span. Kafka's indexes store both as
@@ -38,15 +38,23 @@ pub(super) fn cleaned_path(dir: &Path, base: Offset, kind: FileKind) -> PathBuf 
 
 /// A compacted segment that is being written.
 pub(super) struct SegmentWriter<'a> {
+    /// The directory, disk and settings for this pass of compaction.
     plan: &'a Plan,
     base: Offset,
     file: Arc<dyn DiskFile>,
+    /// The batches that are not yet written to `file`.
     buffer: Vec<u8>,
+    /// The number of bytes written to `file`.
     written: u64,
+    /// The number of bytes written since the last sync.
     unsynced: u64,
-    /// Writes the gap index, which protects the base offsets of batches next to removed offsets.
+    /// Writes the gap index. A batch's checksum does not cover its base offset, and next to removed
+    /// offsets that offset cannot be derived from the neighbouring batch, so this index protects
+    /// it.
     gaps: Option<gap_index::Writer>,
+    /// The entries of the new segment's offset and time indexes.
     indexed: IndexEntries,
+    /// The old segments whose batches have all been added.
     sources: Vec<SourceSegment>,
     /// The header of the most recent batch, if that was dropped, with its bytes if it was empty
     /// already. `finish` turns it into an empty batch that preserves the segment's end offset.
@@ -60,10 +68,13 @@ pub(super) struct SegmentWriter<'a> {
 pub(crate) struct CompactedSegment {
     pub(crate) base: Offset,
     pub(crate) size: u64,
+    /// The entries of its offset and time indexes.
     pub(crate) indexed: IndexEntries,
     pub(crate) has_txn_index: bool,
+    /// The checksum of its transaction index.
     pub(crate) txn_crc: u32,
     pub(crate) has_gap_index: bool,
+    /// The old segments that it replaces.
     pub(super) sources: Vec<SourceSegment>,
 }
 
@@ -78,6 +89,7 @@ impl<'a> SegmentWriter<'a> {
             buffer: Vec::new(),
             written: 0,
             unsynced: 0,
+            // A log with the full layout has Purlin's additional files besides Kafka's.
             gaps: plan.shared.has_full_layout().then(|| {
                 let path = cleaned_path(&plan.dir, base, FileKind::GapIndex);
                 gap_index::Writer::new(Arc::clone(&plan.disk), path, base)

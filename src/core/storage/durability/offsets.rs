@@ -12,7 +12,7 @@ use purlin_base::types::{
 };
 use std::path::Path;
 
-/// The key of the log in `dir`, if it belongs to a topic.
+/// The key under which the file has the entry of the log in `dir`, if that log belongs to a topic.
 pub(crate) fn partition_id_of(topic_id: Option<TopicId>, dir: &Path) -> Option<PartitionId> {
     let partition = TopicPartition::parse(dir.file_name()?.to_str()?)?.partition;
     Some(PartitionId::new(topic_id?, partition))
@@ -31,6 +31,7 @@ pub(crate) struct DurableOffsets {
     pub(crate) last_epoch: LeaderEpoch,
     /// Below this offset, the leader epoch checkpoint with the checksum `epochs_crc` is right.
     pub(crate) recovery_point: Offset,
+    /// The checksum of the leader epoch checkpoint that `recovery_point` refers to.
     pub(crate) epochs_crc: u32,
 }
 

@@ -17,20 +17,24 @@ use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::sync::Arc;
 
-/// The rebuild of one index. It is made under the log's lock, run without it, and then returned.
+/// The rebuild of one index. `start_txn_rebuild` creates it under the log's lock, `run` works
+/// without the lock, and `finish_txn_rebuild` completes it under the lock.
 #[derive(Debug)]
 pub struct TxnIndexJob {
     /// The segments between the snapshot and the target.
     earlier: Vec<(Arc<SegmentFiles>, Extent)>,
     /// The segment whose index is rebuilt.
     target: (Arc<SegmentFiles>, Extent),
+    /// Detects whether the log was rewritten after the job began, which invalidates its result.
     rewrites: RewriteWatch,
     /// The log start offset. Corrupt ranges below it are ignored, because no reader can see them.
     start: Offset,
     now: TimestampMs,
+    /// The job's own producer state, as of the last replayed batch.
     producers: Producers,
     /// The position and offset in `target` at which the replay continues.
     cursor: (u64, Offset),
+    /// The aborted transactions that the replay has found. They become the index's entries.
     aborted: Vec<AbortedTransaction>,
 }
 
@@ -51,6 +55,8 @@ impl TxnIndexJob {
         Ok(())
     }
 
+    /// Replays one segment's batches from `cursor`, a file position and its offset, to the end of
+    /// `extent`, the segment's bounds. Returns the cursor after them.
     fn replay(
         &mut self,
         files: &SegmentFiles,
@@ -62,6 +68,7 @@ impl TxnIndexJob {
         let mut walker = Walker::resume(&*file, extent, cursor);
         while let Some(item) = walker.step().map_err(Error::io(&path))? {
             match item {
+                // A hole is a corrupt range of the segment.
                 Item::Hole(hole) if hole.offsets.end > hole.offsets.start.max(self.start) => {
                     let offset = hole.offsets.start.max(self.start);
                     return Err(Error::Corrupt { offset, path, what: hole.describe() });

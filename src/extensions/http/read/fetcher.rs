@@ -42,6 +42,7 @@ impl ReadPosition {
 }
 
 struct SessionFetchState {
+    /// One permit for each of the `FETCHES_MAX` readers that may fetch at once.
     permits: Arc<Semaphore>,
     /// When the last request for metadata began, and its topics.
     last_refresh: tokio::sync::Mutex<(Instant, Vec<String>)>,
@@ -77,6 +78,7 @@ impl Fetcher {
         }
     }
 
+    /// A permit to fetch, if one is free and the caller's quota allows a fetch now.
     pub(super) fn try_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.shared.permits)
             .try_acquire_owned()
@@ -121,7 +123,8 @@ impl Fetcher {
         let connection = self.leaders.borrow(Some(node)).await?;
         let mut response =
             connection.begin(&request, wait + RESPONSE_TIMEOUT, i16::MAX)?.wait().boxed();
-        // Only once the response is overdue does this also watch for the leader to be gone.
+        // Once the response is overdue, `unless_gone` also checks with other brokers whether the
+        // leader is gone, and then gives up on it.
         let response = match timeout(wait, &mut response).await {
             Ok(response) => response?,
             Err(_) => {
@@ -130,8 +133,8 @@ impl Fetcher {
         };
         self.leaders.end_fetch(Some(node), connection, response.throttle_time_ms);
         requests::check(response.error_code, "reading")?;
-        // If several rows name one partition, the last key gets its records. The keys are reversed
-        // so that this is the first of those rows.
+        // If several rows name one partition, the first of them should get its records.
+        // `into_partitions` gives them to the last matching key, so the keys are reversed.
         let keys = rows.iter().enumerate().rev().map(|(row_index, (position, _))| {
             (&*position.topic, position.topic_id, position.at.partition, row_index)
         });

@@ -12,8 +12,8 @@ pub(crate) struct RateLimits(pub(crate) Mutex<BTreeMap<String, RateLimit>>);
 
 #[derive(Debug, Default)]
 pub(crate) struct RateLimit {
-    /// The number of applied metadata entries when `limit` was computed. It is recomputed after
-    /// more.
+    /// The number of applied metadata entries when `limit` was computed. `limit` is computed again
+    /// once more entries have been applied.
     pub(crate) applied: u64,
     /// This node's share of the rate in bytes per second, and the throttle that enforces it.
     pub(crate) limit: Option<(u64, Throttle)>,

@@ -49,12 +49,18 @@ pub(crate) enum Effect {
 
 /// The state machine that follows one partition of the source.
 pub(crate) struct Follower {
+    /// The progress that is stored. Its `tail` is the source's epoch of the last copied batch with
+    /// the offset after that batch. Until `safe_until`, the source keeps the tombstones that the
+    /// copy lacks. `is_doubted` says that one may have been missed, which calls for a comparison.
     checkpoint: Checkpoint,
     stage: Stage,
+    /// Turns the source's batches into those that are appended locally, at the same offsets.
     rewriter: Rewriter,
+    /// Whether the local log has copied records that can be compared with the source.
     has_records: bool,
     /// `delete.retention.ms`, if the topic is compacted.
     tombstone_ms: Option<i64>,
+    /// The source's log start offset, as far as it is known.
     source_start: Offset,
     /// A high watermark of the source that the copy has not reached yet, and when it was seen.
     pending_source_end: Option<(Offset, TimestampMs)>,
@@ -95,7 +101,7 @@ impl Follower {
         this
     }
 
-    /// Returns to `before`, after the log refused all or part of an append.
+    /// Returns to the checkpoint `before`, after the local log refused all or part of an append.
     pub(crate) fn undo(
         &mut self,
         before: Checkpoint,
@@ -126,8 +132,8 @@ impl Follower {
         }
     }
 
-    /// Whether both checks have passed and the copy is not stopped, so that records may be
-    /// appended.
+    /// Whether the stages `Epoch` and `Overlap` have passed and the copy is not stopped, so that
+    /// records may be appended.
     pub(crate) fn is_current(&self) -> bool {
         self.stage == Stage::Copy && self.checkpoint.stopped.is_none()
     }
@@ -170,6 +176,7 @@ impl Follower {
         })
     }
 
+    /// Stops the copy, because the source no longer has records that were copied.
     pub(crate) fn diverged(&mut self) {
         self.stop(format!("the source was truncated, and no longer has the records that were copied below offset {}", self.checkpoint.copied));
     }
@@ -188,6 +195,8 @@ impl Follower {
         self.checkpoint.source_end = Some(source_end);
     }
 
+    /// Takes note of the source's high watermark, and updates the time as of which the copy is
+    /// complete.
     fn observe(&mut self, source_end: Offset, now: TimestampMs) {
         let copied = self.checkpoint.copied;
         let reached = self
@@ -232,6 +241,7 @@ impl Follower {
         self.output()
     }
 
+    /// Whether the copy may skip to `offset`. Stops the copy if that is more than `GAP_MAX` ahead.
     fn can_reach(&mut self, offset: Offset) -> bool {
         if offset.since(self.checkpoint.copied) > GAP_MAX {
             self.stop(format!("the source continues at offset {offset}, which is too far ahead"));
@@ -239,6 +249,7 @@ impl Follower {
         self.checkpoint.stopped.is_none()
     }
 
+    /// Takes the rewritten batches for appending, and advances the checkpoint past them.
     fn output(&mut self) -> Effect {
         self.checkpoint.copied = self.rewriter.end();
         Some(self.rewriter.take())
@@ -270,6 +281,7 @@ impl Follower {
         Ok(effect)
     }
 
+    /// Compares or copies the fetched batches, as the current stage requires.
     fn take(
         &mut self,
         fetched: &FetchedBatches,

@@ -16,11 +16,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// How often a waiting reader checks whether the rate allows it to go on.
 const POLL: Duration = Duration::from_millis(20);
 
 /// This node's share of the rate, which is divided equally among the leaders of the partitions that
-/// are still being copied. Once none is, it is divided among the leaders of all the mirror's
-/// partitions, because comparisons still read from the source.
+/// are still being copied. When no partition is copied any more, the rate is divided among the
+/// leaders of all the mirror's partitions, because comparisons still read from the source. `task`
+/// is this node's handle on one mirror, and `image` is a snapshot of the cluster's metadata.
 fn node_rate(task: &Task, image: &Image) -> Option<u64> {
     let total = task.mirror(image).ok()?.settings.max_rate?;
     let topics = || image.state().mirrored(&task.name);
@@ -37,6 +39,7 @@ fn with_rate_limit<T>(task: &Task, edit: impl FnOnce(&mut RateLimit, i64) -> T) 
     let now_ms = task.node.host.clock.monotonic_ms();
     let mut rate_limits = task.node.rate_limits.0.lock();
     let rate_limit = rate_limits.entry(task.name.clone()).or_default();
+    // The node's share is recomputed whenever more metadata entries have been applied.
     if rate_limit.applied < image.applied_count() {
         let before = rate_limit.limit.take();
         rate_limit.applied = image.applied_count();
@@ -57,6 +60,7 @@ pub(crate) fn rate(task: &Task) -> usize {
     })
 }
 
+/// Counts `bytes` that were read from the source against this node's share of the rate.
 pub(crate) fn spend(task: &Task, bytes: usize) {
     with_rate_limit(task, |rate_limit, now_ms| {
         rate_limit.limit.iter_mut().for_each(|(_, throttle)| throttle.spend(bytes, now_ms))
@@ -113,6 +117,7 @@ pub(crate) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -
     }
     let image = task.node.image();
     let nodes = image.brokers_alive();
+    // `Call::Held` asks a node whether the rate or a quota has recently delayed its reads.
     let throttled = join_all(nodes.map(|node| calls::call(task, node.id, Call::Held))).await;
     is_stall(idle, throttled.contains(&Ok(true)))
 }

@@ -6,11 +6,12 @@ use purlin_schema::{Schema, SchemaId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Parsed schemas that one client keeps. The oldest is evicted first.
+/// The most parsed schemas that one client keeps. The oldest is evicted first.
 const CACHED_SCHEMAS_MAX: usize = 1_000;
-/// Bytes of the cached schemas' texts, with those of their references.
+/// The most bytes of the cached schemas' texts, including the schemas that they refer to.
 const CACHED_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Ids whose failed look-up is remembered, so that each record does not cost a request.
+/// The most ids whose failed look-up is remembered. Remembering a failure saves a request for each
+/// further record with that id.
 const CACHED_MISSES_MAX: usize = 1_000;
 /// Milliseconds for which a failed look-up is remembered.
 const MISS_AGE_MS: u64 = 5_000;
@@ -23,6 +24,7 @@ struct State {
     schemas: BTreeMap<SchemaId, Schema>,
     /// The ids of `schemas` with their sizes, oldest first.
     order: VecDeque<(SchemaId, usize)>,
+    /// The sum of the sizes in `order`.
     bytes: usize,
     /// Failed look-ups. They are kept separately, so that binary data with random ids evicts no
     /// schema.

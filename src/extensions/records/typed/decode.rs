@@ -65,8 +65,9 @@ pub enum WireFormat {
 pub struct Decoded {
     /// The JSON text, on one line.
     pub json: Bytes,
-    /// The offsets in `json` of the strings that stand for numbers, such as decimals.
+    /// The byte offsets in `json` of the strings that stand for numbers, such as decimals.
     pub numbers: Vec<u32>,
+    /// The schema or number format with which the bytes were decoded.
     pub written: WireFormat,
 }
 
@@ -94,7 +95,9 @@ pub struct Numbers {
 #[derive(Debug, Clone)]
 pub struct Decoder {
     registry: Option<Registry>,
+    /// The number formats that the user chose for keys and values, if any.
     formats: NumberFormats,
+    /// The most memory that decoding one key or value may take.
     bytes_max: usize,
     /// If set, values are printed as Confluent's REST API prints them, in this dialect.
     standard: Option<Dialect>,
@@ -115,6 +118,7 @@ impl Decoder {
         Self { standard: Some(dialect), ..self }
     }
 
+    /// Whose conventions the JSON follows: those of Confluent's proxy, or Purlin's own.
     pub fn dialect(&self) -> Dialect {
         self.standard.unwrap_or(Dialect::Native)
     }
@@ -183,8 +187,8 @@ impl Decoder {
     }
 }
 
-/// Whether the id is zero or negative. Small big-endian numbers, which are common keys, start like
-/// a prefix with such an id.
+/// Whether the id is zero or negative. A small big-endian number, which is a common key, begins
+/// with bytes that read as a schema prefix with such an id.
 fn is_like_a_number(id: SchemaId) -> bool {
     matches!(id, SchemaId::Id(..=0))
 }

@@ -1,8 +1,8 @@
-//! Visits the objects of a document that may be subschemas.
+//! Visits each object of a JSON Schema document that may be a subschema.
 
 use serde_json::{Map, Value};
 
-/// Keywords whose members are subschemas under any names.
+/// The keywords whose value maps names, which the schema's author chooses, to subschemas.
 const NAMED: [&str; 6] =
     ["properties", "patternProperties", "definitions", "$defs", "dependentSchemas", "dependencies"];
 

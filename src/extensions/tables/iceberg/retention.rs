@@ -17,7 +17,8 @@ pub(crate) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 pub(crate) const COUNT_AUTO: &str = "auto";
 
 /// The most snapshots that are kept with `COUNT_AUTO`, because every commit rewrites the list of
-/// snapshots. At one commit a minute, they cover 33 hours, or less if there are merges.
+/// snapshots. At one commit a minute, they cover 33 hours, or less if merges of data files add
+/// snapshots of their own.
 const AUTO_SNAPSHOTS_MAX: i64 = 2_000;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
@@ -30,9 +31,9 @@ pub(super) const EXPIRED_MAX: usize = 500;
 
 /// Estimates the real times of the snapshots whose timestamps lie in the future, by snapshot id.
 ///
-/// Timestamps never go back, so one writer with a clock that is ahead moves all later ones too. The
-/// estimate is the time that the snapshot's writer recorded from its own clock, or the estimate for
-/// a later snapshot if that is earlier.
+/// A table's snapshot timestamps never go back, so one writer whose clock is ahead also pushes the
+/// timestamps of later snapshots into the future. The estimate is the time that the snapshot's
+/// writer recorded from its own clock, or the estimate for a later snapshot if that is earlier.
 fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
     let is_ahead = |time_ms: i64| time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS;
     let mut ahead = Vec::from_iter(
@@ -86,6 +87,7 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
         {
             updates.push(Update::RemoveRef(name.clone()));
         } else if reference["type"] == "tag" {
+            // A `Bug` is planted only by tests, so a tag normally keeps its snapshot.
             *is_kept_by_id.entry(head.id).or_insert(false) |= !Bug::ExpireTagged.is_planted();
         } else {
             let count_min = ref_setting(

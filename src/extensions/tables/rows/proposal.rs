@@ -6,15 +6,19 @@ use super::tokens::{Kind, Tokens, Value};
 use crate::types::{Field, ReservedColumn, Type, quoted};
 use purlin_schema::{Temporal, parse_float};
 
+/// The most members of one JSON object that are considered.
 const MEMBERS_MAX: usize = 1000;
+/// Arrays and objects that are nested deeper than this get no type.
 const DEPTH_MAX: usize = 8;
 
 /// What the sample contains at one position of its JSON values.
 #[derive(Default)]
 enum SampledType {
+    /// No value yet, or only nulls.
     #[default]
     Nothing,
-    /// The types that all values fit, best first. There are none for a mixture.
+    /// The types that all values fit, best first, and a summary of the values' texts. The list is
+    /// empty if the values are of different kinds.
     Primitive(Vec<Type>, StringProfile),
     /// Only blank strings, such as the empty cells of a CSV file, which fit every type.
     Blank,
@@ -90,6 +94,7 @@ impl SampledType {
         }
     }
 
+    /// The column type to propose, or `None` if no type fits.
     fn kind(&self, is_text: bool) -> Option<Type> {
         match self {
             Self::Nothing => None,

@@ -40,6 +40,7 @@ pub(crate) struct SessionRequest<'a> {
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) group: Arc<str>,
+    /// The member id. It is empty for an HTTP caller.
     name: Arc<str>,
     /// The identity under which the member locks records. A reopened session keeps it, and so keeps
     /// its records.
@@ -56,6 +57,8 @@ impl Member {
     /// a *receipt* for each locked record, with which it acknowledges the record later.
     pub(crate) fn with_receipts(group: &str, mode: FetchMode, partitions: &[PartitionId]) -> Self {
         let (holder, is_take) = match mode {
+            // `Take` locks records for `holder`. `Watch` only asks which partitions may have
+            // records.
             FetchMode::Take { holder, .. } => (holder, true),
             FetchMode::Watch => (Holder(0), false),
         };
@@ -78,7 +81,9 @@ impl Member {
 #[derive(Debug)]
 struct Session {
     id: u64,
+    /// The identity under which the member locks records.
     owner: Owner,
+    /// The id of the connection that opened the session.
     connection: u64,
     next_epoch: i32,
     partitions: BTreeSet<PartitionId>,
@@ -89,18 +94,21 @@ struct Session {
 /// A group id and a member id.
 type SessionKey = (Arc<str>, Arc<str>);
 
+/// All share sessions of this node.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     by_name: BTreeMap<SessionKey, Session>,
+    /// The last id that was given to a session or a connection.
     last_id: u64,
 }
 
-/// A client connection. Dropping it ends the sessions that were opened on it.
+/// A client connection. Dropping it ends the sessions that were opened on it. Its first session
+/// stores the node's share delivery state and a connection id here.
 #[derive(Debug, Default)]
 pub(crate) struct Connection(OnceLock<(Arc<Delivery>, u64)>);
 
 impl Connection {
-    /// Whether a member of this connection holds a lock, which closing the connection would
+    /// Whether a member of this connection has locked a record, which closing the connection would
     /// release.
     pub(crate) fn has_locks(&self) -> bool {
         let Some((delivery, id)) = self.0.get() else { return false };
@@ -167,7 +175,8 @@ impl Sessions {
 }
 
 impl Session {
-    /// Changes the partitions, and lists them for one fetch.
+    /// Adds and removes partitions. Returns all of the session's partitions in the order for this
+    /// fetch, each with whether it is new to the session.
     fn fetch(
         &mut self,
         added: &[PartitionId],

@@ -40,12 +40,14 @@ pub struct Listener {
 #[derive(Debug)]
 pub struct Tls {
     pub acceptor: Arc<Acceptor>,
+    /// The `ssl.principal.mapping.rules`, which turn a certificate's subject into a user name.
     pub mapping: MappingRules,
 }
 
 #[derive(Debug)]
 pub struct Sasl {
     pub settings: SaslSettings,
+    /// Validates OAUTHBEARER tokens, if the listener accepts them.
     pub tokens: Option<Arc<TokenValidator>>,
 }
 
@@ -57,6 +59,7 @@ pub(super) struct PortState {
     /// Keeps password hashing from taking every core.
     pub(super) checks: Arc<Semaphore>,
     pub(super) deletions: UserDeletions,
+    /// The connections that have not logged in yet.
     pending: Arc<PendingLogins>,
     options: ConnectionOptions,
     shutdown: Shutdown,
@@ -88,6 +91,7 @@ impl PortState {
         let needs_login = listener.tls.is_some() || listener.sasl.is_some();
         let pending = needs_login.then(|| self.pending.add(peer.ip()));
         let eviction = pending.as_ref().map(|pending| Box::pin(login_deadline(pending.eviction())));
+        // This second future still detects an eviction after the login deadline has passed.
         let late_eviction = pending.as_ref().map(|pending| Box::pin(pending.eviction()));
         let mut login_deadline = pin!(async {
             match eviction {
@@ -126,12 +130,15 @@ impl PortState {
                 }
             }
         };
+        // `tapped` connects the fault injector of `purlin dev --chaos`, if the node has one.
         let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name))
             .tapped(&self.shutdown);
         if listener.sasl.is_none() {
             requests.authenticate(principal, TokenGroups::default());
         }
         let pending = pending.filter(|_| listener.sasl.is_some());
+        // The gate handles SASL, and passes other requests on once the client has logged in. Its
+        // `penalty` is the time for which it is delaying the refusal of a failed login.
         let gate = LoginGate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);
         let expiry = async {
             let why = login_deadline.await;
@@ -147,8 +154,8 @@ impl PortState {
         let run = pin!(connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()));
         tokio::select! {
             biased;
-            // This is polled first, so that a waiting fetch gets no records after its user's
-            // deletion.
+            // `revoked` resolves when the connection's user is deleted. It is polled first, so that
+            // a waiting fetch gets no records after the deletion.
             () = gate.revoked(), if listener.sasl.is_some() => {}
             // The connection's reader and writer share this future. When one wakes the other,
             // `repolled` polls it again at once, without a trip through the scheduler.

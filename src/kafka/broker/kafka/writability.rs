@@ -1,5 +1,5 @@
-//! Refuses ordinary writes to a topic that a mirror or a restore is filling. Those copy records at
-//! their original offsets, so nobody else may append.
+//! Refuses ordinary writes to a topic that a mirror or a restore is filling. Both write records at
+//! their original offsets, which any other append would shift.
 
 use super::errors::ProduceFailure;
 use purlin_base::protocol::ErrorCode;

@@ -105,6 +105,7 @@ impl<'a> Acls<'a> {
             permission_type: filter.permission_type,
             ..Default::default()
         };
+        // This tag makes a filter for any resource type match the ACLs of schema subjects too.
         request.unknown_tagged_fields.push(SUBJECT_ACLS_TAG, bytes::Bytes::new());
         let response = controller::call(self.cluster, &request, |_| false).await?;
         check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
@@ -318,6 +319,7 @@ impl<'a> Users<'a> {
                 Ok(response)
             });
         let response = match checked {
+            // `is_missing` means that the cluster lacks the feature.
             Err(error) if is_missing(&error) => return Ok(None),
             response => response?,
         };
@@ -423,8 +425,8 @@ impl<'a> Quotas<'a> {
     }
 }
 
-/// The tagged field that names `group`. An item with it has no valid mechanism, so a broker that
-/// ignores the field refuses the item.
+/// The tagged field that names a membership's `group`. A credential change that carries it names no
+/// valid SCRAM mechanism, so a broker that ignores the field refuses the change.
 fn membership_tag(group: &str) -> TaggedFields {
     let mut fields = TaggedFields::default();
     fields.push(MEMBERSHIP_TAG, Bytes::copy_from_slice(group.as_bytes()));

@@ -21,13 +21,17 @@ use tokio::time::Instant;
 
 pub(super) struct Sender {
     pub(super) cluster: Arc<Cluster>,
+    /// The queues of batches, which the producer fills and this task drains.
     pub(super) accumulator: Arc<Accumulator>,
+    /// The requests and connection attempts that are under way.
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     open_requests: HashMap<NodeId, usize>,
     connecting: HashSet<NodeId>,
     /// When each broker may be used again, after throttling or a failed connection.
     backoff_until: HashMap<NodeId, Instant>,
+    /// Whether a request for metadata is in flight.
     refreshing: bool,
+    /// Whether metadata should be requested again, at `refresh_not_before` or later.
     pub(super) refresh_wanted: bool,
     refresh_not_before: Instant,
     awaits_producer_id: bool,
@@ -50,6 +54,7 @@ enum Event {
     Connected { node: NodeId, result: Result<(), Error> },
     Refreshed(Result<(), Error>),
     ProducerIdReceived(Result<Identity, Error>),
+    /// The result of adding partitions to the transaction.
     Registered(Result<Partitions, Error>),
 }
 
@@ -57,6 +62,7 @@ enum Event {
 #[derive(Default)]
 struct SendPlan {
     requests: BTreeMap<NodeId, Request>,
+    /// The brokers to which a connection has to be opened first.
     connect: HashSet<NodeId>,
     /// Whether a partition with a batch to send has no known leader.
     leaderless: bool,
@@ -68,6 +74,7 @@ struct SendPlan {
     wake: Option<Instant>,
 }
 
+/// The batches that are planned for one produce request, and their total size.
 #[derive(Default)]
 struct Request {
     sent: Vec<InFlightBatch>,
@@ -164,6 +171,7 @@ impl Sender {
         topic: &Arc<str>,
         partition: usize,
     ) -> bool {
+        // Only a transactional producer has a session.
         let Some(session) = &self.accumulator.session else { return true };
         if let Some(error) = state.transaction.failure.clone() {
             // The batches are failed only once no AddPartitionsToTxn is in flight. The abort waits
@@ -238,6 +246,7 @@ impl Sender {
             return;
         }
         let is_retry = front.attempts > 0;
+        // A batch's stamp is its producer id, epoch and first sequence.
         if options.idempotence && front.stamp.is_none() {
             // A partition normally keeps the producer id that it has used so far. In a transaction,
             // every partition uses the transaction's id and epoch instead.
@@ -287,6 +296,8 @@ impl Sender {
             return true;
         }
         let in_flight_limit = match options.idempotence {
+            // One batch is sent at a time until the broker has stored one under this producer id. A
+            // broker accepts any first sequence from an unknown id, so batches could be reordered.
             true if queue.last_stored_identity != queue.identity => 1,
             true => options.in_flight_max.min(limits::CLIENT_PARTITION_IN_FLIGHT_MAX),
             false => options.in_flight_max,
@@ -361,6 +372,7 @@ impl Sender {
         }
     }
 
+    /// Starts to add the partitions to the open transaction.
     fn register(&mut self, partitions: Partitions) {
         let identity = self.accumulator.lock().identity;
         let Some((session, identity)) = self.accumulator.session.clone().zip(identity) else {
@@ -530,8 +542,9 @@ async fn init_producer_id(cluster: Arc<Cluster>) -> Result<Identity, Error> {
             Ok(response) => {
                 Error::refused("a producer id was asked for", response.error_code, None)
             }
-            // A disconnect is reported as an unavailable coordinator, and retried. A node without a
-            // quorum closes the connection, and that may be only a slow election.
+            // A disconnect is reported as an unavailable coordinator, and retried. A node closes
+            // the connection while it has no quorum, which may last only as long as a slow
+            // election.
             Err(Error::Disconnected { .. }) => Error::refused(
                 "a producer id was asked for",
                 ErrorCode::CoordinatorNotAvailable,

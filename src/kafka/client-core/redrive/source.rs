@@ -17,8 +17,8 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most keys that are remembered between chunks of letters. Beyond that, each chunk reads the
-/// log again.
+/// The most record keys that are remembered from one chunk of letters to the next. With more, the
+/// source's log is read again for each chunk.
 const KEYS_MAX: usize = 1_000_000;
 
 fn hash(key: &[u8]) -> u64 {
@@ -44,16 +44,19 @@ fn inherits(ancestors: &[Ancestor], letter: &Letter) -> bool {
 /// The last record of each key in a part of a log: its offset, and whether it is a tombstone.
 #[derive(Default)]
 struct LatestByKey {
+    /// The part of the log that has been read.
     offsets: Option<Range<Offset>>,
+    /// The last record's offset and whether it is a tombstone, by the hash of its key.
     by_key: BTreeMap<u64, (Offset, bool)>,
 }
 
-/// The source topics, as one run sees them.
+/// The source topics, as one run of the redrive command sees them.
 pub(super) struct Sources {
     cluster: Arc<Cluster>,
     /// Whether to send records even if they are uncommitted, or superseded by a later record of
     /// their key.
     forces: bool,
+    /// What has been read of each source partition, to find superseded records.
     latest: BTreeMap<TopicPartition, LatestByKey>,
 }
 
@@ -92,7 +95,7 @@ impl Sources {
         let has_id =
             |letter: &Letter| letter.source_id.as_ref().is_none_or(|source_id| *source_id == id);
         // A letter with another topic id may still match a restored topic. If the topic's ancestors
-        // cannot be read, the run fails, or intact records would be reported as missing.
+        // cannot be read, the run fails, because going on would report intact records as missing.
         let ancestors = if letters.iter().all(|letter| has_id(letter) || letter.has_copy()) {
             Vec::new()
         } else {
@@ -129,6 +132,7 @@ impl Sources {
                 committed.get(&offset).or(uncommitted.get(&offset)).filter(is_source_record);
             let skip_reason = match original {
                 Some(_) if committed.contains_key(&offset) => None,
+                // The record's transaction is still open, or lies behind one that is.
                 Some(_) if offset >= log.offsets().end => Some(SkipReason::Undecided),
                 Some(_) => Some(SkipReason::Uncommitted),
                 None if !letter.has_copy() => return Err(SkipReason::Missing),

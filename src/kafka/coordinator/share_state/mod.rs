@@ -1,8 +1,8 @@
 //! The pure state machine that stores the delivery state of share groups.
 //!
 //! `store` applies the operations that `api` defines, `record` has the stored formats, and
-//! `machine` fits the store to the runtime. The crate's `share` module does the I/O around this
-//! state machine, and states the invariants.
+//! `machine` adapts the store to the coordinator runtime, which runs it on a partition's log. The
+//! crate's `share` module does the I/O around this state machine, and states the invariants.
 
 pub(crate) mod api;
 pub(crate) mod index;

@@ -7,9 +7,10 @@ use purlin_base::types::version::MetadataVersion;
 /// What a node knows at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct VersionFacts {
-    /// The version of the state that it has applied.
+    /// The metadata version of the state that the node has applied.
     pub(super) applied: MetadataVersion,
-    /// Whether it leads, and has applied the whole log. `applied` is then the cluster's version.
+    /// Whether the node is the Raft leader, and has applied the whole log. `applied` is then the
+    /// cluster's version.
     pub(super) has_whole_log: bool,
     /// The version in `meta.properties`.
     pub(super) recorded: MetadataVersion,
@@ -24,7 +25,7 @@ pub(super) struct VersionFacts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OlderNodes {
     Absent,
-    /// One of them may still report the cluster's version.
+    /// Older nodes are being asked, and one of them may still report the cluster's version.
     BeingQueried,
     Running,
 }
@@ -61,8 +62,8 @@ impl VersionFacts {
         if !self.applied.needs_migration() {
             return Decision::Serve;
         }
-        // A leader with the whole log ignores the other evidence, because a forced recovery or a
-        // repair can lose the entry that it stems from.
+        // A leader that has applied the whole log ignores any evidence of a newer version. A forced
+        // recovery or a repair may have removed the entry that raised the version.
         if self.is_cluster_current() && !self.has_whole_log {
             return Decision::CatchUp;
         }

@@ -3,8 +3,8 @@
 use crate::vitals::DiskFault;
 use purlin_storage::limits::DISK_RESERVE_BYTES;
 
-/// Milliseconds for which a bad disk must work before it counts as healthy. Each relapse doubles
-/// it.
+/// Milliseconds for which a bad disk must work before it counts as healthy. The time doubles
+/// whenever the disk turns bad again.
 const DISK_RECOVERY_MS_MIN: u64 = 2_000;
 
 /// The limit of that doubling. A disk that stays healthy this long starts again from the minimum.
@@ -19,6 +19,7 @@ const DISK_HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 pub(super) struct Observation {
     /// The longest operation, finished or not, or the longest wait for a flush.
     pub(super) slowest_ms: u64,
+    /// The value of `slowest_ms` from which a healthy disk counts as hung.
     pub(super) timeout_ms: u64,
     pub(super) available_bytes: u64,
     /// Whether a write failed or was rejected for lack of space.
@@ -39,6 +40,7 @@ pub(super) struct DiskState {
 }
 
 impl DiskState {
+    /// Takes the next observation, and returns the disk's fault, if it now has one.
     pub(super) fn step(&mut self, now_ms: u64, observation: Observation) -> Option<DiskFault> {
         // The thresholds are stricter while the disk has a fault, so that its state does not flap.
         let (timeout_ms, needed_bytes) = match self.fault {

@@ -16,9 +16,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl<F: Fetchers> Reconciler<F> {
+    /// Applies the config changes of `delta`, the latest change of the metadata, to the open
+    /// partitions and the fetchers' throttles.
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
-        // Any change to a config that is not a topic's reconfigures all topics, because even
-        // another broker's defaults apply here if they retain more data.
+        // Any change to a config that is not a topic's reconfigures all topics. Even another
+        // broker's config matters, because its defaults apply on this node too if they retain more
+        // data.
         let everywhere =
             delta.configs.iter().any(|resource| !matches!(resource, ConfigResource::Topic(_)));
         let changed = |topic: &&Topic| {
@@ -51,11 +54,12 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// The rates for replicas that are far behind.
+    /// This node's replication throttles, which limit the rate for replicas that are far behind.
     pub(crate) fn throttles(&self, image: &Image) -> Throttles {
         Throttles::new(image, self.node, &self.statics())
     }
 
+    /// Passes the current leader and replicas to each open partition that `delta` affects.
     pub(super) fn assign_changed(&self, image: &Image, delta: &Delta) {
         for (topic_id, change) in &delta.topics {
             let Some(topic) = image.topic_by_id(*topic_id) else { continue };
@@ -109,11 +113,15 @@ impl<F: Fetchers> Reconciler<F> {
         let registration = |id: &NodeId| {
             image.broker(*id).filter(|broker| !broker.fenced).map(|broker| broker.epoch)
         };
+        // The bounds are the offsets that all replicas share through the metadata, such as the log
+        // start. A topic has a link if it is, or was, a mirror's copy.
         partition.history().set_bounds(topic.bounds(index));
         if let Some(link) = image.state().mirrors().link(topic.id) {
             partition.history().apply_upstream_state(link.writers(), link.fork(index));
         }
         let is_replicated = partition_state.replicas.len() > 1;
+        // An open risk is an election that may have lost records, and is not yet acknowledged or
+        // disproved. This replica's log may hold those records if it was absent then.
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
         partition.commits().set_log_trust(is_replicated, is_replicated && was_absent);
@@ -133,8 +141,8 @@ impl<F: Fetchers> Reconciler<F> {
                 elr: partition_state.elr.iter().copied().collect_tree(),
             },
         );
-        // This process registered after every epoch that an earlier one could have seen or written,
-        // so later epochs in the log are not trusted.
+        // The metadata is newer than anything that an earlier process on this node wrote. A leader
+        // epoch in the log beyond the metadata's must therefore be corrupt.
         partition.integrity().distrust_epochs_after(partition_state.leader_epoch);
         let electing = partition_state.leader.is_none() && partition_state.replicas.len() > 1;
         let in_sync = partition_state.isr.contains(&self.node);
@@ -144,8 +152,8 @@ impl<F: Fetchers> Reconciler<F> {
             electing,
         );
         if partition_state.offline.contains(&self.node) {
-            // The loss is reported again, because a retried failure report can overtake the report
-            // that the replica works again.
+            // The metadata lists this open replica as offline, so the controller is told again that
+            // it only lacks records. A retried report of its failure can overtake that report.
             self.controller_requests.lost(PartitionId::new(topic.id, index));
         }
         let leader = partition_state.leader.filter(|leader| *leader != self.node);
@@ -179,6 +187,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// Tells the partition whether most of its replicas have shut down in a planned way. If so, its
+    /// leader acknowledges only committed writes.
     fn review_departures(&self, image: &Image, topic: &Topic, partition: &Partition) {
         let index = partition.topic_partition().partition;
         let is_in_minority =

@@ -22,9 +22,11 @@ pub(super) struct StoredCheckpoints<'a> {
     /// The checksummed `replica-checkpoint`, if it is intact. The maps below come from the text
     /// files.
     checked: Option<ReplicaCheckpoint>,
+    /// Each partition's recovery point, below which its log is on disk.
     flushed: BTreeMap<TopicPartition, Offset>,
     high_watermark: BTreeMap<TopicPartition, Offset>,
     log_start: BTreeMap<TopicPartition, Offset>,
+    /// The offset up to which each partition was compacted.
     compacted: BTreeMap<TopicPartition, Offset>,
 }
 
@@ -47,11 +49,12 @@ impl<'a> StoredCheckpoints<'a> {
         }
     }
 
-    /// The registration that last wrote the checkpoints, if known.
+    /// The broker epoch under which this node last wrote the checkpoints, if known.
     pub(super) fn broker_epoch(&self) -> Option<BrokerEpoch> {
         self.checked.as_ref().map(|checked| checked.broker_epoch)
     }
 
+    /// The offsets of one partition that can be believed.
     pub(super) fn of(&self, name: &TopicPartition) -> CheckpointRow {
         let text = CheckpointRow {
             flushed: self.flushed.get(name).copied(),
@@ -60,6 +63,7 @@ impl<'a> StoredCheckpoints<'a> {
             compacted: self.compacted.get(name).copied(),
             ..CheckpointRow::default()
         };
+        // A `Mutant` is a deliberate bug that only tests turn on.
         if Mutant::CheckpointsTrusted.is_active() {
             return text;
         }

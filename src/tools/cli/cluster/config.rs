@@ -83,6 +83,7 @@ struct ChangeArgs {
     cluster: ClusterArgs,
 }
 
+/// Parses a `KEY=VALUE` argument.
 fn assignment(text: &str) -> Result<ConfigChange, String> {
     match text.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
         Some((key, value)) if !key.is_empty() => {
@@ -116,6 +117,7 @@ async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure
     }
 }
 
+/// The failure for a setting that does not exist, with the nearest `known` name as a suggestion.
 fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
     Failure::new(
         format!("brokers have no setting '{key}'{}", did_you_mean(key, known)),
@@ -194,6 +196,7 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
     {
         return Err(unknown(key, known().map(|row| row.name())));
     }
+    // The assessment says what risks the change has, for the user to review before it is made.
     let assessment = [assess_configs(&admin, &resource, &changes).await?];
     if args.dry_run {
         show_assessments(&assessment)?;

@@ -44,8 +44,9 @@ struct PartitionRow {
     /// The eligible leader replicas: those outside the ISR that may still become leader.
     elr: Vec<i32>,
     offline: Vec<i32>,
-    /// The replicas that an ongoing move adds. `removing` has those that it removes.
+    /// The replicas that an ongoing reassignment adds.
     adding: Vec<i32>,
+    /// The replicas that an ongoing reassignment removes.
     removing: Vec<i32>,
     /// Whether the partition is pinned, which means that rebalances do not move its replicas.
     pinned: bool,
@@ -64,6 +65,7 @@ struct PartitionRow {
 struct ConfigRow {
     key: String,
     value: Option<String>,
+    /// Where the value comes from, such as `topic` or `default`.
     source: &'static str,
     read_only: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

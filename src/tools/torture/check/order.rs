@@ -10,7 +10,8 @@ use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rank that a reader should see next, and the entry that says so.
+/// The rank that a reader should see next, and the index of the history entry from which that
+/// follows.
 type ExpectedRank = (usize, u64);
 
 pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
@@ -78,6 +79,7 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
 
 /// Checks that the rows skip and repeat nothing. `before` is the rank that earlier operations
 /// expect next, and `expected_within_op` the rank that this operation's earlier rows expect.
+/// `versions` has what clients saw at each offset of the key.
 fn check_rows(
     op: &Op,
     key: Key,
@@ -92,6 +94,7 @@ fn check_rows(
         let last = expected_within_op.insert(key, (rank + 1, op.index));
         let is_first = last.is_none();
         let Some((expected, evidence_entry)) = last.or(before) else { continue };
+        // The prefix `Int` marks an anomaly within one operation.
         let anomaly = match (rank.cmp(&expected), is_first) {
             (std::cmp::Ordering::Equal, _) => continue,
             (std::cmp::Ordering::Greater, true) => Anomaly::PollSkip,
@@ -119,7 +122,8 @@ fn check_sends(
     last_sent: &mut BTreeMap<(Process, Key), (LogOffset, u64)>,
     results: &mut CheckResults,
 ) {
-    // Indeterminate sends may take effect in any order, unless they are in one transaction.
+    // Sends with an unknown outcome (`Info`) may take effect in any order, unless they are in one
+    // transaction.
     let is_known = match op.kind {
         Kind::Ok => true,
         Kind::Info => matches!(op.action, Action::Txn(_)),

@@ -16,9 +16,11 @@ struct HistoryContents {
     has_transactions: bool,
     /// Whether a consumer group member recorded an assignment.
     has_owners: bool,
+    /// Whether a group's offset was committed successfully.
     has_commits: bool,
     /// Whether a register, which is a single value such as a setting, was read.
     has_registers: bool,
+    /// Whether a request for a high watermark succeeded.
     has_watermarks: bool,
     /// Whether the run reached the point at which all faults end.
     is_healed: bool,
@@ -49,6 +51,7 @@ impl HistoryContents {
                 Action::Read(..) => scope.has_registers |= op.kind == Kind::Ok,
                 Action::Watermark(_) => scope.has_watermarks |= op.kind == Kind::Ok,
                 Action::Fault(fault) => {
+                    // The event named `ALL` marks the end of all faults.
                     scope.is_healed |= fault.name == ALL;
                     scope.is_watched |= fault.name == WATCHED;
                 }
@@ -63,6 +66,8 @@ impl HistoryContents {
             Anomaly::LostWrite | Anomaly::Unseen => {
                 self.has_sends && self.has_reads && self.was_all_read
             }
+            // `G0` and `G1c` are Adya's names for dependency cycles between transactions. The
+            // prefix `Int` marks an anomaly within one operation.
             Anomaly::InconsistentOffsets | Anomaly::Duplicate | Anomaly::G1cRealtime => {
                 self.has_sends && self.has_reads
             }

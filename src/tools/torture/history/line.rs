@@ -19,8 +19,10 @@ pub(super) struct Line {
     f: String,
     index: u64,
     process: Who,
+    /// For `assign`, whether the consumer seeks to the beginning.
     #[serde(rename = "seek-to-beginning?", default, skip_serializing_if = "Option::is_none")]
     from_start: Option<bool>,
+    /// The time of the entry, in nanoseconds.
     time: u64,
     #[serde(rename = "type", with = "KindName")]
     kind: Kind,
@@ -29,6 +31,7 @@ pub(super) struct Line {
     value: Json,
 }
 
+/// Jepsen's entry types: an operation began, succeeded, failed, or has an unknown outcome.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Kind", rename_all = "lowercase")]
 enum KindName {
@@ -45,18 +48,24 @@ enum KindName {
     expecting = "`process` should be a client's number or \"nemesis\""
 )]
 enum Who {
+    /// The process that injects faults.
     Nemesis,
     #[serde(untagged)]
     Client(u32),
 }
 
+/// One send or poll within an operation.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, expecting = "a step should be [\"send\", KEY, VALUE] or [\"poll\", RECORDS]")]
 enum StepRow {
+    /// A send without an offset: its key and value.
     Send(SendTag, u32, Value),
-    /// Jepsen has nil for an offset that the client was not told.
+    /// A send with the offset at which it was stored. Jepsen has nil for an offset that the client
+    /// was not told.
     Stored(SendTag, u32, (Option<LogOffset>, Value)),
+    /// A poll with the offsets and values that it returned, by key.
     Polled(PollTag, Option<BTreeMap<String, Vec<(LogOffset, Value)>>>),
+    /// A poll without records.
     Poll([PollTag; 1]),
 }
 
@@ -87,6 +96,7 @@ struct OffsetsRow {
     offsets: BTreeMap<u32, LogOffset>,
 }
 
+/// The beginning or end of a fault. `what` describes it.
 #[derive(Serialize, Deserialize)]
 struct FaultRow {
     what: String,

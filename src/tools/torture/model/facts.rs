@@ -67,9 +67,10 @@ pub struct Seen {
 /// How current a view must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// A follower: both its log start and its end may lag.
+    /// A follower's replica. Both its log start and its end may lag behind the leader's.
     Lagging,
-    /// A follower of a tiered partition: it shows nothing about the records before its start.
+    /// The local disk of a follower of a tiered partition. The view says nothing about the records
+    /// before its start, which may be in tiered storage.
     Local,
     /// A read from the leader that may stop early. Its log start is current.
     Prefix,
@@ -93,6 +94,7 @@ pub struct View {
     pub start: i64,
     /// The offset after the last one that was read or skipped.
     pub end: i64,
+    /// How current the view must be.
     pub reach: Reach,
     /// Whether the view is one state of the partition, as a replica's files or a backup are.
     /// Otherwise it is a series of fetches, which compaction may overtake.
@@ -106,18 +108,22 @@ pub struct Commit {
     pub group: String,
     pub partition: Partition,
     pub offset: i64,
+    /// The transaction that the commit is part of, if any.
     pub transaction: Option<u64>,
+    /// When the client sent the commit.
     pub sent: Time,
 }
 
 /// A fetch of a group's offset with `require_stable`, or the offset in a restored backup.
 #[derive(Debug, Clone)]
 pub struct OffsetRead {
+    /// Names the reader in anomalies.
     pub observer: String,
     pub group: String,
     pub partition: Partition,
     pub began: Time,
     pub ended: Time,
+    /// The offset that was returned, or `None` if the group had none.
     pub offset: Option<i64>,
 }
 
@@ -132,6 +138,7 @@ pub enum Kind {
     RejectedRead,
     /// A record of an aborted or open transaction.
     AbortedRead,
+    /// One write is stored more than once, although the policy allows no duplicates.
     Duplicate,
     /// Two observers disagree about an offset, or about a key's latest value.
     Diverged,

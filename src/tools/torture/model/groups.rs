@@ -10,6 +10,8 @@ impl Model {
             .filter(|(commit, _)| commit.group == read.group && commit.partition == read.partition)
             .filter(|(_, outcome)| *outcome != Outcome::Rejected)
             .collect();
+        // The earliest time by which a commit is known to have taken effect: from its response, or
+        // from a fetch that returned its offset, if no other commit has that offset.
         let applied = |(commit, outcome): &(Commit, Outcome)| {
             let is_unique_offset =
                 commits.iter().filter(|(other, _)| other.offset == commit.offset).count() == 1;

@@ -40,7 +40,8 @@ impl FaultTarget {
     }
 }
 
-/// Picks the target of a fault. A power cut hits all nodes at least half of the time, if allowed.
+/// Picks one of the allowed `fault_targets` for a fault. If `All` is among them, a power cut hits
+/// all nodes at least half of the time.
 fn pick(fault_targets: &[FaultTarget], kind: FaultKind, rng: &mut Seeded) -> FaultTarget {
     if kind == FaultKind::Power && fault_targets.contains(&FaultTarget::All) && rng.chance(50) {
         return FaultTarget::All;

@@ -19,13 +19,15 @@ use std::time::{Duration, Instant};
 /// The topic has enough partitions for every node to lead one.
 const PARTITIONS: i32 = 9;
 
-/// The age of the records by their own timestamps: more than the default retention.
+/// How far in the past the producer sets the records' timestamps. It is more than the default
+/// retention.
 const AGE_MS: i64 = 30 * 86_400_000;
 
 /// How long writing or reading may take.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// Settings of every node, so that a wrong expiry happens within the run.
+/// Settings for every node that make retention checks frequent, so that a wrong expiry happens
+/// within the run.
 pub(crate) const NODE_SETTINGS: [&str; 2] =
     ["log.retention.check.interval.ms=500", "offsets.retention.check.interval.ms=1000"];
 
@@ -57,6 +59,8 @@ impl Canary {
                 retry_until(until, RETRY_BACKOFF, || self.write_to(world, partition)).await
             {
                 let what = format!("{}-{partition} accepts no writes: {error}", self.topic);
+                // `fault` adds an entry to the run's history. Here it records a failure of the
+                // cluster.
                 return world.recorder.fault(UNHEALTHY, what, true);
             }
         }
@@ -70,8 +74,8 @@ impl Canary {
         if code == ErrorCode::None { Ok(()) } else { Err(Error::refused("a record", code, None)) }
     }
 
-    /// Records a failure if a partition's log start has moved. `fault` names the fault for the
-    /// message.
+    /// Records a failure if a partition's log start has moved. `fault` names the injected fault
+    /// that preceded the check, for the message.
     pub(crate) async fn check(&self, world: &World, fault: &str) {
         let until = Instant::now() + RETRY_MAX;
         let (mark, what) = match retry_until(until, RETRY_BACKOFF, || self.has_expired(world)).await

@@ -9,6 +9,7 @@ use super::BatchError;
 use lz4_flex::frame::FrameDecoder;
 use std::io::{self, BufRead as _, Chain, Cursor, ErrorKind, Read as _};
 
+/// A decoder that reads a substitute header, if there is one, and then the rest of the frame.
 type Decoder<'a> = FrameDecoder<Chain<Cursor<Vec<u8>>, &'a [u8]>>;
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
@@ -18,6 +19,7 @@ const LEGACY_MAGIC: [u8; 4] = 0x184C_2102_u32.to_le_bytes();
 const HEADER_BYTES_MIN: usize = 7;
 /// Version 1 and independent blocks, without block checksums, a content size or a dictionary.
 const PLAIN_FLAGS: u8 = 0b0110_0000;
+/// This and the next four constants are bits of a frame header's flags.
 const DICTIONARY: u8 = 0b1;
 const CONTENT_CHECKSUM: u8 = 0b100;
 const CONTENT_SIZE: u8 = 0b1000;
@@ -35,9 +37,10 @@ const BLOCK_SIZE_GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (
 const LAST_LITERALS_MIN: usize = 5;
 /// The space that the reference decoder needs in its buffer where a match begins.
 const MATCH_MARGIN_MIN: usize = 12;
+/// The length of the shortest match, which is added to every encoded match length.
 const MATCH_BYTES_MIN: usize = 4;
 
-/// Refuses a frame that the decoder reads and Java's clients do not. Corruption is left for the
+/// Refuses a frame that `lz4_flex` can read but Java's clients cannot. Corruption is left for the
 /// decoder to report.
 pub(super) fn check_client_readable(frame: &[u8]) -> Result<(), BatchError> {
     let refuse = |cause| Err(BatchError::Malformed(cause));

@@ -1,4 +1,6 @@
-//! The task that replaces dead nodes, relieves crowded disks and spreads replicas over racks.
+//! The controller's task for self-healing. It moves replicas off dead nodes and off disks that are
+//! nearly full (*crowded*), and spreads a partition's replicas over racks. A `Healer` decides what
+//! to move, and this task commits its plans.
 
 use super::super::super::state::rebalance::{Change, Heal, Healer, Sizes};
 use super::super::super::state::{Response, State};
@@ -28,8 +30,8 @@ impl Rebalancer {
         let mut healer = Healer::default();
         let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let mut sizes: Option<(RunningInstant, Arc<Sizes>)> = None;
-        // The time and the applied count of the last search for work. The search is skipped while
-        // that count is unchanged, for up to `SIZES_AGE_MAX`.
+        // The time of the last search for work, and the number of metadata entries applied by then.
+        // The search is skipped while that number is unchanged, for up to `SIZES_AGE_MAX`.
         let mut idle: Option<(RunningInstant, u64)> = None;
         loop {
             coalesced_timer::sleep(Duration::from_millis(HEAL_STEP_MS)).await;
@@ -48,6 +50,7 @@ impl Rebalancer {
             sizes.take_if(|(collected_at, _)| collected_at.elapsed() >= SIZES_AGE_MAX);
             if !is_idle {
                 idle = Some((RunningInstant::now(), image.applied_count()));
+                // `note_failed` advances the timers of offline replicas.
                 healer.note_failed(now_ms(), image.state(), self.timeout_setting());
                 let setting = self.auto_setting(image.state());
                 let image = self.proposer.publisher.image();
@@ -76,8 +79,8 @@ impl Rebalancer {
                 if let Some(change) = change
                     && !self.commit_healing(change).await
                 {
-                    // The refused entry raises the applied count, which must not trigger the same
-                    // plan again at once.
+                    // A refused change is still a metadata entry, and raises the applied count. The
+                    // new count is noted, so that it does not trigger the same plan again at once.
                     idle = Some((
                         RunningInstant::now(),
                         self.proposer.publisher.image().applied_count(),
@@ -98,7 +101,7 @@ impl Rebalancer {
         .await
     }
 
-    /// Returns whether all of the change was applied.
+    /// Proposes a change to the metadata. Returns whether all of it was applied.
     async fn commit_healing(&self, change: Heal) -> bool {
         match &change {
             Heal::Moves(moves) => {
@@ -162,7 +165,7 @@ impl Rebalancer {
     }
 
     /// The state of self-healing. Only the controller knows the nodes that are down, the crowded
-    /// disks and the shared racks.
+    /// disks, and the partitions whose replicas share a rack although they could use more.
     pub(crate) fn healing_status(&self) -> HealingStatus {
         let stored_status =
             self.proposer.publisher.image().state().healing_status(self.timeout_setting());

@@ -1,8 +1,9 @@
 //! Topic, broker, group and client metrics configs: their checks, and their effective values.
 //!
 //! The state stores only what was set, and `purlin_settings` has the definitions. `change` checks
-//! and stores a change, `effects` applies it to partitions, and `effective` resolves the layers.
-//! Configs that decide elections must have the same value on every node: see `shared`.
+//! and stores a change, and `effects` applies it to partitions. `effective` picks a value from the
+//! layers that can set it, such as the topic, the broker and the default. Configs that decide
+//! elections must have the same value on every node: see `shared`.
 
 pub mod advertised;
 mod change;

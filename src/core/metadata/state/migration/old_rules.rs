@@ -15,10 +15,11 @@ use purlin_base::types::version::MetadataVersion;
 /// A way in which entries of old versions apply differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::state) enum OldRule {
-    /// A partition with an empty ISR elected from its ELR, or its last leader, without comparing
-    /// logs.
+    /// A partition with an empty ISR took its new leader from its ELR, or took its last leader
+    /// again, without comparing the replicas' logs.
     ElectsWithoutReports,
-    /// Unfencing a broker did not record its epoch, by which a node now detects a rollback.
+    /// Unfencing a broker did not record its broker epoch, by which a node now detects that its
+    /// state was rolled back.
     ServedEpochsForgotten,
     /// Partitions that were created with a manual assignment got no pin.
     AssignmentsUnpinned,
@@ -34,8 +35,8 @@ pub(in crate::state) enum OldRule {
     CompactionOptional,
     /// `remote.storage.enable` took only `false`, and only in lower case.
     TieringRefused,
-    /// The node timeout and the disk threshold were off by default in a cluster that was founded
-    /// then.
+    /// Self-healing's node timeout and disk threshold, beyond which replicas are moved off a dead
+    /// node or a full disk, were off by default in a cluster that was founded then.
     FoundedWithoutHealing,
     /// Deleting a tiered topic left no record of its objects.
     DeletedTiersUnlisted,
@@ -45,10 +46,11 @@ pub(in crate::state) enum OldRule {
     /// unless that was worse and recent. Replicas that returned stayed on record as absent, and an
     /// operator's unclean election was not recorded.
     WitnessesIgnored,
-    /// Deletions in the bucket had no grace period by default in a cluster that was founded then.
+    /// In a cluster that was founded then, a deleted topic's objects had by default no grace period
+    /// for which they stay in the bucket.
     FoundedWithoutGrace,
-    /// `write.caching` applied to internal topics too, so their replicas were removed from the ELR
-    /// after an unclean stop.
+    /// `write.caching`, which acknowledges records before they are flushed, applied to internal
+    /// topics too. Their replicas were therefore removed from the ELR after an unclean stop.
     InternalTopicsCached,
     /// The ids of deleted topics were not recorded.
     DeletionsUnlisted,

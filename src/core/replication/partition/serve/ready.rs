@@ -19,6 +19,7 @@ pub(crate) const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
 #[derive(Debug, Default)]
 pub(crate) struct ReadyQueue {
     queue: Mutex<Queue>,
+    /// Wakes the session's waiting fetch requests.
     pub(super) notify: Notify,
 }
 
@@ -28,7 +29,7 @@ pub(crate) type Index = usize;
 /// The most bytes of batches that one session queues. Further batches are read from their logs.
 const UPDATE_BYTES_MAX: usize = REPLICA_PARTITION_BYTES_MAX;
 
-/// A changed partition, with its update if that saves reading from the partition.
+/// A changed partition, with its update if the response can be built from that alone.
 pub(super) type DuePartition = (Index, Option<Update>);
 
 #[derive(Debug, Default)]
@@ -42,18 +43,23 @@ struct Queue {
     /// waits briefly to be sent with another response. Those that have become urgent since are
     /// skipped.
     deferred: Vec<Index>,
+    /// When the oldest change in `deferred` was queued.
     deferred_since_ms: Option<i64>,
+    /// The pending change of each partition, at the partition's `Index`.
     by_index: Vec<Entry>,
     /// The total size of the batches in `by_index`.
     update_bytes: usize,
 }
 
+/// What one partition has pending for the follower.
 #[derive(Debug, Default)]
 struct Entry {
     urgency: Urgency,
+    /// All pending changes as one update. With `None`, they must be read from the partition.
     update: Option<Update>,
 }
 
+/// Which list of `Queue` a partition waits in: none, `deferred` or `urgent`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     #[default]

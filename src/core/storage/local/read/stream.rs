@@ -46,7 +46,8 @@ const PIECE_BYTES: usize = 128 * 1024;
 /// even if it is in the page cache.
 const WORKER_BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The bytes that count as one operation of a task. Tokio lets a task yield after 128 of them.
+/// The bytes that count as one operation against Tokio's cooperative budget. A task yields to
+/// others after 128 operations.
 const OPERATION_BYTES: usize = 16 * 1024;
 
 /// The batches of a response that have yet to be written.
@@ -61,9 +62,13 @@ pub struct RecordStream {
     offsets: Range<Offset>,
     /// The size of the next batch, according to its unverified header.
     batch_bytes: usize,
+    /// The log's leader epochs with their first offsets, against which each batch is checked.
     epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Detects whether the log was truncated or rewritten after the read was planned.
     rewrites: RewriteWatch,
+    /// Tracks the reads from this log's files.
     readers: Arc<Readers>,
+    /// The pool of buffers into which pieces are read.
     buffers: Arc<Buffers>,
 }
 
@@ -80,7 +85,8 @@ enum ReadStop {
 
 impl ReadPlan {
     /// Verifies the first batch, and leaves the others to a stream. It never waits for the device.
-    /// After `None`, the batches have to come from [`Self::execute`].
+    /// After `None`, the batches have to come from [`Self::execute`]. `cursors` remembers where the
+    /// connection's last responses ended.
     #[must_use]
     pub fn stream(&self, cursors: &Cursors) -> Option<OutgoingRecords> {
         let Source::Disk { epochs, .. } = &self.source else { return None };
@@ -204,7 +210,8 @@ impl RecordStream {
             count == Some(part.len())
         });
         let piece = if is_pooled { self.buffers.lend(buffer) } else { Bytes::from(buffer) };
-        // This is checked after the read, because a rewrite is counted before it changes a byte.
+        // A rewrite is announced before it changes a byte, so a check after the read catches any
+        // that could have affected it. A `Mutant` is a deliberate bug that only tests turn on.
         if self.rewrites.has_changed() && !Mutant::StreamIgnoresMoves.is_active() {
             return Err(ReadStop::Moved);
         }
@@ -284,8 +291,8 @@ impl RecordStream {
     fn pad(&mut self, stop: ReadStop) -> Bytes {
         let files = self.files.upgrade();
         if let Some(files) = files.as_ref().filter(|_| stop == ReadStop::Irregular) {
-            // The segment is no longer streamed, or each fetch that reaches the irregular batch
-            // would be padded again.
+            // The segment is not streamed again. Otherwise each fetch that reaches the irregular
+            // batch would be padded too.
             files.mark_unstreamable();
         }
         let path = files.map(|files| files.path(FileKind::Log));

@@ -7,14 +7,17 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-/// Part of a file format: the order of the fields is fixed.
+/// The state of all producers of one log. It is part of a file format, so the order of the fields
+/// is fixed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredProducers {
     producers: Vec<Row>,
-    /// Marker and first offset of the transactions whose marker may not be committed.
+    /// The ended transactions whose commit or abort marker may not be below the high watermark yet.
+    /// Each is the marker's offset and the transaction's first offset.
     ended: Vec<(Offset, Offset)>,
 }
 
+/// The state of one producer.
 #[derive(Debug, Serialize, Deserialize)]
 struct Row {
     id: ProducerId,
@@ -24,7 +27,8 @@ struct Row {
     transaction_start: Option<Offset>,
     /// The producer's batches below this offset were aborted.
     aborted_upto: Offset,
-    /// First and last sequence, first and last offset, and timestamp.
+    /// The producer's recent batches, each as its first and last sequence, its first and last
+    /// offset, and its timestamp.
     batches: Vec<(Sequence, Sequence, Offset, Offset, TimestampMs)>,
 }
 
@@ -71,10 +75,12 @@ impl Producers {
                 batches: row.batches.into_iter().map(batch).collect(),
                 ..Producer::new(row.epoch, now)
             };
+            // Producers that stand for idempotency keys are kept apart from the others.
             if !restored.keys.insert_if_key(row.id, &producer) {
                 restored.by_id.get_or_insert(row.id, producer);
             }
         }
+        // A row without a producer id records that the log has markers of expired producers.
         restored.had_markers = restored.by_id.remove(&ProducerId::NONE).is_some();
         restored
     }

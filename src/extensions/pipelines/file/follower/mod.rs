@@ -57,6 +57,7 @@ const UNFINISHED_SHOWN_MAX: usize = 20;
 /// What a follower is to read.
 pub(super) struct Options {
     pub(super) globs: Arc<[Glob]>,
+    /// How the files' bytes are divided into records.
     pub(super) framing: Framing,
 }
 
@@ -65,15 +66,18 @@ pub(super) struct Options {
 enum SkippedHistory {
     /// All rotated files, because this is the pipeline's first scan.
     All,
-    /// The rotated files that release 1691147 did not list.
+    /// The rotated files that the earlier release did not list. See `STARTED_VERSION`.
     Unlisted,
     None,
 }
 
 pub(super) struct Follower {
     options: Options,
+    /// The pipeline's status and metrics.
     report: Arc<Report>,
+    /// The read positions that the pipeline has committed, by the key of each file.
     committed: watch::Receiver<Positions>,
+    /// The handles of the open files. They outlive the follower, which ends with every outage.
     open_files: Arc<Mutex<OpenFiles>>,
     tails: BTreeMap<FileId, Tail>,
     /// The positions of files that are not open, each with the time since which the file is absent.
@@ -84,7 +88,8 @@ pub(super) struct Follower {
     broken_archives: BTreeMap<String, (Instant, String)>,
     /// Open files without a position, for the next listing. They may be deleted by now.
     without_position: Vec<DiscoveredFile>,
-    /// The files that look like copies of followed files, each with its last change.
+    /// The files that look like copies of followed files, such as `copytruncate` makes, each with
+    /// its last change.
     copies: BTreeMap<FileId, (FileStamp, Instant)>,
     /// The paths that the last scan could not read.
     unreadable: BTreeSet<PathBuf>,
@@ -163,6 +168,7 @@ impl Follower {
                 let framing = &self.options.framing;
                 if framing.csv.is_none() {
                     self.report_unfinished();
+                    // `rest` tells the pipeline what input the source still holds back.
                     let rest = unsent::unreadable(&mut self.tails.values(), &self.unreadable);
                     return Ok(Batch { rest, ..Batch::default() });
                 }
@@ -318,6 +324,7 @@ impl Follower {
     fn find_truncated(&mut self, truncated: &mut BTreeSet<FileId>) -> Result<bool, Error> {
         let mut has_changes = false;
         for tail in self.tails.values_mut() {
+            // `head_mark` is the length and checksum of the file's first bytes.
             let head_mark = tail.head_mark;
             let crc = tail.position.crc;
             let is_truncated = tail.is_truncated(&self.options.framing);
@@ -353,9 +360,11 @@ impl Follower {
         }
     }
 
+    /// Begins to read a file at `position`.
     fn follow(&mut self, discovered: DiscoveredFile, position: Position) {
-        // The temporary file of an archive is not kept open across an outage. The archive is
-        // unpacked again, and its position is then found by content.
+        // An archive is read from a temporary, unpacked file, which is not kept open across an
+        // outage. After an outage the archive is unpacked again, and its position is found by
+        // content.
         if !discovered.is_unpacked {
             self.open_files.lock().followed.insert(discovered.id(), discovered.handle.clone());
         }
@@ -453,7 +462,7 @@ impl Follower {
         self.report.set_gauge("unreadable_files", help, count as u64);
     }
 
-    /// Warns once of each file that disappeared while no instance had it open.
+    /// Warns once of each file that disappeared while no instance of the pipeline had it open.
     fn report_gone(&mut self) {
         let paths = self.absent_positions.values().map(|(position, _)| Path::new(&position.path));
         let live = paths.filter(|path| names::base_of(path).is_none());
@@ -491,6 +500,7 @@ impl Follower {
         self.report.raise_gauge("file_losses", help, count);
     }
 
+    /// Lists in the pipeline's status the files whose last record is still incomplete.
     fn report_unfinished(&self) {
         let what = match self.options.framing.multiline {
             Some(_) => "its last record waits for the next one, a newline or multiline_wait",

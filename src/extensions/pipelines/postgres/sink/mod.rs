@@ -56,10 +56,12 @@ pub(super) struct Connector {
     has_debezium_types: Option<bool>,
     /// Whether triggers and foreign keys are to act on change events too.
     triggers: bool,
+    /// The settings for records in Kafka Connect's formats.
     dialect: Dialect,
     /// SQL that selects the rows which a truncation deletes.
     truncate_where: Option<String>,
-    /// Whether the user accepts that rows which row-level security hides stay as they are.
+    /// Whether the user accepts that the sink cannot change rows that row-level security hides from
+    /// it.
     skips_hidden_rows: bool,
 }
 
@@ -218,20 +220,27 @@ struct Writer {
     decoder: Decoder,
     /// The triggers and cascading foreign keys of the tables.
     rules: Rules,
+    /// Whether the session can turn triggers and foreign keys off. A change is *checked* if they
+    /// act on it.
     bypass: TriggerBypass,
     /// The partition of the first replicated change that was applied with foreign keys on. A
     /// cascading foreign key needs all such changes in order, so a second partition may stop the
     /// sink.
     partition: Option<AssignedPartition>,
-    /// Whether jq replaces the values, which then need not have their source's columns.
+    /// Whether the pipeline's jq program rewrites the records' values. They then need not have the
+    /// columns of their source table.
     transforms: bool,
+    /// The pipeline's offsets and other bookkeeping, which are stored in the database.
     state: State,
+    /// The prepared statements, by their SQL.
     statements: HashMap<String, Statement>,
 }
 
 /// Why changes were not applied.
 enum Failure {
+    /// The database returned an error.
     Server(tokio_postgres::Error),
+    /// The table's rows contradict a change, for example because its row is missing.
     Conflict(Conflict),
 }
 
@@ -283,9 +292,10 @@ impl Sink for Writer {
 }
 
 impl Writer {
-    /// Writes the records, and leaves the transaction open if it succeeds. The offsets are updated
-    /// first. An instance that has lost a partition thus fails there, instead of rejecting records
-    /// that conflict with its successor's rows.
+    /// Writes the records, and leaves the transaction open if it succeeds. `advances` are
+    /// conditional updates of the stored offsets, and are applied first. An instance that has lost
+    /// a partition thus fails there, instead of rejecting records that conflict with its
+    /// successor's rows.
     async fn try_write(
         &mut self,
         records: &[Record],
@@ -293,6 +303,7 @@ impl Writer {
     ) -> Result<(), WriteError> {
         let mut changes = Vec::with_capacity(records.len());
         let mut rejected = Vec::new();
+        // For each table, `stored` has the source table that it is a copy of, if one is known yet.
         let stored = self.state.sources(&self.connection, &self.decoder.tables).await?;
         let mut sources = stored.clone();
         self.decoder.prefer_same_name(records, &mut sources);
@@ -372,12 +383,13 @@ impl Writer {
                     table.label()
                 )));
             }
-            // Debezium's tombstones do not name their origin, so they count as replicated after an
-            // event.
+            // Debezium's tombstones do not name their origin, so a tombstone counts as replicated
+            // if it follows a replicated change.
             change.is_replicated |= follows_event && records[change.record].value.is_none();
             follows_event = change.is_replicated;
-            // Equal keys with different text, such as 1.0 and 1.00, hash to different partitions.
-            // One can replace the other only after a deletion.
+            // Equal keys with different text (*spelling*), such as 1.0 and 1.00, hash to different
+            // partitions, and so arrive in no fixed order. One spelling can replace the other only
+            // after a deletion, so spellings are checked only if deletions are applied.
             let record = &records[change.record];
             let checks_spelling =
                 self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;

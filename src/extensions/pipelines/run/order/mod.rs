@@ -1,5 +1,5 @@
-//! Gives a sink that keeps one row for each key that key's records in order, even if the key has
-//! moved to another partition.
+//! Delivers each key's records in order, even if the key has moved to another partition. A sink
+//! that keeps one row for each key needs that.
 //!
 //! When partitions are added, the cluster records the end offset of each existing partition: the
 //! *recorded ends*. A record is *displaced* if it is outside the partition that its key hashes to.
@@ -40,6 +40,7 @@ use topic::TopicOrder;
 
 /// Keeps each key's records in order, in every source topic that has several partitions.
 pub(super) struct KeyOrder {
+    /// What to do if a key occurs in several partitions and the order of its records is unknown.
     policy: MovedKeys,
     topics: BTreeMap<String, TopicOrder>,
 }

@@ -40,12 +40,14 @@ async fn delete(
 ) -> Result<Vec<Matches>, ResourceError> {
     require_authorizer(broker)?;
     check_count(filters.len())?;
+    // `latest` waits until this node has every acknowledged change, so that no ACL is missed.
     let rules = latest(broker).await?;
     let acls: Vec<&Arc<Acl>> = rules.acls().iter().collect();
     let mut results = Vec::new();
     let mut count = 0;
     for filter in filters {
         let matches: Matches = acl_filter(filter).map(|filter| {
+            // With `false`, ACLs on schema subjects match only if the filter names that type.
             acls.iter().copied().filter(|acl| selects(&filter, acl, false)).cloned().collect()
         });
         count += matches.as_ref().map_or(0, Vec::len);
@@ -61,6 +63,7 @@ async fn delete(
     Ok(results)
 }
 
+/// The response's entry for one filter.
 fn row(matches: &Matches) -> DeleteAclsFilterResult {
     let (error_code, error_message) = outcome(matches);
     let acls = matches.iter().flatten().map(|acl| DeleteAclsMatchingAcl {

@@ -12,9 +12,12 @@ use purlin_coordinator::streams;
 
 pub(in crate::kafka) async fn handle(broker: &Broker, call: &Call, request: Request) -> Response {
     let update = async {
+        // This refuses the request if the coordinator's memory is short and the caller has already
+        // added much state. The graph counts like a new member of the request's size.
         groups::admit(broker, call, &request.group_id, groups::member(call, true))?;
         streams::set_graph(&broker.context.coordinators, request).await
     };
+    // The update fails if this node is or becomes cut off from the metadata quorum.
     match groups::with_quorum(broker, update).await {
         Ok(()) => Response::default(),
         Err(error) => Response {

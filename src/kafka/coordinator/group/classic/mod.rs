@@ -11,7 +11,8 @@
 //!   its member is removed.
 //! - What a client can make the shard keep is bounded, for a group and for all of them.
 //!
-//! The coordinator treats members' metadata as opaque, except for the topics of consumers.
+//! A *shard* is the state of the groups of one `__consumer_offsets` partition. The coordinator
+//! treats members' metadata as opaque, except for the topics of consumers.
 //!
 //! | where | what |
 //! |---|---|
@@ -49,7 +50,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::TimestampMs;
 use std::collections::BTreeMap;
 
-/// From this version on an unknown group is an error (KIP-1043).
+/// The first version of DescribeGroups in which an unknown group is an error (KIP-1043).
 const NOT_FOUND_FROM: i16 = 6;
 
 /// The classic group of that name.
@@ -80,7 +81,7 @@ impl<'a> ClassicGroups<'a> {
         Self { config, table, timers }
     }
 
-    /// Gives the members of all classic groups a new session.
+    /// Restarts the session timeout of every member of every classic group.
     pub(super) fn start_classic_timers(&mut self, step: &Step<'_>) {
         let mut members = Vec::new();
         for (name, group) in &self.table.groups {
@@ -143,7 +144,8 @@ impl GroupTable {
         self.count_members(&name);
     }
 
-    /// Updates the shard's total of member bytes after a change to this group.
+    /// Updates the shard's total of the bytes that members take, after a change to this group. The
+    /// group's `counted_bytes` is its share of that total.
     fn count_members(&mut self, name: &Str) {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         let bytes = group.members_bytes + group.assignments_bytes;

@@ -31,6 +31,7 @@ pub(super) struct Cursor {
     after: Option<String>,
     /// The records that the cursor has passed, and that `read` has yet to return.
     records: Vec<Value>,
+    /// The speed at which responses are read. `None` is full speed.
     bytes_per_second: Option<u32>,
 }
 
@@ -115,6 +116,8 @@ impl Cursor {
         Ok(true)
     }
 
+    /// Handles one server-sent event: its id becomes the position, and without a name it is a
+    /// record.
     fn take_event(&mut self, event: &str) -> Result<(), Failure> {
         let field = |name| event.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
         if let Some(id) = field("id:") {

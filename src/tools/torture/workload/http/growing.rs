@@ -19,10 +19,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// `WRITER` and `READER` name the clients in reports of failures.
 const WRITER: &str = "writer of the growing topic";
 const READER: &str = "slow HTTP reader";
 
 const PARTITIONS_MAX: i32 = 16;
+/// The most records in one write.
 const RECORDS_MAX: u64 = 6;
 
 /// The padding of a few values, which makes a backlog larger than the buffers of sockets.
@@ -36,11 +38,13 @@ const RETRY_MAX: Duration = Duration::from_secs(300);
 
 /// The state that the clients of the growing topic share.
 pub(super) struct GrowingTopic {
+    /// The state that all clients of the torture run share.
     pub(super) world: Arc<World>,
     pub(super) http: Arc<Http>,
     pub(super) topic: String,
     /// The offset after the last acknowledged record of each partition.
     ends: Mutex<Offsets>,
+    /// The value of the next record. Values count up, so each identifies its record.
     next_value: AtomicU64,
     /// Whether a write was given up, and so may be stored at any time.
     has_unknown_write: AtomicBool,
@@ -58,6 +62,7 @@ impl GrowingTopic {
         })
     }
 
+    /// Adds an event to the run's history.
     pub(super) fn record_entry(&self, event: &Event) {
         self.world.recorder.background_event(HTTP, event);
     }
@@ -87,8 +92,8 @@ impl GrowingTopic {
                 }
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            // An error is ignored, because the next step asks for a higher count, which includes
-            // this partition.
+            // An error is ignored, because the next iteration asks for a higher count, which
+            // includes this partition.
             if let Ok(admin) = self.world.admin("torture-growth").await
                 && admin.add_partitions(&self.topic, count).await.is_ok()
             {
@@ -114,6 +119,7 @@ impl GrowingTopic {
         let begun = Instant::now();
         while !self.world.is_over() && begun.elapsed() < RETRY_MAX {
             let call = self.http.client.call(Method::POST, &path, &customize);
+            // `abandon_some` hangs up on a few requests, after a random delay.
             match abandon_some(rng, call).await.and_then(|reply| written(&reply, first, count)) {
                 Ok(rows) => {
                     advance(&mut self.ends.lock(), &rows);
@@ -180,7 +186,8 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Reports a reader that has made no progress for too long.
+    /// Returns whether the reader has made no progress for `STALL_MAX` since the run ended, and if
+    /// so records that in the history. `next` has the offsets that it reads next.
     pub(super) fn is_stalled(&mut self, world: &World, role: &str, next: &Offsets) -> bool {
         let is_stalled =
             world.is_over() && self.since.get_or_insert_with(Instant::now).elapsed() > STALL_MAX;

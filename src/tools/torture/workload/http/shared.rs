@@ -6,7 +6,7 @@ use purlin_base::env::sync::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the HTTP processes of a run share.
+/// The state that the HTTP clients of a torture run share.
 #[derive(Debug)]
 pub(crate) struct Http {
     pub(in crate::workload) client: Client,

@@ -21,6 +21,8 @@ pub(super) struct Redirect {
 }
 
 impl Redirect {
+    /// Finds the writes of a produce request that were refused because of a handover. `topics` has
+    /// the result so far, a row, for each partition.
     pub(super) fn find_in(broker: &Broker, topics: &[TopicRows]) -> Vec<Self> {
         let mut redirects = Vec::new();
         for topic in topics {
@@ -36,6 +38,7 @@ impl Redirect {
         redirects
     }
 
+    /// The redirect for a partition, or `None` if its writes are not paused for a handover.
     fn of(broker: &Broker, name: TopicPartition) -> Option<Self> {
         let (sealed_epoch, left) =
             broker.context.partitions.get(&name)?.handover().handover_pause()?;

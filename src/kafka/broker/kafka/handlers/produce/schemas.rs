@@ -10,6 +10,7 @@ use purlin_base::types::TopicPartition;
 use purlin_metadata::state::configs::validation::Validation;
 use purlin_storage::RecordError;
 
+/// Checks one batch by `rules`, the topic's settings for schema validation.
 pub(super) async fn validate(
     broker: &Broker,
     rules: Validation,
