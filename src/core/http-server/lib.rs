@@ -69,8 +69,8 @@ const LAST_LINGER: Duration = Duration::from_millis(200);
 /// The smallest buffer that hyper accepts.
 const BUFFER_BYTES_MIN: usize = 8 * 1024;
 
-/// The limit on a socket's unsent bytes. The kernel would otherwise queue megabytes for each slow
-/// reader, which count against a container's memory.
+/// The limit on a socket's unsent bytes. Without it the kernel would queue megabytes for each slow
+/// reader, and those count against a container's memory.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Adapts an axum router to `Handler`.
@@ -83,6 +83,7 @@ impl Handler for Routes {
     }
 }
 
+/// What all connections of one listening port share.
 struct Port {
     handler: Arc<dyn Handler>,
     tls: Option<Tls>,
@@ -202,6 +203,8 @@ impl Port {
             buffered,
         );
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
+            // While `busy` lives, a full port does not close this connection to make room for a new
+            // one.
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
             let (mut request, unread) = UnreadBody::watch(request, activity);
             activity.half_close().begin_request(self.handler.outlasts_half_close(&request));
@@ -228,6 +231,8 @@ impl Port {
         let _ = connection.await;
     }
 
+    /// Runs the TLS handshake if the port has TLS and the client begins one. A plaintext client is
+    /// served as it is, or is sent the port's `refusal` if it has one.
     async fn handshake(&self, mut socket: TcpStream, address: SocketAddr) -> Option<Stream> {
         let Some(options) = &self.tls else { return Some(Stream::Plain(socket)) };
         let mut first = [0];
@@ -253,8 +258,9 @@ impl Port {
     }
 }
 
-/// Reads to the end before it closes. Unread bytes, as of a refused body, would reset the
-/// connection and lose the response.
+/// Closes a connection after reading all that the client sends. If bytes were left unread, such as
+/// those of a refused body, the kernel would reset the connection, and the client could lose the
+/// response.
 async fn close(mut stream: Stream) -> Option<()> {
     let _ = stream.shutdown().await;
     copy(&mut stream, &mut sink()).await.ok().map(drop)

@@ -157,6 +157,7 @@ impl Responses {
         (bytes > UNCHARGED_BYTES_MAX).then(|| bytes.min(self.charged_bytes_max()))
     }
 
+    /// Waits until `deadline` for the owner's turn and for `bytes` of the pool.
     async fn reserve(
         &self,
         owner: &str,
@@ -170,8 +171,8 @@ impl Responses {
         timeout_at(deadline, wait).await.map_err(|_| ResponsePoolBusy)
     }
 
-    /// Attaches the lease to the body's bytes, because hyper drops a body long before it has sent
-    /// them.
+    /// Keeps the reserved memory (the lease) until the response is sent. The lease is attached to
+    /// the bytes and not to the body, because hyper drops a body long before it has sent its bytes.
     async fn attach(&self, mut lease: Lease, response: Response) -> Response {
         let (mut head, body) = response.into_parts();
         let Ok(bytes) = to_bytes(body, usize::MAX).await else { return internal_error() };
@@ -185,8 +186,8 @@ fn internal_error() -> Response {
     StatusCode::INTERNAL_SERVER_ERROR.into_response()
 }
 
-/// Runs `work` with a permit, which a separate task holds. Otherwise a client that leaves would
-/// free the permit while the work goes on in another thread.
+/// Runs `work` with a permit, which a separate task holds. If the request's own future held it, a
+/// client that disconnects would free the permit while the work goes on in another thread.
 async fn run_with_permit<E: From<ResponsePoolBusy> + Send + 'static>(
     semaphore: &FairSemaphore,
     owner: &str,

@@ -37,7 +37,9 @@ const EXCHANGE_MS_MAX: u64 = 5_000;
 
 #[derive(Serialize, Deserialize)]
 enum JoinResponse {
+    /// The node may join, and the `Grant` carries the keyring.
     Granted(Grant),
+    /// The node may not join, for this reason.
     Denied(String),
     /// Too many attempts from the address have failed.
     Throttled,
@@ -63,8 +65,8 @@ async fn receive<T: DeserializeOwned>(
     Payload::from_parts(head.into(), Vec::new()).decode().map_err(io::Error::other)
 }
 
-/// A value that is unique to this TLS session. The proofs of a join include it, so that they cannot
-/// be replayed on another connection.
+/// A value that is unique to this TLS session. In a join, the proofs of knowing the token or the
+/// secret include this value, so that they cannot be replayed on another connection.
 fn binding<Side>(session: &ConnectionCommon<Side>) -> io::Result<[u8; 32]> {
     session.export_keying_material([0; 32], BINDING_LABEL, None).map_err(io::Error::other)
 }

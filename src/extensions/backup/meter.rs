@@ -8,11 +8,13 @@ const WARNINGS_MAX: usize = 100;
 /// How far the current phase is.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
+    /// The name of the phase.
     pub phase: &'static str,
     /// The work that is completed, in the phase's own unit, such as offsets or bytes.
     pub done: u64,
     /// The phase's whole work in the same unit, or 0 if that is unknown.
     pub total: u64,
+    /// The bytes that the phase has processed so far.
     pub bytes: u64,
 }
 
@@ -26,17 +28,19 @@ pub struct Meter<'a> {
 }
 
 impl<'a> Meter<'a> {
-    /// `observer` is called for every change.
+    /// Creates a meter that calls `observer` whenever the progress changes.
     pub fn new(observer: &'a dyn Fn(Progress)) -> Self {
         let (progress, warnings, omitted) = Default::default();
         Self { observer, progress, warnings, omitted }
     }
 
+    /// Starts a new phase with `total` units of work.
     pub fn begin(&self, phase: &'static str, total: u64) {
         self.progress.set(Progress { phase, total, ..Progress::default() });
         self.advance(0, 0);
     }
 
+    /// Adds completed units of work and bytes to the current phase.
     pub(super) fn advance(&self, work: u64, bytes: u64) {
         let mut progress = self.progress.get();
         progress.done += work;

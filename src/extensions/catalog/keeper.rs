@@ -24,8 +24,8 @@ use tokio::time::{Instant, sleep};
 
 /// The pause after an update is at least this multiple of its working time.
 const CATALOG_PAUSE_FACTOR: u32 = 10;
-/// How long a failing restore point is tried again for a node that stops. Its leaderships have just
-/// moved, so the coordinators may still be loading.
+/// How long a stopping node repeats its request for a restore point. The first attempts may fail,
+/// because the node's leaderships have just moved, and the new coordinators may still be loading.
 const FLUSH_RETRY_MS: u64 = 6_000;
 
 /// Requests a restore point, and uploads this node's records. The caller bounds the wait.
@@ -116,8 +116,9 @@ async fn update_while_keeper(service: Arc<CatalogService>, mut stop: Shutdown) {
         let shared_service = Arc::clone(&service);
         let mut stop = stop.clone();
         let runtime = Handle::current();
-        // Dropping this sender stops the blocking thread below. A runtime that shuts down drops
-        // this task, and so the sender, before its timers, which the thread would panic on using.
+        // Dropping this sender stops the blocking thread below. The thread would panic if it used
+        // the timers of a runtime that has shut down. A runtime drops this task, and with it the
+        // sender, before it stops its timers.
         let (_cancel_on_drop, cancelled) = tokio::sync::oneshot::channel::<()>();
         // The updates run on a blocking thread, because comparing, encoding and signing a large
         // catalog would stall a runtime worker.
@@ -133,6 +134,7 @@ async fn update_while_keeper(service: Arc<CatalogService>, mut stop: Shutdown) {
             });
         };
         spawn::blocking("catalog", serving).await;
+        // This node is no longer the keeper, so it clears the status of the keeper's work.
         service.shared.updates.end(None);
         service.shared.points.end(None);
         service.shared.removals.end(None);
@@ -143,6 +145,8 @@ async fn update_while_keeper(service: Arc<CatalogService>, mut stop: Shutdown) {
 
 /// Updates the catalog repeatedly, until this node is no longer the keeper.
 async fn run_updates(service: &Arc<CatalogService>) {
+    // `updates` tracks the status of the updates. `requested` counts the requests for a restore
+    // point, and `done` has the last request that was served, and whether it got a point.
     let Shared { updates, requested, done, .. } = &service.shared;
     let mut writer = None;
     let mut request_number = 0;

@@ -24,7 +24,7 @@ const DEAD_LETTERS_MS_MIN: i64 = 7 * 86_400_000;
 #[derive(Default)]
 pub(super) struct Sources {
     topics: Vec<TopicRetention>,
-    /// Whether the records keep their keys and values.
+    /// Whether the pipeline writes the records with their keys and values unchanged.
     is_plain_copy: bool,
 }
 
@@ -86,7 +86,8 @@ impl Sources {
         topic.configs.extend(self.pauses().map(|pauses| (PAUSES_CONFIG.to_owned(), pauses)));
         if self.retentions().count() < self.topics.len() {
             // The configs of some source are unreadable, and it may keep records longer than the
-            // others. So the retention is only ever raised above Kafka's default.
+            // others. Copying their retention could then be too short, so `retention.ms` is set
+            // only if it exceeds Kafka's default.
             topic.configs.extend(self.extended_retention());
             return topic;
         }
@@ -130,7 +131,7 @@ impl Sources {
         NewTopic { configs: Vec::from_iter(self.extended_retention()), ..topics::plain(name, None) }
     }
 
-    /// The longest `retention.ms`, unless that would shorten Kafka's default.
+    /// The sources' longest `retention.ms` as a topic config, if it is longer than Kafka's default.
     fn extended_retention(&self) -> Option<(String, String)> {
         self.longest().filter(|limit| limit.value > DEAD_LETTERS_MS_MIN)?.config("retention.ms")
     }

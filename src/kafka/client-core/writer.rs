@@ -1,9 +1,10 @@
 //! The writer of record batches: builds Produce requests, and says what their responses mean.
 //!
-//! `Producer`, the HTTP port, redrives and restores all write through it. `outcome` classifies a
-//! batch's error code, but restores and the HTTP port's retries judge the codes by their own rules.
-//! The writer keeps no state and copies no batch. The callers own the memory of their batches,
-//! choose their connections, and decide when to retry.
+//! `Producer`, the HTTP port, redrives (which write dead letters to their queue again) and restores
+//! from a backup all write through it. `outcome` classifies a batch's error code, but restores and
+//! the HTTP port's retries judge the codes by their own rules. The writer keeps no state and copies
+//! no batch. The callers own the memory of their batches, choose their connections, and decide when
+//! to retry.
 //!
 //! ```text
 //! batches → topic → request → (the caller sends it) → throttled_until
@@ -22,7 +23,8 @@ use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampM
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The last version that names topics, for brokers whose metadata has no topic ids.
+/// The last Produce version that identifies topics by name. It is used for brokers whose metadata
+/// has no topic ids.
 pub(crate) const VERSION_BY_NAME_MAX: i16 = 12;
 
 /// Which replicas must have a record before it counts as acknowledged.
@@ -140,7 +142,7 @@ pub enum WriteOutcome {
     /// The batch is in the log.
     Written {
         base_offset: Offset,
-        /// The leader's time, if the topic stamps it.
+        /// The time at which the leader appended the batch, if the topic uses `LogAppendTime`.
         append_time: Option<TimestampMs>,
     },
     /// The batch was written before, at an offset that the broker no longer knows.

@@ -30,8 +30,8 @@ use purlin_settings::config::NodeConfig;
 use startup::{Host, Outcome, Startup};
 
 /// Starts a node, and returns once it is ready. Without a quorum it waits indefinitely, and serves
-/// reads meanwhile. The `ready` line is left to the caller
-/// ([`RunningNode::ready_line`]), so that tests and `purlin dev` can start several in a process.
+/// reads meanwhile. The caller prints the `ready` line ([`RunningNode::ready_line`]), so that tests
+/// and `purlin dev` can start several nodes in one process.
 ///
 /// Must not be called from within an async task: it builds the node's own runtimes.
 ///
@@ -41,6 +41,7 @@ pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
     start_with(config, Options::default())
 }
 
+/// As `start`, with options beyond the node's settings.
 pub(crate) fn start_with(config: NodeConfig, options: Options) -> Result<RunningNode, Error> {
     let launched = launch(config, options, SeedPolicy::default(), Host::Program)?;
     let mut node = launched.expect("invariant: only a signal interrupts a launch");
@@ -96,8 +97,11 @@ fn launch(
 
 /// A node that runs, and is not ready yet.
 struct Launched {
+    /// What the first stage has set up, such as the data directory and the runtimes.
     startup: Startup,
+    /// This process's claim to the node id in its data directory.
     ownership: Ownership,
+    /// The node's services and extensions.
     assembled: Assembled,
 }
 
@@ -108,6 +112,8 @@ impl Launched {
         let registered =
             register::register(startup, ownership, parts, &periodic.handles, interrupt)?;
         let Some(provisioner) = registered else { return Ok(Outcome::Interrupted) };
+        // This starts the tasks that act on the deployment's settings, such as the creation of
+        // declared topics.
         serve::follow_deployment(startup, parts, &periodic.handles, provisioner);
         periodic.start(startup, parts)?;
         Ok(Outcome::Ready)
@@ -122,8 +128,8 @@ impl Launched {
 
 /// Starts a node, says `ready …` on stdout once it serves, and blocks until SIGTERM or SIGINT; then
 /// stops cleanly, also while it still waits for its quorum. This is what `purlin node init` and
-/// `purlin node start` do. Calls `launched` within the control runtime, before the node waits for
-/// its quorum.
+/// `purlin node start` do. Calls `launched` with the node's services, within the tokio runtime
+/// `control`, before the node waits for its quorum.
 ///
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].

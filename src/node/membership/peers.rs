@@ -1,5 +1,5 @@
-//! The metadata group's connections to other nodes. Their last errors are kept for messages, and to
-//! detect that other nodes refuse this one.
+//! The metadata Raft group's connections to other nodes. Their last errors are kept for messages,
+//! and to detect that other nodes refuse this one.
 
 use super::broker::ExitReason;
 use super::discovery;
@@ -29,7 +29,8 @@ struct CallFailure {
     text: String,
     /// What that node said, if it refuses this one rather than being out of reach.
     refused: Option<ExitReason>,
-    /// Set if the cluster removed this node, or a later generation of it responded.
+    /// Set if the cluster removed this node, or if a later generation of the cluster responded,
+    /// which means that the cluster was recovered without this node.
     superseded: Option<ExitReason>,
 }
 
@@ -43,12 +44,13 @@ impl PoolPeers {
         keep_first_report(&self.duplicate, report);
     }
 
-    /// Shows the first report of two live processes with one node id.
+    /// Subscribes to the first report of two live processes with one node id.
     pub(crate) fn duplicate(&self) -> watch::Receiver<Option<String>> {
         self.duplicate.subscribe()
     }
 
-    /// Who is at `address`; authenticated on a secure node.
+    /// Asks the node at `address` for its identity. If this node uses TLS between nodes, the
+    /// identity is authenticated.
     pub(crate) async fn identify(
         &self,
         address: &str,
@@ -79,7 +81,7 @@ impl PoolPeers {
         descriptions.join("; ")
     }
 
-    /// Notes how a call ended.
+    /// Wraps a call to `node`, so that a failure is recorded and a success clears the last failure.
     fn watch<T: Send + 'static>(
         &self,
         node: NodeId,

@@ -1,4 +1,6 @@
-//! Serves `purlin partition acknowledge-loss`.
+//! Serves `purlin partition acknowledge-loss`, with which an operator accepts that records may be
+//! lost, so that the loss is no longer reported. The *quarantine* is the directory with the bytes
+//! that a node has removed from its logs.
 
 use purlin_base::env::spawn;
 use purlin_base::types::TopicPartition;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Partitions by topic, or all.
+/// The selected partition indexes by topic. `None` selects all partitions.
 type Selection = Option<BTreeMap<String, Vec<i32>>>;
 
 fn includes(selection: &Selection, name: &TopicPartition) -> bool {
@@ -42,6 +44,8 @@ pub(crate) async fn acknowledge(
     Ok(cleared.into_iter().map(|name| (name.topic.to_string(), name.partition.0)).collect())
 }
 
+/// Clears the flags of elections that may have lost records, and returns the partitions that had
+/// one.
 async fn acknowledge_in_metadata(
     metadata: &Handle,
     selection: &Selection,
@@ -79,6 +83,7 @@ async fn acknowledge_in_metadata(
     }
 }
 
+/// Acknowledges this node's quarantined files that record a loss, and returns their partitions.
 fn acknowledge_in_quarantine(
     logs: &SharedResources,
     selection: &Selection,

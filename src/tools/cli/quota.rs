@@ -90,10 +90,12 @@ pub(super) struct ListArgs {
     cluster: ClusterArgs,
 }
 
+/// Parses a quota's name, in which `-` and `.` may stand for `_`.
 fn key(text: &str) -> Result<QuotaKind, String> {
     QuotaKind::from_key(&text.replace(['-', '.'], "_"))
 }
 
+/// Parses a quota that is given as `KEY=VALUE`.
 fn assignment(text: &str) -> Result<(QuotaKind, Rate), String> {
     let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     let kind = key(name)?;
@@ -107,6 +109,7 @@ fn assignment(text: &str) -> Result<(QuotaKind, Rate), String> {
 }
 
 impl EntityFlags {
+    /// Each entity type that the flags select, with its name, or `None` for the default entity.
     fn parts(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let flags = [
             (&self.user, self.default_user),
@@ -124,12 +127,15 @@ impl EntityFlags {
     }
 }
 
+/// One quota, as it is printed.
 #[derive(Serialize)]
 struct Row<'a> {
     /// The name for each entity type (user, client id or address). `None` stands for the default
     /// entity of that type.
     entity: BTreeMap<&'static str, Option<&'a str>>,
+    /// The entity as text for people.
     applies_to: String,
+    /// The quota's key, such as `producer_byte_rate`.
     quota: &'static str,
     value: serde_json::Value,
 }

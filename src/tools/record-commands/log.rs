@@ -102,6 +102,8 @@ fn dump_all(args: &DumpArgs, out: &mut impl Write) -> Result<u64, Failure> {
             writeln!(out, "==> {} <==", file.display())?;
         }
         for entry in entries {
+            // Below, `without_login` removes the credentials for another cluster, which a metadata
+            // entry may hold.
             let mut entry = entry.map_err(|error| Failure::plain(error.to_string()))?;
             if let Entry::Record(RecordEntry { value: Some(value), .. }) = &mut entry
                 && let Some(redacted) = without_login(value)
@@ -197,6 +199,7 @@ fn line(entry: &Entry, metadata: bool) -> String {
             format!("  entry {} {}", record.offset, metadata_entry(record))
         }
         Entry::Record(record) => record_line(record),
+        // "Room" is the preallocated zeros after the last batch.
         Entry::Room { position, bytes } => format!("room position {position} bytes {bytes}"),
         Entry::Position { offset, position } => format!("offset {offset} position {position}"),
         Entry::Time { timestamp, offset } => format!("timestamp {timestamp} offset {offset}"),

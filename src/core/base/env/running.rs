@@ -14,6 +14,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// The interval between ticks.
 const TICK: Duration = Duration::from_millis(200);
 
 /// The most that one pause adds to the running time.
@@ -26,6 +27,7 @@ static TICKS: Ticks = Ticks::new();
 /// Turns monotonic time into running time. One thread ticks, and any may read.
 #[derive(Debug)]
 struct Ticks {
+    /// The total time so far that is left out of the running time.
     paused_ns: AtomicU64,
     /// The value that running time cannot exceed until the next tick.
     ceiling_ns: AtomicU64,
@@ -37,13 +39,15 @@ impl Ticks {
     }
 
     /// Returns the running time. It loads the two fields in the reverse of the order in which
-    /// [`Self::tick`] stores them, so that a pause between two of these steps is harmless.
+    /// [`Self::tick`] stores them, so that a new ceiling is never combined with an old total of
+    /// pauses, which would make the time jump.
     fn running_ns(&self, monotonic_ns: impl FnOnce() -> u64) -> u64 {
         let ceiling_ns = self.ceiling_ns.load(Ordering::Acquire);
         let paused_ns = self.paused_ns.load(Ordering::Acquire);
         monotonic_ns().saturating_sub(paused_ns).min(ceiling_ns)
     }
 
+    /// Records that the process runs now. Any time beyond the last ceiling counts as a pause.
     fn tick(&self, monotonic_ns: u64) {
         let running_ns = self.running_ns(|| monotonic_ns);
         self.paused_ns.store(monotonic_ns - running_ns, Ordering::Release);
@@ -120,7 +124,7 @@ pub(super) fn origin() -> Option<Instant> {
     ORIGIN.get().copied()
 }
 
-/// The monotonic time less all pauses, if they are watched for.
+/// The monotonic time less all pauses, or `None` before `watch_for_pauses` is called.
 pub(super) fn watched_now() -> Option<Instant> {
     let origin = origin()?;
     Some(origin + Duration::from_nanos(TICKS.running_ns(|| ns_since(origin))))

@@ -1,4 +1,4 @@
-//! Describes a member's files and entries as text, for `purlin log dump`.
+//! Describes a metadata Raft member's files and entries as text, for `purlin log dump`.
 
 use super::super::state::codec;
 use super::super::state::proposal::Proposal;
@@ -13,7 +13,7 @@ use std::path::Path;
 /// purged, committed or flushed position, as names and values. Returns `None` for any other file.
 ///
 /// # Errors
-/// Says why a file that begins like one of ours cannot be read.
+/// The file starts with the magic bytes of one of these kinds, but cannot be read.
 pub fn describe_file(
     disk: &dyn Disk,
     path: &Path,
@@ -59,7 +59,8 @@ pub fn describe_file(
     })
 }
 
-/// Formats a log id. openraft's own text changes between its releases, and scripts read this.
+/// Formats a log id. Scripts parse this text, so it does not use openraft's format, which changes
+/// between openraft's releases.
 fn format_log_id(id: LogId) -> String {
     format!("T{}-N{}-{}", id.leader_id.term, id.leader_id.node_id, id.index)
 }

@@ -17,10 +17,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Corrupt metadata logs that are kept for inspection.
+/// The most corrupt metadata logs that are kept for inspection.
 const QUARANTINED_LOGS_MAX: usize = 3;
 
-/// Directory of corrupt logs, inside the member's.
+/// The directory of corrupt logs, inside the member's directory.
 pub(super) const QUARANTINE_DIR: &str = "quarantine";
 
 /// The newest intact state, and the readable entries after it, which may have gaps.
@@ -28,12 +28,15 @@ pub(super) const QUARANTINE_DIR: &str = "quarantine";
 pub(super) struct Salvage {
     /// The newest intact state, from a snapshot or from the state store.
     pub(super) base: AppliedState,
+    /// The readable entries after `base`, by index.
     pub(super) entries: BTreeMap<u64, Entry>,
     /// The highest vote that the files prove.
     pub(super) vote: Vote,
 }
 
 impl Salvage {
+    /// Reads what is intact in `dir`. `found` has the snapshot and the vote that an inspection
+    /// found there, and `stored` is the state store's state, if it has one.
     pub(super) fn collect(
         disk: &dyn Disk,
         dir: &Path,
@@ -48,6 +51,7 @@ impl Salvage {
         segments::scan(disk, dir, 0, |found| {
             let entry = match found {
                 Found::Entry(entry) => entry,
+                // `correct` recovers an entry in which a single bit has flipped.
                 Found::Corrupt(bytes) => match segments::correct(bytes) {
                     Some(entry) => entry,
                     None => return,
@@ -101,6 +105,7 @@ impl Salvage {
     }
 }
 
+/// Moves the log directory into the quarantine, and deletes the oldest logs there.
 fn quarantine_log(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     if !disk.exists(&dir.join(LOG_DIR))? {
         return Ok(());
@@ -120,7 +125,8 @@ fn quarantine_log(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir)
 }
 
-/// Durably records that this member lost state. It must precede the removal of any evidence.
+/// Durably records that this member lost state, so that it does not vote. This must come before any
+/// corrupt file is removed, because after a crash nothing else would show the loss.
 pub(super) fn begin_recovery(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.open(&dir.join(RECOVERING), OpenMode::CreateOrWrite)?.sync_data()?;
     disk.sync_dir(dir)

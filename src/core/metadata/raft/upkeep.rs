@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Voter {
-    /// Runs the periodic checks. It ignores the errors of openraft's triggers, which mean that it
-    /// has stopped.
+    /// Runs the periodic checks. It ignores the errors of openraft's triggers, which only mean that
+    /// openraft has stopped.
     pub(super) async fn upkeep(&self) {
         loop {
             let stalled = self.log().is_stalled();
@@ -37,7 +37,8 @@ impl Voter {
         }
     }
 
-    /// Keeps the voters in a snapshot too, so that a member without its log knows its peers.
+    /// Takes a snapshot after the set of voters has changed. The snapshot records the voters, so a
+    /// member that loses its log still knows its peers.
     async fn record_voters(&self) {
         let membership = self.membership();
         let voters = membership.membership().get_joint_config();

@@ -104,11 +104,12 @@ impl Links {
         let connected = candidates(state, partition).filter(|node| {
             reachable_count < needed && self.reachable_count(*node, partition) >= needed
         });
-        // The first of the best wins, which spreads the leaders as the replica order does.
+        // Among equally well connected replicas, the first in the ISR wins. Partitions list their
+        // replicas in different orders, so the new leaders are spread over the nodes.
         connected.min_by_key(|node| std::cmp::Reverse(self.reachable_count(*node, partition)))
     }
 
-    /// The moves that are due, as many as fit into one entry.
+    /// The leader moves that the broken links call for, as many as fit into one Raft log entry.
     pub(crate) fn leader_moves(&self, state: &State) -> Vec<LeaderMove> {
         let mut moves = Vec::new();
         let has_faults = self.has_relays() || state.bucket().has_cut_off_nodes();
@@ -129,7 +130,7 @@ fn candidates(state: &State, partition: &Partition) -> impl Iterator<Item = Node
     partition.isr.iter().copied().filter(|node| state.is_active(*node) && !state.is_avoided(*node))
 }
 
-/// Applies the moves. Those whose partition has changed since are skipped.
+/// Applies the moves. A move is skipped if its partition has changed since it was planned.
 pub(super) fn move_leaders(state: &mut State, moves: &[LeaderMove], delta: &mut Delta) {
     let statuses = BrokerStatuses::of(state);
     for leader_move in moves {

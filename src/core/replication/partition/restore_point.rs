@@ -10,10 +10,12 @@ use purlin_base::types::point::Snapshot;
 use purlin_base::types::{ClusterId, LeaderEpoch};
 use std::sync::{Arc, Weak};
 
-/// While this exists, no round of compaction begins, so no record after the restore point
-/// replaces one before it. A partition has one pause at a time.
+/// While this exists, no round of compaction begins, so compaction cannot remove a record before
+/// the restore point in favour of a later one with the same key. A partition has one pause at a
+/// time.
 #[derive(Debug)]
 pub struct CompactionPause {
+    /// The pause lasts until this is dropped.
     _alive: Arc<()>,
 }
 
@@ -23,6 +25,7 @@ pub struct RestorePoint(Mutex<RestorePointState>);
 
 #[derive(Debug, Default)]
 struct RestorePointState {
+    /// Refers to the latest `CompactionPause`. Compaction is paused while that still exists.
     pause: Weak<()>,
     /// The snapshot that repairs may read, with the leader epoch in which it matched the log, and
     /// the cluster id under which it is stored.

@@ -18,7 +18,7 @@ pub enum Effect {
     },
     /// Ask for a flush of everything appended so far.
     RequestFlush,
-    /// Show readers and waiters the new high watermark.
+    /// Show readers and waiting requests the new high watermark.
     AdvanceHighWatermark(Offset),
     /// The log was truncated below the high watermark, which went back with it.
     LowerHighWatermark(Offset),
@@ -65,9 +65,10 @@ pub struct FlushReport {
     pub leader_epoch: LeaderEpoch,
     /// The follower's log end offset.
     pub end: Offset,
-    /// Everything below is on its disk.
+    /// The offset below which the follower's log is flushed to its disk.
     pub flushed: Offset,
     /// Whether the leader has said, in this epoch, that the logs agree. If not, a report could
-    /// vouch for records that are about to be truncated, so it must go in a fetch.
+    /// vouch for records that are about to be truncated. The report must then be sent in a fetch,
+    /// which the leader checks for divergence.
     pub agreed: bool,
 }

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The lifetime assumed if the provider states none.
+/// A token's lifetime in seconds, if the identity provider states none.
 const LIFETIME_S_DEFAULT: u64 = 60;
 /// The cap on the lifetime that a provider states. A token is replaced after half its lifetime.
 const LIFETIME_S_MAX: u64 = 86_400;
@@ -23,16 +23,20 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 /// A source of tokens.
 #[derive(Debug, Clone)]
 pub enum TokenSource {
+    /// A token that is given once and never changes.
     Fixed(Secret),
     /// A file that is read at each login, because another process renews it.
     File(PathBuf),
+    /// An identity provider that issues tokens on request.
     Provider(Arc<ClientCredentials>),
 }
 
 /// OAuth 2's client credentials grant (RFC 6749, section 4.4).
 #[derive(Debug)]
 pub struct ClientCredentials {
+    /// The provider's token endpoint.
     url: ureq::http::Uri,
+    /// A file with the CA certificates by which the provider is verified.
     ca: Option<PathBuf>,
     /// The value of the `Authorization` header, which holds the client id and secret.
     authorization: Secret,

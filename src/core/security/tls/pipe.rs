@@ -18,6 +18,7 @@ pub struct Pipe {
     pub writer: PipeWriter,
 }
 
+/// A pipe's reading half. After it is dropped, the other end's writes fail.
 #[derive(Debug)]
 pub struct PipeReader(Arc<Mutex<Queue>>);
 
@@ -29,6 +30,7 @@ pub struct PipeWriter(Arc<Mutex<Queue>>);
 #[derive(Debug, Default)]
 struct Queue {
     chunks: VecDeque<Bytes>,
+    /// The total length of `chunks`.
     bytes: usize,
     is_closed: bool,
     /// The task to wake: a reader that found the queue empty, or a writer that found it full.
@@ -47,6 +49,8 @@ impl Queue {
         self.wake();
     }
 
+    /// Waits until the queue has bytes or is closed. It then wakes a waiting writer, because the
+    /// caller is about to make room.
     fn poll_readable(&mut self, context: &Context<'_>) -> Poll<()> {
         if self.chunks.is_empty() && !self.is_closed {
             self.waiter = Some(context.waker().clone());
@@ -83,6 +87,7 @@ impl Pipe {
     /// The most bytes that one write accepts. A writer waits while this much is unread.
     pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
+    /// Creates the two ends of a connection.
     pub fn pair() -> (Self, Self) {
         let inbound = Arc::default();
         let outbound = Arc::default();

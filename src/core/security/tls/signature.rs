@@ -33,6 +33,7 @@ fn verifies(
         && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()
 }
 
+/// Whether the key of `issuer` has signed the certificate `child`, with one of `algorithms`.
 pub(super) fn is_signed_by(
     child: &X509Certificate<'_>,
     issuer: &X509Certificate<'_>,
@@ -52,8 +53,8 @@ pub(super) fn is_signed_by(
 #[error("unsupported signature algorithm")]
 pub(super) struct Unsupported;
 
-/// Replaces the error with `Unsupported` if a signature algorithm caused it. Otherwise the failure
-/// could not be told from that of an untrusted certificate.
+/// Replaces the error with `Unsupported` if a signature algorithm caused it. Without that
+/// replacement, the failure could not be told from that of an untrusted certificate.
 pub(super) fn explain(
     error: rustls::Error,
     leaf: &CertificateDer<'_>,

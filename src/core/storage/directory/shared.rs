@@ -82,6 +82,7 @@ pub struct IntegrityStats {
     pub repaired_ranges: u64,
 }
 
+/// The live counters behind the fields of the same names in `IntegrityStats`.
 #[derive(Debug, Default)]
 pub(crate) struct IntegrityCounters {
     pub(crate) scrubbed_bytes: AtomicU64,
@@ -98,29 +99,39 @@ pub struct SharedResources {
     pub(crate) tail_budget: TailBudget,
     /// The ranges of log files that were accessed most recently, and so stay in the page cache.
     pub(crate) pages: PageWindow<Weak<SegmentFiles>>,
+    /// Keeps produce requests from using the reserved disk space.
     pub(crate) space: DiskSpaceGuard,
+    /// The files that were removed but are still open, until they are closed in the background.
     pub(crate) removed: RemovedFiles,
     /// The buffers for reads from the disk.
     pub(crate) buffers: Arc<Buffers>,
     /// The memory budget of read-ahead.
     pub(crate) read_ahead_permits: Arc<Semaphore>,
     read_ahead_bytes_max: usize,
+    /// The memory budget for the batches that the logs' background work loads.
     pub(crate) job_memory: JobMemory,
+    /// The number of known producers at which a log refuses new ones.
     producers_max: AtomicU64,
+    /// The number of known idempotency keys at which a log refuses new ones.
     keys_max: AtomicUsize,
+    /// The idempotency keys of all logs.
     key_index: Arc<KeyIndex>,
     /// The file `durable-offsets`.
     pub(crate) durable: Slots<DurableOffsets>,
+    /// The file `epoch-starts`.
     pub(crate) epoch_starts: Arc<EpochStarts>,
     pub(crate) quarantine: Quarantine,
     /// Tracks the logs from whose end recovery has removed invalid bytes.
     discards: Discards,
     pub(crate) counts: IntegrityCounters,
+    /// The log directories in which a read has failed since the node started.
     pub(crate) read_errors: Arc<ReadErrors>,
+    /// The write-ahead log that all logs share. It is set by `with_wal`.
     pub(crate) wal: OnceLock<Arc<Wal>>,
     /// Which files the logs write. If it is not set, [`Layout::Basic`] applies.
     layout: OnceLock<Layout>,
     next_segment_id: AtomicU64,
+    /// The bytes that all logs together have flushed since the node started.
     flushed_bytes: AtomicU64,
 }
 
@@ -131,8 +142,9 @@ impl SharedResources {
         Self::with_bounds(disk, data_dir, SharedBounds::default())
     }
 
-    /// As [`Self::new`], for logs that any release may open next: they write only the files of the
-    /// first release, and expect no others. [`Self::gated`] does not change that.
+    /// As [`Self::new`], for logs that any version of Purlin may open next. They have the *basic
+    /// layout*: they write only the files of the first version, and expect no others.
+    /// [`Self::gated`] does not change that.
     #[must_use]
     pub fn with_basic_layout(disk: Arc<dyn Disk>, data_dir: &Path) -> Arc<Self> {
         let shared = Self::new(disk, data_dir);
@@ -191,7 +203,7 @@ impl SharedResources {
         ]
     }
 
-    /// Frees the read buffers, and the cached batches that were there at the previous call.
+    /// Frees the read buffers, and the batches that were already cached at the previous call.
     pub fn age_caches(&self) {
         self.tail_budget.age();
         self.buffers.clear();
@@ -234,8 +246,9 @@ impl SharedResources {
         self
     }
 
-    /// Adds the write-ahead log of `data_dir` for the logs in `logs_dir`, and replays it. A log
-    /// whose entries cannot be replayed does not open until they are.
+    /// Adds the write-ahead log of `data_dir` for the logs in `logs_dir`, and replays it. If the
+    /// entries of a partition's log cannot be replayed, that log does not open until a later replay
+    /// succeeds.
     pub fn with_wal(
         self: Arc<Self>,
         env: (Arc<dyn Disk>, Arc<dyn Clock>),
@@ -278,6 +291,7 @@ impl SharedResources {
         )
     }
 
+    /// Whether the logs may write the formats of `feature`. It is false in the basic layout.
     pub fn supports(&self, feature: Feature) -> bool {
         matches!(self.layout.get(), Some(Layout::Full(gate)) if gate.supports(feature))
     }

@@ -31,14 +31,16 @@ pub struct RepairJob {
     disk: Arc<dyn Disk>,
     /// The files of the segment that has the hole.
     source: Arc<SegmentFiles>,
+    /// The bounds of that segment when the job began.
     extent: Extent,
+    /// Detects whether the log's segments were rewritten after the job began.
     rewrites: RewriteWatch,
     hole: Hole,
     /// The offsets that are still needed.
     wanted: Range<Offset>,
     /// The hole's offsets below this lie before the log start, so no peer is asked for them.
     deleted_upto: Offset,
-    /// Where the replacement ends so far.
+    /// The offset at which the replacement ends so far.
     written_upto: Offset,
     /// The leader epoch for a filler at `written_upto`.
     epoch: LeaderEpoch,
@@ -46,11 +48,17 @@ pub struct RepairJob {
     epochs: Vec<(LeaderEpoch, Offset)>,
     /// Whether the replacement has a transactional batch or a marker.
     has_transactions: bool,
+    /// The topic's `segment.bytes`.
     segment_bytes: u64,
+    /// The topic's `index.interval.bytes`.
     index_interval: u64,
+    /// The path of the temporary file.
     path: PathBuf,
+    /// The temporary file, which becomes the repaired segment.
     output: Arc<dyn DiskFile>,
+    /// The position in `output` of the next write. It starts at the hole's first byte.
     size: u64,
+    /// The index entries that have been built for `output`.
     indexed: IndexEntries,
     /// The position and offset in `output` up to which `indexed` has the index entries.
     indexed_upto: (u64, Offset),
@@ -114,6 +122,7 @@ impl RepairJob {
         Ok(())
     }
 
+    /// The error for a peer's batch that cannot be used.
     fn rejected(&self, why: &str) -> Error {
         Error::Malformed { path: self.path.clone(), what: format!("a peer's batch: {why}") }
     }
@@ -305,8 +314,9 @@ impl Editor<'_> {
             })?;
         }
         let path = job.source.path(FileKind::Log);
-        // The gap index is cut at the hole, because the later batches move to other positions. The
-        // next scrub writes the removed rows again.
+        // The gap index protects the base offsets of batches next to removed offsets, and refers to
+        // them by file position. It is cut at the hole, because the later batches move. The next
+        // scrub (the background check of a segment) writes the removed rows again.
         job.source.truncate_gap_index(job.hole.bytes.start).map_err(Error::io(&path))?;
         self.dir.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
         let files = SegmentFiles::new(self.dir, job.extent.base);

@@ -1,7 +1,8 @@
 //! The log of one replica, like Kafka's `UnifiedLog`, with one module for each operation.
 //!
 //! Start with `log`, then read `append`, `flushing` and `read`. The caller holds the log's lock, so
-//! slow work is returned as a plan or a job that runs without it.
+//! an operation does no slow work itself. It returns a value that describes the work (a plan or a
+//! job), which the caller runs after releasing the lock.
 
 pub(crate) mod append;
 pub(crate) mod checkpointer;

@@ -7,6 +7,9 @@
 //!
 //! A hole is a range of a segment without intact batches. To quarantine bytes is to save a copy for
 //! the operator. The recovery checkpoint (`resume`) holds the state at an offset inside a segment.
+//! The `evidence` is what is known from outside the segments, such as how far the log was flushed.
+//! To *isolate* a hole is to write a placeholder header over it, which keeps its offsets until it
+//! is repaired.
 
 use super::epoch_reader::EpochReader;
 use super::hints::Redundancy;
@@ -29,6 +32,8 @@ use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
 impl Recovery {
+    /// Finds the log's end, deals with its holes, and rebuilds the state that derives from its
+    /// batches.
     pub(crate) fn recover(&mut self) -> Result<(), Error> {
         let clean_end = if self.hints.clean_shutdown {
             self.log.segments.clean_end(&self.evidence)?
@@ -100,8 +105,8 @@ impl Recovery {
             return Ok(());
         }
         if self.log.dir.partition_id.is_none() {
-            // Any read error fails the metadata log, because no background scan would notice when
-            // the error has gone.
+            // A log without a partition id is the metadata log. Any read error fails it, because no
+            // background scan would notice when the error has gone.
             let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
             return self.log.segments.iter().try_for_each(check);
         }
@@ -119,7 +124,8 @@ impl Recovery {
     }
 
     /// Reads the segments from `first` on, and rebuilds their indexes, which are only hints. Also
-    /// returns the positions in the segment list of those that earlier ones overlap.
+    /// returns the list positions of the leftover segments, whose offsets an earlier segment
+    /// already covers.
     fn scan(
         &mut self,
         first: usize,
@@ -199,6 +205,8 @@ impl Recovery {
         Ok(())
     }
 
+    /// Ends the log at the hole. The removed bytes are quarantined first, unless they are only
+    /// preallocated zeros.
     fn truncate_at(&mut self, segment_hole: &SegmentHole, plan: &Plan) -> Result<(), Error> {
         let segment_index = self.log.segments.index_of(segment_hole.base);
         let position = segment_hole.hole.bytes.start;

@@ -1,7 +1,8 @@
 //! One segment: a run of batches in one file, and the indexes over it.
 //!
 //! Only the last segment of a log is appended to. The offset and time indexes are hints, so an
-//! entry is checked against its batch before it is used.
+//! entry is checked against its batch before it is used. An index that fails this check is marked
+//! as *suspect*. The *gap index* protects the base offsets of batches next to removed offsets.
 
 use super::preallocation::preallocated_bytes_max;
 use super::segment_index::{SegmentIndex, find_written};
@@ -38,19 +39,22 @@ pub struct Segment {
     pub(crate) preallocated_end: u64,
     /// Whether bytes were written that no flush has begun to sync.
     pub(crate) dirty: bool,
+    /// Whether the segment has a `.txnindex` file, which lists aborted transactions.
     pub(crate) has_txn_index: bool,
     /// The checksum that the transaction index must have.
     pub(crate) txn_crc: u32,
+    /// When this process created or loaded the segment.
     pub(crate) created: TimestampMs,
     /// Largest timestamp of the first batch, from which time-based rolls count.
     first_timestamp: OnceLock<TimestampMs>,
     /// Largest timestamp, and the last offset of its batch.
     max: OnceLock<TimeEntry>,
-    /// If recovery resumed from a checkpoint in this segment: its position and offset, and the
-    /// largest timestamp before it.
+    /// If recovery resumed from a checkpoint in this segment, this has the checkpoint's position
+    /// and offset, and the largest timestamp before the checkpoint.
     resumed_max: Option<((u64, Offset), TimeEntry)>,
     /// The offset index.
     pub(crate) positions: SegmentIndex<PositionEntry>,
+    /// The time index.
     pub(crate) times: SegmentIndex<TimeEntry>,
     /// The bytes that were appended since the last entry of the offset index.
     bytes_since_entry: u64,
@@ -61,16 +65,21 @@ pub struct Segment {
 /// The index entries and timestamps that a scan of a segment's batches has collected.
 #[derive(Debug, Default)]
 pub(crate) struct IndexEntries {
+    /// The entries of the offset index.
     pub(crate) positions: Vec<PositionEntry>,
+    /// The entries of the time index.
     pub(crate) times: Vec<TimeEntry>,
+    /// The largest timestamp so far, and the last offset of its batch.
     pub(crate) max: Option<TimeEntry>,
+    /// The largest timestamp of the first batch.
     pub(crate) first_timestamp: Option<TimestampMs>,
     /// The bytes that were scanned since the last entry of `positions`.
     since_entry: u64,
 }
 
 impl IndexEntries {
-    /// Adds the entries for the next batch.
+    /// Takes in the next batch. It gets index entries if more than `interval` bytes have passed
+    /// since the last offset entry.
     pub(crate) fn add(
         &mut self,
         position: u64,
@@ -154,6 +163,7 @@ impl Segment {
         Ok(segment)
     }
 
+    /// Takes the largest and the first timestamp from a scan of the segment.
     pub(crate) fn set_timestamps(&mut self, scanned: &IndexEntries) {
         self.max = scanned.max.map(OnceLock::from).unwrap_or_default();
         self.first_timestamp = scanned.first_timestamp.map(OnceLock::from).unwrap_or_default();
@@ -163,15 +173,18 @@ impl Segment {
         self.files.base
     }
 
+    /// The segment's bounds. The caller supplies its end offset, which a segment does not store.
     pub(crate) fn extent(&self, end: End) -> Extent {
         Extent { base: self.base(), size: self.size, end }
     }
 
-    /// A verified walk over `file`, this segment's log, from zero or a confirmed batch position.
+    /// Returns a reader that verifies each batch of `file`, which is this segment's log. `start`
+    /// must be zero, or a position at which a batch is known to begin.
     pub(crate) fn walk<'a>(&self, file: &'a dyn DiskFile, start: u64) -> Result<Walker<'a>, Error> {
         Walker::at(file, self.extent(End::UNKNOWN), start).map_err(self.io())
     }
 
+    /// Returns a function that adds the log file's path to an I/O error.
     pub(crate) fn io(&self) -> impl FnOnce(io::Error) -> Error + use<> {
         let path = self.files.path(FileKind::Log);
         move |source| Error::Io { path, source }
@@ -215,6 +228,7 @@ impl Segment {
         self.dirty = true;
     }
 
+    /// Appends `max` to the time index if it is later than the last entry.
     fn note_time(&mut self, max: TimeEntry) {
         let newest = self.times.last().map_or(TimestampMs::NONE, |entry| entry.timestamp);
         if max.timestamp > newest {
@@ -314,6 +328,7 @@ impl Segment {
         Ok(None)
     }
 
+    /// The error for corruption at `offset` in this segment.
     pub(crate) fn corrupt(&self, offset: Offset, what: String) -> Error {
         Error::Corrupt { offset, path: self.files.path(FileKind::Log), what }
     }
@@ -363,8 +378,9 @@ impl Segment {
         }
         let file = self.files.log().map_err(self.io())?;
         let mut walker = self.walk(&*file, start)?;
-        // The scan skips ahead to the recovery checkpoint if it can. If timestamps do not grow, the
-        // time index's last entry lies far before the segment's end.
+        // If timestamps do not grow, the time index's last entry lies far before the segment's end,
+        // and the scan would be long. It therefore skips ahead to the recovery checkpoint if it
+        // can.
         if let Some((cursor, resumed)) = self.resumed_max
             && start < cursor.0
             && cursor.1 <= upto
@@ -433,6 +449,8 @@ impl Segment {
     pub(crate) fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
         let Some(file) = self.files.pinned() else { return false };
         let end = self.size + bytes.len() as u64;
+        // A small write is deferred if the file's descriptor is closed and the disk has ample
+        // space, because it is not worth reopening the file to reserve space.
         let is_deferred = file.can_defer(bytes.len() as u64) && self.files.has_ample_space();
         if !is_deferred && file.lacks_space_for(end) {
             let ahead = end.clamp(RESERVED_BYTES_MIN, SEGMENT_AHEAD_BYTES_MAX);

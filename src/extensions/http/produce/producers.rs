@@ -20,12 +20,16 @@ use tokio::time::{Instant, timeout_at};
 /// of deleted topics.
 const IDLE_MAX: usize = 32_768;
 
+/// A node's pool of producer ids.
 #[derive(Default)]
 pub(super) struct Producers(Mutex<IdleProducers>);
 
+/// The producer ids that no batch has borrowed now.
 #[derive(Default)]
 struct IdleProducers {
+    /// Each partition's idle ids, with their epochs and next sequence numbers.
     by_partition: HashMap<PartitionId, Vec<ProducerStamp>>,
+    /// The number of idle ids over all partitions.
     count: usize,
 }
 
@@ -71,7 +75,8 @@ impl Producers {
                 // new id. That is safe, because a log that had the batch would have reported a
                 // duplicate.
                 Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
-                // The id is dropped, because its next batch would look like a retry of this one.
+                // The batch may have been stored, so the id is dropped. Its next batch would have
+                // the same sequence, and the log would take that for a duplicate.
                 Err(failure) if failure.may_be_stored => {}
                 Err(_) => self.0.lock().put(partition_id, stamp),
             }
@@ -85,6 +90,7 @@ fn is_outdated(failure: &Failure) -> bool {
     failure.cause.code().is_some_and(writer::is_sequence_error)
 }
 
+/// Asks the cluster for a new producer id, and retries until `deadline`.
 async fn allocate(
     client: &TopicClient,
     partition: i32,

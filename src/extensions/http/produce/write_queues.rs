@@ -25,12 +25,16 @@ const PARALLEL_BYTES_MIN: usize = 64 * 1024;
 
 /// Records of one HTTP request that fit one batch, and wait to be sent.
 pub(super) struct Write {
+    /// All records of the HTTP request.
     pub(super) records: Arc<Records>,
+    /// Which of those records this write has, with their partition and size.
     pub(super) part: BatchPlan,
     /// The producer id, epoch and sequence derived from the write's idempotency key, if it has one.
     pub(super) stamp: Option<ProducerStamp>,
+    /// The timestamp for records that have none of their own.
     pub(super) now: TimestampMs,
     pub(super) deadline: Instant,
+    /// Returns the result to the HTTP request.
     pub(super) done: oneshot::Sender<Result<StoredPosition, Failure>>,
 }
 
@@ -55,6 +59,7 @@ struct WriteKey {
     partition_count: usize,
 }
 
+/// The queues of one caller.
 #[derive(Default)]
 pub(super) struct WriteQueues(Mutex<HashMap<WriteKey, WriteQueue>>);
 
@@ -63,13 +68,16 @@ pub(super) struct WriteQueues(Mutex<HashMap<WriteKey, WriteQueue>>);
 #[derive(Default)]
 struct WriteQueue {
     queue: VecDeque<Write>,
+    /// The total size of the writes in `queue`.
     bytes: usize,
     /// The bytes that fit in one batch, by the topic's rules at the latest write.
     capacity: usize,
+    /// The number of sender tasks that are running for this queue.
     senders: usize,
 }
 
 impl WriteQueues {
+    /// Queues a write, and starts a sender if there is none or the queue is large.
     pub(super) fn push(self: Arc<Self>, client: &TopicClient, write: Write) {
         let partition = write.part.partition;
         let has_keys = write.stamp.is_some();
@@ -94,8 +102,8 @@ impl WriteQueues {
         }
     }
 
-    /// Takes the writes of the next batch. After `None`, the calling sender no longer counts, and
-    /// must end.
+    /// Takes the writes of the next batch. `None` means that the queue is empty. The calling sender
+    /// has then been removed from `senders`, and must end.
     fn take(&self, write_key: WriteKey) -> Option<Vec<Write>> {
         let mut queues = self.0.lock();
         let pending = queues.get_mut(&write_key)?;
@@ -123,6 +131,7 @@ impl WriteQueues {
         None
     }
 
+    /// Runs one sender for writes with idempotency keys, each of which is its own batch.
     async fn drain_keyed(self: Arc<Self>, client: TopicClient, write_key: WriteKey) {
         while let Some(writes) = self.take(write_key) {
             let batches = writes
@@ -137,6 +146,7 @@ impl WriteQueues {
         }
     }
 
+    /// Runs one sender for writes without idempotency keys, and combines them into batches.
     async fn drain(self: Arc<Self>, client: TopicClient, write_key: WriteKey) {
         let producers = client.port.state::<Producers>();
         let mut split_batches = Vec::new();

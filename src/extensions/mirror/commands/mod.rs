@@ -3,6 +3,9 @@
 //! A mirror copies topics from a source cluster until a cut-over makes them writable here: a
 //! promotion if it is planned, and otherwise a failover. The director is the mirror's task on the
 //! controller. It creates topics and copies groups in periodic rounds, and carries out promotions.
+//! A `Task` is the handle through which one mirror uses its node, and a `Step` is a metadata
+//! command that changes a mirror. A *failback* turns a former source topic into a copy of the topic
+//! that replaced it.
 
 pub(crate) mod failback;
 pub(crate) mod failover;
@@ -125,6 +128,7 @@ async fn authorise_and_run(
 /// Runs an authorised command. `changes` says whether the command changes any state.
 async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
     if changes {
+        // An empty change of access rights only brings this node's metadata up to date.
         task.node
             .call_controller(async |controller| controller.alter_access(Vec::new()).await)
             .await?;
@@ -273,6 +277,7 @@ async fn with_source(
     .await?
 }
 
+/// Checks the size of the settings, the rate and the topic patterns.
 fn check(settings: &Settings) -> Result<()> {
     if state::codec::encoded_bytes(settings) > SETTINGS_BYTES_MAX {
         return fail(format!("the settings exceed {SETTINGS_BYTES_MAX} bytes"));
@@ -283,6 +288,8 @@ fn check(settings: &Settings) -> Result<()> {
     settings.patterns.iter().try_for_each(|pattern| Ok(glob::Pattern::new(pattern).map(drop)?))
 }
 
+/// The partition count of each source topic that the mirror selects. It is empty once the mirror
+/// takes on no more topics.
 async fn expected_partition_counts(task: &Task, mirror: &Mirror) -> Result<Value> {
     let id = mirror.source.clone();
     let is_open = mirror.intake != Intake::Closed;
@@ -324,7 +331,8 @@ pub(super) async fn check_creation(task: &Task, source: &Source) -> Result<Sourc
     }
 }
 
-/// Commits the `step` that creates the mirror.
+/// Commits the `step` that creates the mirror. `inherited` supplies the fields of the mirror that
+/// do not come from `source`.
 pub(super) async fn add(
     task: &Task,
     source: &Source,
@@ -354,6 +362,8 @@ async fn create(task: &Task, source: &Source, dry_run: bool) -> Result<Report> {
     Ok(report)
 }
 
+/// Applies `update` to the mirror's settings, and checks the result. A new address or login must
+/// reach the same source cluster.
 async fn updated_settings(task: &Task, mirror: &Mirror, update: Update) -> Result<Settings> {
     let old = mirror.settings.clone();
     if update.from.as_ref().is_some_and(|from| *from != old.from)
@@ -409,6 +419,8 @@ fn deletion_step(task: &Task, image: &Image) -> Result<Step> {
     }
 }
 
+/// The mirror's topics that match the patterns, or `None`, which stands for all, if there is no
+/// pattern. Fails if a pattern matches nothing.
 fn matching_topic_ids(
     task: &Task,
     image: &Image,
@@ -491,6 +503,8 @@ pub(super) async fn settled_ends(
     }
 }
 
+/// Serves the requests that concern the other cluster of a failover or a failback: a preview of the
+/// truncations, the sizes of records, and the fence that makes topics refuse writes.
 async fn serve_site(task: &Task, request: site::Request) -> Result<Value> {
     match request {
         site::Request::Truncations(split) => Ok(json!(failback::preview(task, &split).await)),

@@ -12,10 +12,13 @@ use std::sync::Arc;
 /// One partition, as its copier sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PartitionProgress {
+    /// The leader epoch in which the copier runs.
     pub(crate) epoch: LeaderEpoch,
+    /// How far the copying has come.
     pub(crate) checkpoint: Checkpoint,
     /// Whether the copier has checked that the source's log has not diverged from the copy.
     pub(crate) is_current: bool,
+    /// What keeps the partition from being copied, if anything.
     pub(crate) problem: Option<String>,
 }
 
@@ -27,8 +30,10 @@ pub(crate) enum DirectorJob {
     Topics,
     Configs,
     Groups,
+    /// The copying of ACLs and users.
     Access,
     Schemas,
+    /// The steps that end the copying.
     CutOver,
     /// The search for writes and new topics at the source after a cut-over.
     Watch,
@@ -43,6 +48,7 @@ pub(crate) type Sections = BTreeMap<DirectorJob, Arc<[Item]>>;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct MirrorProgress {
     pub(crate) partitions: BTreeMap<PartitionId, PartitionProgress>,
+    /// The errors that each of the director's jobs has last reported.
     pub(crate) problems: BTreeMap<DirectorJob, Vec<String>>,
     /// The bytes of records that this node has fetched from the source.
     pub(crate) bytes: u64,
@@ -50,9 +56,10 @@ pub(crate) struct MirrorProgress {
     pub(crate) rounds_requested: u64,
     /// How many of those requests a round has served.
     pub(crate) rounds_completed: u64,
-    /// How many of the requests a round of schemas has served.
+    /// How many of those requests a round that copies schemas has served.
     #[serde(skip)]
     pub(crate) schema_rounds_completed: u64,
+    /// The director's latest comparisons with the source.
     #[serde(skip)]
     pub(crate) sections: Sections,
     /// A hash of each group's positions at the source, as of the last round that copied them all.
@@ -61,7 +68,7 @@ pub(crate) struct MirrorProgress {
 }
 
 impl MirrorProgress {
-    /// The step that stores how far each partition has come.
+    /// The metadata command that stores how far the copying of each partition has come.
     pub(crate) fn checkpoint(self) -> Step {
         let rows = self
             .partitions

@@ -28,6 +28,7 @@ use tokio::time::{sleep, timeout};
 /// memory. With more, it reads the partition in several passes, each for a range of key hashes.
 const UNMATCHED_KEYS_MAX: usize = 200_000;
 
+/// How the copy differs from its source.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Difference {
     #[error("the copy ends at offset {copy}, and the source at {theirs}")]
@@ -42,21 +43,28 @@ pub(crate) enum Difference {
     Unended(Offset),
 }
 
-/// `delete.retention.ms`, if the topic is compacted. A mirror sets both configs on its topics.
+/// The topic's `delete.retention.ms`, if it is compacted. A node's defaults do not matter, because
+/// a mirror sets that config and `cleanup.policy` on its topics.
 pub(crate) fn tombstone_ms(image: &Image, topic: &Topic) -> Option<i64> {
     let config = image.topic_config(topic, NodeId::NONE, &Default::default());
     config.compact.then_some(config.delete_retention_ms)
 }
 
+/// One of the two logs that are compared.
 #[derive(Clone, Copy)]
 enum Log<'a> {
+    /// The partition in this cluster.
     Copy(&'a Partition),
+    /// The partition in the source cluster. The fields are the mirror's task, its client of the
+    /// source, the topic and the partition's index.
     Source(&'a Task, &'a Source, &'a TopicInfo, i32),
 }
 
 struct Bounds {
     start: Offset,
+    /// The last stable offset.
     stable: Offset,
+    /// The high watermark.
     end: Offset,
 }
 
@@ -91,6 +99,8 @@ impl Log<'_> {
         }
     }
 
+    /// Reads batches from `offset`. Also returns the aborted transactions among them, as producer
+    /// ids and first offsets.
     async fn read(self, offset: Offset) -> Result<(Bytes, Option<Vec<(ProducerId, Offset)>>)> {
         const BYTES: usize = 1024 * 1024;
         match self {
@@ -129,11 +139,16 @@ fn unreadable<T>(offset: Offset) -> Result<T> {
     fail(format!("offset {offset} cannot be read"))
 }
 
+/// Reads the committed records of one log in order.
 struct Reader<'a> {
     log: Log<'a>,
+    /// The offsets to read. The start rises if retention deletes records meanwhile.
     offsets: Range<Offset>,
+    /// The offset at which the next fetch begins.
     fetched: Offset,
+    /// The committed batches that are fetched but not yet decoded.
     batches: VecDeque<Bytes>,
+    /// The digests of the decoded records that are not yet compared.
     records: VecDeque<Digest>,
 }
 
@@ -215,6 +230,8 @@ pub(crate) async fn partition(
     ];
     let mut copy_bounds = logs[0].bounds().await?;
     let source_bounds = logs[1].bounds().await?;
+    // `link` ties the topic to its source, and `fork` is the offset at which the mirroring of the
+    // partition ended, if it has. `copy` is the end of the mirrored records.
     let mut copy = link.fork(index).unwrap_or(copy_bounds.end);
     let mut last_advance = RunningInstant::now();
     while copy != source_bounds.end {
@@ -248,10 +265,13 @@ pub(crate) async fn partition(
     Ok(difference)
 }
 
+/// The comparison of one range of offsets.
 struct Comparison<'a> {
+    /// The copy, and then the source.
     logs: [Log<'a>; 2],
     offsets: Range<Offset>,
     is_compacted: bool,
+    /// Receives counts of equal records.
     progress: &'a dyn Fn(u64),
 }
 

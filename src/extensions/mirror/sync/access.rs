@@ -1,6 +1,7 @@
 //! Copies a mirror's ACLs from its source cluster. From a Purlin source, it also copies users and
 //! their memberships in ACL groups. It changes only the entries that this mirror has added. Each
-//! entry's result is reported as an item.
+//! entry's result is reported as an *item*: equal in both clusters, left out (a gap that blocks a
+//! promotion), or noted (only for information).
 //!
 //! If the source revokes an entry that an earlier mirror or the operator added here, the entry is
 //! reported and not removed. The applications that use it may have moved here, and their owners may
@@ -52,9 +53,11 @@ pub(crate) async fn has_acls(source: &Source) -> Result<bool> {
     }
 }
 
-/// A user's credentials. Kafka tells only that they exist.
+/// A user's credentials. A value is `None` for a Kafka source, which tells only that the credential
+/// exists.
 type Credentials = BTreeMap<ScramMechanism, Option<ScramCredential>>;
 
+/// The name of an ACL's item.
 fn name_of(acl: &Acl) -> String {
     let Acl { resource_type, name, principal, host, operation, permission, .. } = acl;
     let prefix = if acl.pattern_type == PatternType::Prefixed { "Prefix" } else { "" };
@@ -74,6 +77,7 @@ fn names_any_topic(acl: &Acl, all: &BTreeSet<&str>) -> bool {
 /// Decides the changes, and each item's state after them, without I/O.
 struct Plan<'a> {
     mirror: &'a Mirror,
+    /// This cluster's ACLs, users and memberships.
     rules: &'a Rules,
     /// The names of the entries that both clusters have had at some time. They tell an entry that
     /// the source has revoked from one that only this cluster ever had.
@@ -94,6 +98,7 @@ impl<'a> Plan<'a> {
         Self { mirror, rules, shared, changes: Vec::new(), items: Vec::new() }
     }
 
+    /// Reports an item, and remembers that both clusters have its entry.
     fn add_shared_item(&mut self, item: Item) {
         self.shared.insert(item.name.clone(), String::new());
         self.items.push(item);
@@ -152,6 +157,7 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Plans the changes to memberships. `added` has those that this mirror has added.
     fn memberships(&mut self, source_memberships: &BTreeSet<Membership>, added: &Notes) {
         let administers = |acl: &&Acl| {
             acl.resource_type == ResourceType::Cluster
@@ -176,6 +182,7 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Plans the changes to users. This cluster's super users are never changed.
     fn users(
         &mut self,
         source_users: &BTreeMap<String, Credentials>,
@@ -198,6 +205,7 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Plans the changes to one user's credentials, and reports the user's item.
     fn user(
         &mut self,
         user: &str,
@@ -255,6 +263,8 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Reports that all entries of one kind (`plural`) cannot be read at the source. `advice` is
+    /// shown if the source has denied the request.
     fn unreadable(&mut self, plural: &str, advice: &str, error: &purlin_client_core::Error) {
         self.items.push(match is_denied(error) {
             true => Item::left_out(plural, advice),
@@ -267,6 +277,7 @@ impl<'a> Plan<'a> {
 #[derive(Default)]
 pub(crate) struct Preview {
     pub(crate) mirror: Mirror,
+    /// The memberships that the mirror would treat as added by itself.
     pub(crate) added_memberships: Notes,
 }
 
@@ -337,6 +348,8 @@ pub(crate) async fn copy(
         Err(error) => plan.unreadable("users", "users are not copied: the mirror's user needs Alter on a Purlin source cluster, or Describe on Kafka", &error),
     }
     if preview.is_none() {
+        // The first credential needs a decoy key, from which the fake SCRAM salts of unknown users
+        // are derived.
         if plan.rules.decoy_key().is_none()
             && plan.changes.iter().any(|change| matches!(change, Change::SetCredential { .. }))
         {

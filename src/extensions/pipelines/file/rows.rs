@@ -18,7 +18,8 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-/// The bytes that hold the header and the first row of most files.
+/// The fewest bytes that are read again from a file's start to find its header. They hold the
+/// header and the first row of most files.
 const START_BYTES: usize = 64 * 1024;
 
 /// Why a valid last row waits although the file has not changed.
@@ -65,7 +66,8 @@ pub(super) enum EndState {
     Unknown,
     /// The file ends here, but has changed lately.
     RecentlyChanged,
-    /// The file ends here, and has been unchanged for `rotate_wait`.
+    /// The file ends here, and has been unchanged for the time that the setting `rotate_wait`
+    /// gives.
     Stable,
     /// The file is complete, and will not grow.
     Final,
@@ -85,6 +87,7 @@ pub(super) enum Remainder {
 /// The parsing state of one CSV file.
 #[derive(Default)]
 pub(super) struct Rows {
+    /// The CSV parser, which knows the file's header. It is `None` until reading begins.
     reader: Option<Reader>,
     remainder: Remainder,
     /// The last row that was sent, if it had no line end.
@@ -121,7 +124,8 @@ impl Rows {
     }
 
     /// Returns the records in `buffer`, and how many bytes after `position` they take. `buffer`
-    /// starts with the last `Mark::window` bytes that were read before.
+    /// starts with bytes from just before `position`, which were read earlier. `Mark::window` gives
+    /// their number.
     pub(super) fn split(
         &mut self,
         buffer: &Bytes,
@@ -158,6 +162,7 @@ impl Rows {
         Ok((Vec::new(), 0))
     }
 
+    /// Logs the warnings that the parser has collected.
     fn warn(&mut self, position: &Position) {
         for warning in self.reader.iter_mut().flat_map(Reader::take_warnings) {
             purlin_base::warn!("{}: {warning}", position.path);

@@ -19,10 +19,12 @@ const BODY_WAIT: Duration = Duration::from_secs(1);
 /// The most characters of the body that a bad record's cause quotes.
 const QUOTED_CHARS_MAX: usize = 300;
 
+/// The longest wait that a `Retry-After` header can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// The outcome of one request.
 pub(crate) enum PostOutcome {
+    /// The receiver has accepted the record.
     Done,
     /// The receiver has refused the record as bad. `quote` is the start of the response's body, to
     /// be appended to `cause`. Only `quote` may contain the record's data.
@@ -61,6 +63,7 @@ impl Endpoint {
         }
     }
 
+    /// Sends one record's value in a signed request. `id` becomes the `webhook-id` header.
     pub(crate) async fn post(&self, id: &str, value: Bytes) -> PostOutcome {
         let Webhook { url, signer, headers, .. } = &self.webhook;
         let timestamp = SystemClock.now().0 / 1000;
@@ -115,6 +118,7 @@ impl Endpoint {
         }
     }
 
+    /// Describes a request that got no response, for an error message.
     fn no_response(&self, error: reqwest::Error) -> String {
         format!("no response from {}: {}", self.webhook.origin(), http_client::cause(error))
     }

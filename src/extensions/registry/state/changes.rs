@@ -32,6 +32,8 @@ pub enum Change {
         scope: Name,
         config: Option<Config>,
     },
+    /// Sets the scope's mode, or deletes it if `mode` is `None`. `force` allows `IMPORT` mode in a
+    /// scope that has live versions.
     Mode {
         scope: Name,
         mode: Option<Mode>,
@@ -47,8 +49,11 @@ pub enum Change {
 pub struct Registration {
     pub subject: Name,
     pub content: Arc<Content>,
+    /// The schema's identifier across registries, as opposed to its numeric `id`.
     pub guid: Guid,
+    /// The id that the client asks for. Only `IMPORT` mode accepts one.
     pub id: Option<i32>,
+    /// The version number that the client asks for. `None` takes the next one.
     pub version: Option<i32>,
     pub checked_state: CheckedState,
 }
@@ -88,6 +93,8 @@ pub enum Outcome {
     Registered(VersionEntry),
     /// The state that the registration's checks saw has changed, so they must run again.
     Outdated,
+    /// These versions were deleted. `has_more` says that the subject has further versions, which
+    /// need another `DeleteSubject`.
     Deleted {
         versions: Vec<i32>,
         has_more: bool,
@@ -117,6 +124,7 @@ fn not_permitted<T>(message: String) -> Result<T, Error> {
     Err(Error::new(code::NOT_PERMITTED, message))
 }
 
+/// Names a scope for an error message. The empty scope is the whole registry.
 fn describe(scope: &str) -> String {
     if scope.is_empty() { "The registry".to_owned() } else { format!("Subject '{scope}'") }
 }
@@ -142,6 +150,7 @@ pub fn check_mode(mode: Mode, subject: &str, has_id: bool) -> Result<(), Error> 
     }
 }
 
+/// Checks a change against `store`, and returns what it writes. Nothing is stored yet.
 pub(super) fn decide(store: &Store, change: Change) -> Result<Plan, Error> {
     let is_deletion = matches!(change, Change::DeleteVersion { .. } | Change::DeleteSubject { .. });
     let plan = match change {
@@ -213,6 +222,7 @@ fn is_new_schema(existing: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bo
     }
 }
 
+/// Fails if the version exists already with another schema id.
 fn check_version(existing: Option<&VersionEntry>, new: &VersionEntry) -> Result<(), Error> {
     match existing.filter(|existing| existing.id != new.id) {
         None => Ok(()),
@@ -223,8 +233,8 @@ fn check_version(existing: Option<&VersionEntry>, new: &VersionEntry) -> Result<
     }
 }
 
-/// Fails if another schema refers to what is being deleted. A soft-deleted referrer still resolves,
-/// so it prevents a hard deletion.
+/// Fails if another schema refers to `version`, or to any version of the subject if it is `None`. A
+/// soft-deleted referrer still resolves, so it prevents a hard deletion.
 fn check_unreferenced(
     store: &Store,
     subject: &Name,

@@ -40,7 +40,8 @@ const VALIDATION_MS_MAX: u64 = 2_000;
 /// After a lookup has found the registry unavailable, further lookups fail at once for this long,
 /// so that a request with many partitions waits only once.
 const VALIDATION_PAUSE_MS: u64 = 250;
-/// How long a batch waits for a cached id to be checked again. Without a response it stays valid.
+/// How long a batch waits for a cached id to be checked again. If the registry does not respond in
+/// time, the id still counts as valid.
 const REVALIDATE_WAIT_MS: u64 = 100;
 /// The most producers for which a postponed batch is remembered.
 const POSTPONED_MAX: usize = 10_000;
@@ -51,14 +52,18 @@ type ProducerKey = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoc
 /// A node's state for validation.
 #[derive(Debug)]
 pub(super) struct Validator {
+    /// What the node's services share. Validation reads the metadata from it.
     host: Arc<Handles>,
+    /// Sends lookups to the registry's leader.
     forwarder: Arc<Forwarder>,
+    /// The pools in which fetched schemas are parsed.
     work: Arc<WorkerPools>,
+    /// Counts the outcomes of batches, and notes whether the registry is unavailable.
     status: Arc<Status>,
     cache: Cache,
     /// For each producer, the first sequence of its postponed batches. Later batches are postponed
-    /// too until that one is sent again. Otherwise they could overtake it, because a log accepts
-    /// any sequence from a producer that is new to it.
+    /// too until the batch with that sequence is sent again. If they were accepted, they could
+    /// overtake it, because a log accepts any sequence from a producer that is new to it.
     postponed: Mutex<BTreeMap<ProducerKey, i32>>,
     /// Until when lookups fail at once, and why.
     paused: Mutex<Option<(Instant, Error)>>,
@@ -108,6 +113,7 @@ impl Validator {
             }
             _ => self.check_batch(partition, rules, batch, decoder).await,
         };
+        // The outcome is an index into `BATCH_OUTCOMES`.
         let outcome = match &result {
             Ok(()) => 0,
             Err(Rejection::Unavailable(_)) => 2,
@@ -130,6 +136,7 @@ impl Validator {
         result
     }
 
+    /// Checks the batch's records, and looks up the schema ids that the cache lacks.
     async fn check_batch(
         &self,
         partition: &TopicPartition,
@@ -137,6 +144,7 @@ impl Validator {
         batch: &[u8],
         decoder: Decoder<'_>,
     ) -> Result<(), Rejection> {
+        // `is_full` means that payloads are decoded too, besides the check of their schema ids.
         let is_heavy = rules.is_full
             || BatchHeader::parse(batch)
                 .is_ok_and(|header| IncomingBatch::is_slow_to_read(&header));
@@ -188,6 +196,7 @@ impl Validator {
         owner: &str,
         deadline: Instant,
     ) -> Result<Arc<RegisteredSchema>, Error> {
+        // `stale` is a cached response that is due to be checked again.
         let PendingLookup { lookup, stale, .. } = missing;
         let cache = &self.cache;
         let soon = Instant::now() + Duration::from_millis(REVALIDATE_WAIT_MS);
@@ -228,6 +237,7 @@ impl Validator {
         Ok(registered)
     }
 
+    /// Sends a lookup to the registry's leader. It fails at once while lookups are paused.
     async fn query(&self, lookup: Lookup, deadline: Instant) -> Result<LookupResponse, Error> {
         {
             let mut paused = self.paused.lock();

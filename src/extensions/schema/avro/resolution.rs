@@ -13,9 +13,12 @@ pub(super) fn can_read(reader: &Avro, writer: &Avro, comparison: &mut Comparison
         .compare_cached(reader.root, writer.root)
 }
 
+/// One check of a reader's schema against a writer's.
 struct Resolution<'a> {
     reader: &'a Avro,
     writer: &'a Avro,
+    /// Collects the messages, and limits the work. Its `spend` and `descend` return false once the
+    /// check must stop, which makes the schemas incompatible.
     comparison: &'a mut Comparison,
     /// The result for each pair of reader and writer types. A pair that is still being compared
     /// counts as compatible, which ends recursion.
@@ -38,8 +41,10 @@ fn corresponds(reader: &Type, writer: &Type) -> bool {
     }
 }
 
-/// The end of a warning, if `reader` can read `writer` but sees other values than were written.
+/// If `reader` can read `writer` but sees other values than were written, returns the clause that
+/// ends the warning about it.
 fn alteration(reader: &Type, writer: &Type) -> Option<&'static str> {
+    // `meaning` describes a type's logical type, such as a date or a decimal.
     match (reader, writer) {
         _ if meaning(reader) != meaning(writer) => Some("without any conversion"),
         (Type::Float, Type::Int(_) | Type::Long(_)) | (Type::Double, Type::Long(_)) => {
@@ -169,6 +174,8 @@ impl Resolution<'_> {
             ))
     }
 
+    /// Whether the reader's `field` can be filled from the writer's fields, `written`, or from its
+    /// default. `index` has the position of each written field by name.
     fn field(&mut self, field: &Field, written: &[Field], index: &BTreeMap<String, usize>) -> bool {
         if !self.comparison.spend(1 + field.aliases.len()) {
             return false;

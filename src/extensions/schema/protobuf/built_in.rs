@@ -25,6 +25,7 @@ pub(super) fn file(name: &str) -> Option<FileDescriptorProto> {
     File::from_source(name, &source).ok().map(Into::into)
 }
 
+/// The body of `confluent/meta.proto`, which declares Confluent's custom options.
 const META: &str = "import 'google/protobuf/descriptor.proto';
     message Meta {
         string doc = 1; map<string, string> params = 2; repeated string tags = 3;
@@ -37,6 +38,7 @@ const META: &str = "import 'google/protobuf/descriptor.proto';
     extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
     extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }";
 
+/// The body of the file in `google/type` whose name without `.proto` is `stem`.
 fn google_type(stem: &str) -> Option<&'static str> {
     Some(match stem {
         "calendar_period" => {

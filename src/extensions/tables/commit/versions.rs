@@ -1,9 +1,10 @@
 //! Numbered commits in a directory: the writer that creates `vN` has committed on top of `vN-1`.
 //! The *base* is the version that was last read or written, on which the next commit builds.
 //!
-//! Old versions are deleted, so a paused writer can create one of them again. The highest version
-//! is never deleted. So a version is a valid commit, for its writer and for a reader, only if a
-//! later listing shows no higher one.
+//! Old versions are deleted, so a writer that was paused can create one of them again, and its
+//! write succeeds although others have committed since. The highest version is never deleted, and
+//! reveals that. So a version is a valid commit, for its writer and for a reader, only if a later
+//! listing shows no higher one.
 
 use super::instance::dropped_error;
 use super::{Bug, WriterInstance};
@@ -20,15 +21,18 @@ pub(crate) const VERSIONS_KEPT: u64 = 100;
 const LISTINGS_MAX: usize = 50;
 
 /// How many conditional writes must all overwrite the probe file before a store is refused. A
-/// single one can succeed on a sound store, if another instance has deleted the file.
+/// single write can succeed even on a store with working conditional writes, if another instance
+/// has deleted the file.
 const PROBES: usize = 5;
 
 /// The name of the file with which the store's conditional writes are tested.
 const PROBE: &str = "purlin-probe";
 
+/// The numbered versions in one directory.
 pub(crate) struct Versions {
     store: Store,
     directory: String,
+    /// What follows `vN` in the name of a version's file.
     suffix: &'static str,
     base: Option<Base>,
     /// The numbers in the last listing, in ascending order.
@@ -128,7 +132,9 @@ impl Versions {
         let Some(tag) = self.store.create(&self.url(number), content.clone()).await? else {
             return Ok(false);
         };
-        // A listing is not atomic, so one that lacks the base is repeated.
+        // If the base has vanished, the table was dropped. A listing is not atomic and may miss a
+        // file, so a listing that lacks the base is repeated once. `is_trusted` is a bug that tests
+        // plant on purpose.
         for _ in 0..2 {
             let is_trusted = Bug::TrustRecreatedVersion.is_planted();
             if self.highest().await? != number && !is_trusted {
@@ -201,7 +207,8 @@ impl Versions {
         // The file's time is used only if this call wrote it. A file left by an earlier probe is
         // older.
         let stored_ms = if is_fresh { self.store.modified_ms(&url).await? } else { None };
-        // A writer that may not delete can still commit.
+        // A failure to delete the probe file is ignored, because a writer without the right to
+        // delete can still commit.
         if let Err(error) = self.store.remove(&[url]).await {
             purlin_base::debug!("{error}");
         }

@@ -1,4 +1,6 @@
-//! What `purlin connect check` says about a table's columns.
+//! What `purlin connect check` says about a table's columns. The `Mapper` converts records to rows.
+//! The *sample* is the records that the check has read, and a *proposal* is a setting that it
+//! suggests.
 
 use super::mapper::{Format, Mapper, RowValidator, has_own_schemas, into_pipeline_error};
 use super::{fatal, upsert};
@@ -7,6 +9,7 @@ use crate::types::{PartitionSpec, ReservedColumn, Transform};
 use purlin_pipelines::events::Object;
 use purlin_pipelines::{Context, Error, Record, WriteError, check_sample_rejections};
 
+/// The report's line that shows how to query the table with `sql`.
 pub(super) fn query(sql: &str) -> String {
     format!("query in DuckDB: {sql}")
 }
@@ -84,7 +87,8 @@ fn spark_proposal(mapper: &Mapper) -> Option<String> {
     })
 }
 
-/// A line for the pipeline file, if plain JSON has members without a column.
+/// Proposes column declarations for the pipeline file, if sampled JSON objects without a schema
+/// have members for which the table has no column.
 fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
     let options = mapper.options();
     let stored = mapper.format().map_or(&[][..], |format| &format.schema().fields);
@@ -112,6 +116,7 @@ fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
     Some(format!("members without a column go to _rest; review these types, and add them: {line}"))
 }
 
+/// Describes how the table is partitioned.
 fn partitions(format: &Format) -> String {
     let items = format.spec.fields.iter().map(|field| {
         let column =

@@ -14,10 +14,12 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The most threads that convert rows. With more, reading the records would take most of the time.
 const THREADS_MAX: usize = 4;
 
+/// The number of threads that convert rows on this machine.
 static THREADS: LazyLock<usize> =
     LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX));
 
-/// A converter for each schema that the values of records have.
+/// A converter for each schema that the values of records have. A `Source` identifies such a
+/// schema.
 pub(super) type Converters = BTreeMap<Source, Converter>;
 
 /// Consecutive records that one thread converts, together with the results.
@@ -25,8 +27,11 @@ struct RecordChunk<'a> {
     records: &'a [Record],
     /// The index of its first record in the write.
     start: usize,
+    /// This chunk's own copies (forks) of the converters, which are merged into the originals
+    /// afterwards.
     converters: BTreeMap<&'a Source, Converter>,
     rows: Batch,
+    /// The records that could not be converted, each with its index in the write and the cause.
     rejected: Vec<(usize, String)>,
     /// Whether the conversion has finished. It stays false after a panic.
     is_complete: bool,
@@ -59,6 +64,7 @@ pub(super) fn convert(
     if rejected.is_empty() { Ok(batches) } else { Err(WriteError::Rejected(rejected)) }
 }
 
+/// Divides the records into chunks of about `CHUNK_BYTES`.
 fn split(records: &[Record]) -> Vec<RecordChunk<'_>> {
     let mut chunks = Vec::new();
     let mut start = 0;
@@ -70,8 +76,8 @@ fn split(records: &[Record]) -> Vec<RecordChunk<'_>> {
                 records: &records[start..=index],
                 start,
                 converters: BTreeMap::new(),
-                // The buffer is allocated here, on the calling thread. Otherwise glibc would keep
-                // freed rows in each worker's arena.
+                // The buffer is allocated here, on the calling thread. If each worker allocated its
+                // own, glibc would keep the freed memory in that worker's arena.
                 rows: Batch::with_capacity(bytes + CHUNK_BYTES),
                 rejected: Vec::new(),
                 is_complete: false,
@@ -99,6 +105,7 @@ impl RecordChunk<'_> {
     }
 }
 
+/// Everything about a record besides its value: its origin, timestamp, key and headers.
 pub(super) fn envelope_of(record: &Record) -> Result<Envelope<'_>, String> {
     let Origin::Topic { topic, partition, offset } = &record.origin else {
         return Err("it is not from a topic".to_owned());

@@ -1,7 +1,9 @@
 //! The `iceberg` sink, which appends or upserts a pipeline's records into an Iceberg table.
 //!
-//! An instance *claims* the table before it writes, which fences the pipeline's earlier instances.
-//! *Upkeep* is the maintenance between commits: merging files, and expiring snapshots.
+//! An instance, which is one run of the pipeline, *claims* the table before it writes, which fences
+//! the pipeline's earlier instances. *Upkeep* is the maintenance between commits: merging files,
+//! and expiring snapshots. A *bookmark* is the sink's position in one partition, and an *advance*
+//! moves it.
 
 use super::alterations::TruncationStatus;
 use super::mapper::{Mapper, has_own_schemas};
@@ -48,11 +50,15 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector
     }))
 }
 
+/// The sink's parsed settings.
 #[derive(Clone)]
 struct Connector {
+    /// Where the table is.
     location: Arc<Location>,
     options: Options,
+    /// The table's properties, and which upkeep the sink does.
     policy: TablePolicy,
+    /// The memory limit of the index from keys to rows.
     index_bytes_max: u64,
 }
 
@@ -167,19 +173,28 @@ fn adopt(mapper: &mut Mapper, table: &Table) -> Result<(), Error> {
     mapper.adopt(table.schema(), Some(table.spec()), table.last_column_id())
 }
 
+/// The open sink of one instance.
 struct Writer {
     settings: Connector,
+    /// The pipeline's name.
     pipeline: String,
+    /// The topics that the pipeline reads.
     topics: Vec<String>,
+    /// The instance's status, which gets the gauges and the last error.
     report: Arc<Report>,
+    /// Converts records to rows in the table's current format.
     mapper: Mapper,
     /// The table. It is `None` until a record supplies the columns with which to create it.
     table: Option<Table>,
     /// The offsets that were reached while the table did not exist, because no record had given a
     /// row. The table's first commit stores them.
     uncommitted_bookmarks: BTreeMap<Partition, Bookmark>,
+    /// The data files that are being written for the next commit.
     files: OpenFiles,
+    /// The key index and the pending rows in upsert mode. It is `None` in append mode, and until
+    /// the table is claimed.
     upserts: Option<Upserts>,
+    /// Merges the table's files during upkeep.
     merger: Merger,
     /// Whether the next upkeep can do without reading the table again.
     has_just_committed: bool,
@@ -194,6 +209,7 @@ impl Writer {
         self.claim(table).await
     }
 
+    /// Claims the table, and makes the writer continue from its schema and its rows.
     async fn claim(&mut self, mut table: Table) -> Result<(), Error> {
         self.settings.location.claim(&mut table, &self.settings.policy).await?;
         table.adopt()?;
@@ -290,6 +306,8 @@ impl Sink for Writer {
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
             let result = self.add(records).await;
+            // If the schema's subject has a newer version that may fit, a rejection becomes a
+            // temporary error, so that the sink reopens with that version.
             self.mapper.recheck_rejection(result).await
         })
     }
@@ -361,9 +379,10 @@ impl Sink for Writer {
             }
             let mut has_more = false;
             if self.settings.policy.maintains {
-                // Giving up the files that a failure has left takes a new epoch, which adds a
-                // snapshot. So it waits until a commit shows that the outage is over, or until the
-                // last upkeep.
+                // A failure may have left uncommitted files (orphans). Upkeep can delete them only
+                // after the writer has started a new epoch, which adds a snapshot to the table. The
+                // new epoch therefore waits until a commit shows that the outage is over, or until
+                // the last upkeep.
                 if has_committed || is_last {
                     table.abandon_orphans().await?;
                 }

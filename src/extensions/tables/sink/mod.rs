@@ -2,7 +2,7 @@
 //! commits.
 //!
 //! The task that runs the pipeline decides the order of rows, and does all I/O. Other threads help
-//! it to convert each write, and encode the row groups.
+//! it to convert records to rows, and they encode Parquet's row groups.
 
 mod alterations;
 mod check;
@@ -21,10 +21,10 @@ mod upsert;
 
 use purlin_pipelines::Error;
 
-/// A data file ends at this size.
+/// A data file is closed when it reaches this size.
 const FILE_BYTES: u64 = 128 << 20;
 
-/// Requests to the store that run at once.
+/// The most requests to the object store that run at once.
 const REQUESTS_MAX: usize = 16;
 
 fn fatal(cause: impl std::fmt::Display) -> Error {

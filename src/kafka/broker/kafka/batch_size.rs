@@ -1,9 +1,9 @@
 //! The largest batches that a node's memory budget lets it accept.
 //!
-//! A large batch is in memory once for a producer, once for a consumer, and once for a background
-//! job. With replication, one more is on its way to a follower, and one comes from a leader. The
-//! limits let those copies fit the memory limit of the node's container, which is a third larger
-//! than the budget.
+//! A large batch is in memory once for a producer, once for a consumer, and once for background
+//! work on the log. With replication, a fourth copy is on its way to a follower, and a fifth comes
+//! from a leader. The limits let those copies fit the memory limit of the node's container, which
+//! is a third larger than the budget.
 
 use super::errors::ProduceFailure;
 use super::{Decoder, oversized_batches};
@@ -12,6 +12,7 @@ use purlin_base::protocol::records::{BatchError, BatchHeader, scan_records};
 use purlin_base::types::memory::MemoryBudget;
 use purlin_settings::broker::MEMORY_BYTES;
 
+/// The most memory that one produced batch may need on this node.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BatchSizeLimits {
     /// The largest batch in bytes for a partition with one replica.
@@ -21,6 +22,7 @@ pub(super) struct BatchSizeLimits {
 }
 
 impl BatchSizeLimits {
+    /// Derives the limits from the node's memory budget.
     pub(super) fn within(budget: MemoryBudget) -> Self {
         let bytes = usize::try_from(budget.bytes()).unwrap_or(usize::MAX);
         Self { single: bytes / 3, replicated: bytes / 32 * 7 }
@@ -68,6 +70,7 @@ impl BatchSizeLimits {
     }
 }
 
+/// The refusal of a batch that needs `bytes` of memory when `max` are allowed.
 fn too_large(bytes: usize, max: usize) -> ProduceFailure {
     let message = format!(
         "the batch needs {bytes} bytes of memory, and this node's budget allows {max}; \

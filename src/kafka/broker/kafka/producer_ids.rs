@@ -44,10 +44,12 @@ impl ProducerIds {
         }
         let block = allocate(context).await?;
         self.blocks.lock().push_back(block);
-        // An empty block gives a retriable error, so that this never asks in a loop.
+        // If no id is left even now, the client gets a retriable error. This function never
+        // requests blocks in a loop.
         self.take().ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
+    /// Takes the next id from the blocks that this node has already.
     fn take(&self) -> Option<ProducerId> {
         let mut blocks = self.blocks.lock();
         loop {
@@ -59,6 +61,7 @@ impl ProducerIds {
     }
 }
 
+/// Asks the controller for a new block of ids.
 async fn allocate(context: &Context) -> Result<Range<i64>, ErrorCode> {
     let image = context.metadata.image();
     let broker = image.broker(context.node_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;

@@ -11,7 +11,8 @@ use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataRespons
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Milliseconds that the client waits for other brokers after metadata from a read-only node.
+/// How long the client searches for a broker with a quorum, after it got metadata from a read-only
+/// node.
 const CLIENT_SEARCH_MS: u64 = 1_000;
 
 /// Milliseconds after a failed search for a broker with a quorum, before the next one.
@@ -63,11 +64,13 @@ impl Cluster {
                 addresses.push(address);
             }
         }
-        // Never empty: `connect` refuses an empty bootstrap list.
+        // `select_ok` panics on an empty list. This one is never empty, because `connect` refuses
+        // an empty bootstrap list.
         let attempts =
             addresses.iter().map(|address| Box::pin(self.query_if_current(address, request)));
         match timeout(Duration::from_millis(CLIENT_SEARCH_MS), select_ok(attempts)).await {
             Ok(Ok(((connection, current), _))) if current.cluster_id == response.cluster_id => {
+                // `any` is the connection for requests that any broker can serve.
                 self.lock().any = Some(connection);
                 current
             }

@@ -1,4 +1,5 @@
-//! A member's background tasks, which send heartbeats and commits while the application is busy.
+//! The background tasks of a consumer group member, which send heartbeats and commits while the
+//! application is busy.
 
 use super::commits::{Commits, ProcessedOffset};
 use super::member::Member;
@@ -17,13 +18,15 @@ use tokio::time::Instant;
 /// well before the group's session ends.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long the coordinator may take for one commit, before it is looked for anew.
+/// How long the coordinator may take for one commit, before the member looks up its coordinator
+/// again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the application and the tasks of a member share.
 #[derive(Debug)]
 pub(super) struct Shared {
     state: Mutex<State>,
+    /// When the member was created, from which `now_ms` counts.
     started: Instant,
     /// Wakes the task that sends heartbeats.
     pub(super) wake_heartbeats: Notify,
@@ -35,9 +38,12 @@ pub(super) struct Shared {
     pub(super) commit_interval_ms: Option<u64>,
 }
 
+/// The member's state, behind the lock of `Shared`.
 #[derive(Debug)]
 pub(super) struct State {
+    /// The state machine of the heartbeat protocol.
     pub(super) member: Member,
+    /// The offsets that wait to be committed, and the commit in flight.
     pub(super) commits: Commits,
 }
 
@@ -166,6 +172,7 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
                 in_flight.map(|(partition, mark)| to_wire(*partition, mark)).collect();
             (state.member.identity(), offsets, state.commits.is_partial())
         };
+        // A commit is partial if the member lost some of its partitions before they were committed.
         if offsets.is_empty() {
             return if is_partial { reassigned_error() } else { Ok(()) };
         }

@@ -1,5 +1,6 @@
 //! Handles a Produce response for each of its batches: completes it, retries it, splits it, resends
-//! it under a new producer id, or fails it.
+//! it under a new producer id, or fails it. A batch's `stamp` is its sequence number together with
+//! its `identity`, which is the producer id and epoch.
 
 use super::accumulator::State;
 use super::batch::Batch;
@@ -16,11 +17,13 @@ use tokio::time::Instant;
 /// What to do with one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum BatchOutcome {
+    /// The broker has stored the batch. `base_offset` is `NONE` if the broker did not report it.
     Stored {
         base_offset: Offset,
         append_time: Option<TimestampMs>,
     },
-    /// Retry the same bytes after a back-off.
+    /// Retry the same bytes after a back-off. In this and the next two variants, the text is the
+    /// cause.
     Retry(String),
     /// Retry at once, because the response named the new leader.
     RetryAtNewLeader(String),
@@ -30,10 +33,12 @@ enum BatchOutcome {
     OutOfSequence(Error),
     /// The batch is too large, and is split in two.
     Split,
+    /// The batch fails with this error, and is not sent again.
     Refused(Error),
 }
 
 impl Sender {
+    /// Handles the result of one Produce request to `node`, which carried the batches in `sent`.
     pub(super) fn on_response(
         &mut self,
         node: NodeId,
@@ -64,6 +69,8 @@ impl Sender {
         }
     }
 
+    /// Decides what to do with one batch. If the metadata is stale, this also records the new
+    /// leader or asks for a refresh.
     fn outcome(&mut self, sent: &InFlightBatch, response: &ProduceResponse) -> BatchOutcome {
         if self.accumulator.options.acks == Acks::None {
             return BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None };
@@ -129,7 +136,8 @@ impl Sender {
                 batch.last_error = Some(cause);
                 queue.requeue(batch);
             }
-            // A transaction cannot change its producer id, so it fails.
+            // No earlier batch can fill the gap in the sequence, so only a new producer id would
+            // help. A transaction cannot change its id, so the batch fails.
             BatchOutcome::OutOfSequence(error)
                 if batch.is_transactional && !queue.has_earlier_batch(&batch) =>
             {

@@ -3,7 +3,8 @@
 //!
 //! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards had a
 //! commit marker in only some of its partitions at any time since the pause returned, unless it
-//! writes to a topic that the restore point leaves out (a `lagging` topic).
+//! writes to a topic that the restore point leaves out (a `lagging` topic). A *shard* is the
+//! coordinator of one partition of the transaction log.
 
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
 use crate::runtime::Runtime;
@@ -24,6 +25,7 @@ type Commit = (ProducerId, TimestampMs);
 /// A gate that every decision to commit must pass, and that a restore point closes.
 #[derive(Debug, Default)]
 pub(super) struct CommitGate {
+    /// Each decision to commit takes the read lock. A pause takes the write lock.
     lock: Arc<RwLock<()>>,
     /// While the gate is closed, the id of the restore point and the write lock.
     closed: Mutex<Option<(u64, OwnedRwLockWriteGuard<()>)>>,
@@ -33,6 +35,7 @@ pub(super) struct CommitGate {
 }
 
 impl CommitGate {
+    /// Waits until the gate is open. It cannot close while the returned guard lives.
     pub(super) async fn enter(&self) -> RwLockReadGuard<'_, ()> {
         self.lock.read().await
     }
@@ -72,7 +75,7 @@ impl CommitGate {
         true
     }
 
-    /// Returns whether the gate was still closed for this id.
+    /// Opens the gate if the restore point `id` still keeps it closed, and returns whether it did.
     pub(super) fn resume(&self, id: u64) -> bool {
         self.closed.lock().take_if(|closed| closed.0 == id).is_some()
     }

@@ -134,6 +134,8 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         opened => opened.map(|()| None)?,
     };
     transfer.cluster.connect.show_context()?;
+    // A shortfall is the reason for which the command fails although it has restored what it could.
+    // It is returned after the report has been printed.
     let mut shortfall = None;
     let work = async |meter: &Meter<'_>| {
         let session = transfer.session(meter).await?;
@@ -148,6 +150,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
     shortfall.map_or(Ok(()), |error| Err(error.into()))
 }
 
+/// Prints a tier's restore points and deleted topics, for `--list`.
 async fn list(dir: &Location, transfer: &TransferArgs) -> Result<(), Failure> {
     let Some(tier) = Tier::at(dir, transfer.bucket_options()).await? else {
         transfer.store(dir)?.open_for_reading().await?;
@@ -210,6 +213,7 @@ fn tier_summary(report: &RestoreReport) -> Result<String, Failure> {
     ))
 }
 
+/// Formats the report of a restore, or of a dry run, for people.
 fn as_text(report: &RestoreReport) -> Result<String, Failure> {
     let summary = &report.summary;
     let target = printable(&report.target_cluster);
@@ -220,6 +224,8 @@ fn as_text(report: &RestoreReport) -> Result<String, Failure> {
             (format!("cluster {}", summary.source_cluster), contents_with(summary, &records))
         }
         Some(tier) => {
+            // "Attached" records are not copied, because the target serves them from the source's
+            // objects.
             let mut records = format!("{} in the bucket", bytes_for_people(tier.attached_bytes));
             if tier.copied_bytes > 0 {
                 records += &format!(", {} to copy", bytes_for_people(tier.copied_bytes));

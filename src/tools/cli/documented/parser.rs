@@ -13,16 +13,18 @@ use std::sync::LazyLock;
 pub(super) static PARSER: LazyLock<Command> =
     LazyLock::new(|| map_args(Purlin::command(), &|arg: Arg| arg.env(None::<&'static str>)));
 
+/// Applies `change` to every argument of the command and of its subcommands.
 fn map_args(command: Command, change: &dyn Fn(Arg) -> Arg) -> Command {
     command.mut_args(change).mut_subcommands(|subcommand| map_args(subcommand, change))
 }
 
-/// The line and the arguments of each `purlin` command in a text that begins on `line`.
+/// The line number and the arguments of each `purlin` command in a text that begins on `line`.
 pub(super) fn calls(text: &str, line: usize) -> Vec<(usize, Vec<String>)> {
     let commands = shell::commands(text, line);
     commands.iter().flat_map(|command| calls_in(&command.words, command.line)).collect()
 }
 
+/// The `purlin` calls in one shell command, whose words are `all`. Nested commands count too.
 fn calls_in(all: &[String], line: usize) -> Vec<(usize, Vec<String>)> {
     let is_purlin = |word: &str| word.rsplit('/').next() == Some("purlin");
     let words = shell::without_prefixes(all);
@@ -68,6 +70,7 @@ pub(super) fn parse_error(args: &[String], is_mention: bool) -> Option<String> {
     check(&words, is_mention || words.len() < args.len()).err()
 }
 
+/// Parses the words after `purlin`. If `is_partial`, required arguments may be missing.
 fn check(words: &[&str], is_partial: bool) -> Result<(), String> {
     let mut parser = Command::clone(&PARSER);
     // When the parser refuses a placeholder as a value, that argument's value check is removed and
@@ -105,6 +108,7 @@ fn check(words: &[&str], is_partial: bool) -> Result<(), String> {
     Err("a placeholder is refused".to_owned())
 }
 
+/// The first paragraph of the parser's error, on one line.
 fn summary(error: &clap::Error) -> String {
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return "a subcommand is missing".to_owned();

@@ -77,6 +77,7 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
     }
 }
 
+/// One row of `group list`.
 #[derive(Serialize)]
 struct GroupRow {
     group: String,
@@ -88,6 +89,7 @@ struct GroupRow {
     /// offsets.
     protocol: String,
     state: Option<String>,
+    /// The node id of the group's coordinator.
     coordinator: i32,
     /// The number of partitions in which the group has offsets.
     partitions: Option<usize>,
@@ -112,6 +114,8 @@ fn share_position(lag: Option<i64>) -> GroupPosition {
 
 async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let admin = args.admin().await?;
+    // This is an error if a partition of the groups' internal topic has no leader. It is returned
+    // only after the other groups have been printed.
     let completeness = CoordinatedKind::Groups.ensure_complete(&admin).await;
     let groups = admin.list_groups().await?;
     let positions = PositionReader::new(&admin);
@@ -146,6 +150,7 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
     completeness
 }
 
+/// One row of the output of `group delete`.
 #[derive(Serialize)]
 struct DeletedRow<'a> {
     group: &'a str,
@@ -244,7 +249,8 @@ async fn delete_one(
     Ok(existed)
 }
 
-/// Returns the conversion, for [`group_failure`], of an error from a request that changes a group.
+/// Returns the `fallback` of [`group_failure`] for a request that changes a group. Its advice names
+/// the command that shows the group.
 fn change_failure(group: &str) -> impl FnOnce(Error) -> Failure {
     let show_command = format!("purlin group describe {}", shell_word(group));
     move |error| Failure::of_change(error, &show_command)

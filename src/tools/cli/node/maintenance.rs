@@ -38,6 +38,7 @@ pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
         }
         return args.cluster.output.done(&json!({ "node": node, "maintenance": false }), &text);
     }
+    // The guard refuses the maintenance if it is not safe to stop the node.
     let guard = StopGuard::from(args.force);
     guard.require(&admin, &[node]).await?;
     let was_marked = admin.health().healing().await.maintenance.contains(&node);

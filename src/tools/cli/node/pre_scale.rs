@@ -22,9 +22,10 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// How many pods are probed at once. The search ends at the first such batch in which none runs a
-/// node.
+/// How many pods are probed at once. The search for running pods ends at the first such batch in
+/// which none runs a node.
 const PODS_AT_ONCE: u32 = 16;
+/// How long a probe waits to connect to a pod's Kafka port.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// How long the job waits for a cluster that does not respond, if no surplus pod is running.
 const RESPONSE_MAX: Duration = Duration::from_secs(20);
@@ -33,6 +34,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(20);
 const RESTART_MAX: Duration = Duration::from_secs(90);
 /// How long the pods that have just restarted may take to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+/// The time between two checks of whether the pods have restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Flags of `node pre-scale`.
@@ -75,6 +77,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
         return Ok(());
     }
     hosts.retain(|host| surplus.has_host(host));
+    // This refers only to the surplus pods.
     let all_are_down = hosts.is_empty();
 
     let query = async {

@@ -72,6 +72,7 @@ pub(crate) struct AlterArgs {
 struct AlterReport<'a> {
     /// The topic, or `None` with `--all`.
     topic: Option<&'a str>,
+    /// The names of the configs that were changed.
     configs: Vec<&'a str>,
     partitions: Option<i32>,
     replication_factor: Option<i16>,
@@ -136,7 +137,8 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     args.cluster.output.done(&altered, &format!("topic '{topic}' is altered"))
 }
 
-/// Gives the partitions of a topic, or of all, the wanted number of replicas, and counts those that change.
+/// Gives the partitions of a topic, or of all topics, the wanted number of replicas. Returns how
+/// many partitions change.
 async fn set_replication_factor(
     admin: &Admin,
     topic: Option<&String>,
@@ -146,8 +148,8 @@ async fn set_replication_factor(
     let activity = format!("raising or lowering to {factor} replicas");
     if admin.features().metadata_version().await?.supports(Feature::GrowingReplication) {
         // By default a topic's replication factor may grow as nodes join, and `KeepFactor` turns
-        // that off. A trial plan comes first, so that a factor that is refused leaves the growth
-        // on.
+        // that off. A trial plan comes first, so that the growth is not turned off if the factor is
+        // then refused.
         plan(admin, topic, factor).await?;
         let submitted =
             admin.rebalancer().submit(&Order::KeepFactor { topic: topic.cloned() }).await;

@@ -43,9 +43,11 @@ pub(crate) struct DeleteRecordsArgs {
 struct Row {
     topic: String,
     partition: i32,
-    /// The log start offset before the deletion. `to` is the one after it.
+    /// The log start offset before the deletion.
     from: Option<i64>,
+    /// The log start offset after the deletion, or `None` if the deletion failed.
     to: Option<i64>,
+    /// Whether the log start really moved. It is false in a dry run.
     deleted: bool,
     error: Option<String>,
 }
@@ -55,7 +57,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         .map_err(|why| Failure::Usage(format!("--before: {why}")))?;
     let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(Arc::clone(&cluster));
-    // Every position is resolved first, so that a mistake in one deletes nothing.
+    // Every position is resolved first, so that nothing is deleted if any of them is wrong.
     let mut plan = Vec::new();
     for (topic, partitions) in selection::resolve(&admin, &args.topics).await? {
         if partitions.iter().any(|partition| cluster.is_read_only(&topic, *partition)) {
@@ -85,6 +87,8 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect_tree()
         } else {
+            // "Unsaved" records are those that the storage bucket lacks, so that their deletion
+            // cannot be undone.
             let delete = async |keeps_unsaved| {
                 admin.deletions().delete_saved_records(&topic, &offsets, keeps_unsaved).await
             };
@@ -131,8 +135,8 @@ async fn assess(
 async fn explain(cluster: &Cluster, topic: &str, error: Error) -> Failure {
     match &error {
         // A policy violation without a message means that the topic is a mirror or is only
-        // compacted. A topic that is protected from deletion is refused with a message, which the
-        // last arm shows.
+        // compacted. The refusal for a topic that is protected from deletion has a message, and the
+        // last arm shows that.
         Error::Refused { code: ErrorCode::PolicyViolation, message: None, .. } => {
             crate::mirror::refusal(cluster, topic).await.unwrap_or_else(|| Failure::new(
                 format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),

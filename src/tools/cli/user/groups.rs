@@ -1,4 +1,5 @@
-//! `purlin user group …`: the stored memberships of the groups that ACLs name.
+//! `purlin user group …`: manages access groups, which are the groups of users that ACLs name. A
+//! *membership* says that one user belongs to one such group.
 
 use crate::confirm;
 use purlin_admin_api::risks;
@@ -106,6 +107,7 @@ async fn stored(admin: &Admin) -> Result<MembershipList, Failure> {
 }
 
 impl MemberArgs {
+    /// One membership of the group for each distinct user, sorted by user.
     fn memberships(&self) -> Vec<Membership> {
         let mut users = BTreeSet::new();
         users.extend(&self.users);
@@ -114,6 +116,7 @@ impl MemberArgs {
         users.into_iter().map(to_membership).collect()
     }
 
+    /// Prints the memberships under a heading that begins with `verb`.
     fn print(&self, verb: &str, memberships: &[Membership]) -> Result<(), Failure> {
         self.cluster.output.step(&format!("{verb} {}:", counted(memberships.len(), "membership")));
         self.cluster.output.rows(&COLUMNS, memberships)
@@ -153,8 +156,8 @@ async fn remove(args: MemberArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let existing = stored(&admin).await?.memberships;
     let removals = args.memberships();
-    // Nothing is removed if a name is unknown, so that a misspelling does not look like a
-    // revocation.
+    // Nothing is removed if a name is unknown, because a misspelled name would otherwise seem to be
+    // removed while the real user keeps the group's rights.
     if let Some(Membership { user, group }) =
         removals.iter().find(|membership| existing.binary_search(membership).is_err())
     {

@@ -26,7 +26,7 @@ pub(super) const EXPECTED: [&str; 5] = [
 /// The next offset in each partition.
 pub(crate) type Offsets = BTreeMap<i32, i64>;
 
-/// A record. Each value is written once.
+/// A record of the growing topic. Each value is written only once in a run.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Row {
     pub(crate) partition: i32,
@@ -48,7 +48,8 @@ pub(crate) enum Event {
     Committed(Offsets),
 }
 
-/// Collects what the HTTP clients saw, with the index of the entry that first showed each record.
+/// Collects what the HTTP clients saw, with the index of the history entry that first showed each
+/// record.
 #[derive(Default)]
 struct HttpChecker {
     /// The value at each partition and offset, and its entry.
@@ -112,6 +113,7 @@ impl HttpChecker {
         }
     }
 
+    /// Checks that `row` has the reader's next offset, and moves the reader past it.
     fn advance_cursor(&mut self, entry: u64, reader: u32, row: &Row, results: &mut CheckResults) {
         self.covered.extend([Anomaly::PollSkip, Anomaly::NonmonotonicPoll]);
         let next = self.cursors.insert((reader, row.partition), row.offset + 1).unwrap_or(0);
@@ -125,6 +127,7 @@ impl HttpChecker {
         }
     }
 
+    /// Checks that the v2 consumer has committed no offset beyond the records that it has received.
     fn check_commits(&mut self, entry: u64, offsets: Offsets, results: &mut CheckResults) {
         for (partition, committed) in offsets {
             self.covered.extend((committed > 0).then_some(Anomaly::Unhandled));
@@ -143,7 +146,8 @@ fn name(partition: i32, offset: i64) -> String {
     format!("offset {offset} of the growing topic's partition {partition}")
 }
 
-/// Checks the entries, and adds them to the totals. Returns the anomalies that it looked for.
+/// Checks the history's HTTP entries, and adds them to the totals. Returns the anomalies that it
+/// looked for.
 pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> BTreeSet<Anomaly> {
     let mut checker = HttpChecker::default();
     for (op, text) in marks(ops, HTTP) {

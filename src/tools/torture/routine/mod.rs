@@ -1,6 +1,8 @@
 //! A routine torture run: instead of injecting faults, a simulated operator performs maintenance
 //! tasks (chores), while client applications run and are redeployed. `check::routine` checks the
-//! resulting history. A key is the number of a partition in that history.
+//! resulting history. A key is the number of a partition in that history. A *pair* is a replication
+//! factor with a minimum ISR, and each pair has a topic that tests it. An application is *served*
+//! when it makes progress. *Advice* is the commands that a refusal of the CLI suggests.
 //!
 //! Invariants:
 //! - Each chore begins on a healthy cluster of the original size, with all applications served.
@@ -57,6 +59,7 @@ pub struct Routine {
 }
 
 impl Routine {
+    /// Whether any of the chores slows followers down.
     pub(super) fn has_lag(&self) -> bool {
         self.chores.iter().any(|chore| chore.has_lag())
     }
@@ -76,19 +79,28 @@ enum Service {
 /// Performs the chores of a routine run.
 pub(super) struct Operator<'a> {
     test_cluster: &'a mut TestCluster,
+    /// What all clients of the run share, including the recorder of the history.
     world: Arc<World>,
+    /// Runs `purlin` commands.
     tools: CommandRunner,
     routine: &'a Routine,
     rng: Seeded,
+    /// Runs `purlin cluster health`.
     health: Health,
+    /// How far each node's log output has been read.
     logs: Logs,
+    /// The level of service that the cluster must provide now.
     service: Service,
+    /// Knows where the replicas are and which nodes are stopped, and so which partitions must
+    /// accept writes.
     availability: WriteAvailability,
+    /// Receives the lines of progress output.
     progress: &'a mut dyn FnMut(&str),
 }
 
 /// Why the operator stops working.
 enum StopReason {
+    /// The test harness itself has failed.
     TestCluster(Error),
     /// The cluster stays unhealthy, so further chores would not be routine work.
     Unhealthy(String),
@@ -148,6 +160,7 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
+    /// Performs chores in random order until the run ends.
     async fn work(
         &mut self,
         applications: &mut Applications,
@@ -200,6 +213,7 @@ impl<'a> Operator<'a> {
         self.record_required_keys();
     }
 
+    /// Records in the history which partitions must accept writes from now on.
     fn record_required_keys(&self) {
         let keys = self.required_keys().iter().map(|key| key.0).collect();
         self.world.observe(&Event::Owed { keys, stall_ms_max: self.stall_ms_max() });
@@ -338,6 +352,8 @@ impl<'a> Operator<'a> {
         Ok(self.wait_ended(numbers, NOT_STOPPED).await?)
     }
 
+    /// Waits for these nodes to exit. A node that does not end cleanly is recorded as down, with
+    /// `failure_text`.
     async fn wait_ended(&mut self, numbers: &[usize], failure_text: &str) -> Result<(), Error> {
         for node in self.test_cluster.nodes.iter_mut().filter(|node| numbers.contains(&node.number))
         {
@@ -365,6 +381,7 @@ impl<'a> Operator<'a> {
         replicas.map_err(|error| StopReason::Unhealthy(error.to_string()))
     }
 
+    /// Converts the test cluster's numbers of nodes to their node ids.
     fn ids(&mut self, numbers: &[usize]) -> Vec<i32> {
         numbers.iter().map(|number| self.id(*number)).collect()
     }

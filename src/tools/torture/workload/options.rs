@@ -1,15 +1,17 @@
-//! The timeouts, options and retries that the clients of all workloads have in common.
+//! The timeouts, options and retries that the clients of all torture workloads have in common.
 
 use purlin_client_core::{Address, ClusterOptions, ProducerOptions};
 use std::time::{Duration, Instant};
 
-/// How long a client may look for a broker, or wait for a response: much less than a fault lasts.
+/// How long a client may look for a broker, or wait for a response. It is much shorter than an
+/// injected fault lasts.
 pub(super) const CLIENT_TIMEOUT_MS: u64 = 3_000;
 
 /// The pause before the next attempt after an error.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Settings of topics whose records are all read back in the end, whatever the defaults of the cluster are.
+/// Topic configs that keep every record, whatever the cluster's defaults are, so that the end of a
+/// run can read all of them back.
 pub(super) const RETAIN_ALL_CONFIGS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 

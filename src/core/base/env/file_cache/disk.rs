@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Wraps the disk `inner`, and opens its files through `cache`.
 #[derive(Debug)]
 pub(super) struct CachedDisk {
     pub(super) inner: Arc<dyn Disk>,
@@ -48,7 +49,7 @@ impl CachedDisk {
             **name = match source.and_then(|source| old.strip_prefix(source).ok()) {
                 Some(suffix) => Some(Arc::from(target.iter().chain(suffix).collect::<PathBuf>())),
                 None if old.starts_with(target) => None,
-                // Another thread has renamed it meanwhile.
+                // Another thread has renamed this file since its entry was looked up.
                 None => Some(Arc::clone(&old)),
             };
             entry.set_removed(name.is_none());

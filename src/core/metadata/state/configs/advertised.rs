@@ -1,7 +1,8 @@
-//! `advertised.listeners` of a running node, for a port that is mapped only after its start.
+//! The dynamic config `advertised.listeners` of a running node. It serves a node whose external
+//! port is known only after its start, as in a container.
 //!
-//! The broker's next registration deletes the config. Otherwise a copy of the data directory would
-//! send clients to the original.
+//! The broker's next registration deletes the config. If it stayed, a node that starts from a copy
+//! of the data directory would send clients to the original node.
 
 use super::super::{Broker, Delta, Endpoint, State};
 use super::ConfigResource;
@@ -12,7 +13,7 @@ use purlin_settings::broker::names::ADVERTISED_LISTENERS as CONFIG;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// A listener's name, host and port.
+/// Parses `NAME://HOST:PORT` into a listener's name, host and port.
 fn parse(item: &str) -> Option<(&str, &str, u16)> {
     let (name, address) = item.split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;

@@ -5,7 +5,8 @@
 //! A *link* ties a local topic to its source topic. The copying ends by a *promotion* (planned) or
 //! a *failover* (without waiting for the source). The topic is then *open*: clients may write to
 //! it. A *fence* makes the source topic refuse writes. A *failback* turns the former source topic
-//! into a copy of the topic that replaced it.
+//! into a copy of the topic that replaced it. A mirror's `intake` says whether it still takes on
+//! the source's new topics. A partition's *fork* is the offset at which its copy ended.
 
 use super::truncation::truncated;
 use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, Phase, Settings};
@@ -35,7 +36,9 @@ pub struct Change {
 /// A topic as the source has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
+    /// The id of the copy in this cluster.
     pub local_id: TopicId,
+    /// The topic's id in the source cluster.
     pub source_id: TopicId,
     /// The clusters that the topic has come through.
     pub lineage: BTreeSet<String>,
@@ -48,6 +51,7 @@ pub struct Origin {
 /// A local topic that a failback turns into a copy of the topic that replaced it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Return {
+    /// The topic that replaced the local one, and that is now its source.
     pub origin: Origin,
     /// Where each partition is truncated.
     pub ends: Vec<Offset>,
@@ -58,6 +62,7 @@ pub struct Return {
 pub enum Step {
     /// Creates the mirror, and turns these existing topics into its copies.
     Create(Box<Mirror>, Vec<Return>),
+    /// Replaces the mirror's settings.
     Configure(Settings),
     Pause,
     /// Resumes the mirror. Partitions that stopped copying because of a mismatch with the source
@@ -67,7 +72,8 @@ pub enum Step {
     Delete,
     /// Links these topics to the source before they are created, or updates their links.
     Link(Vec<Origin>, TimestampMs),
-    /// Copies changes of ACLs, users and memberships from the source.
+    /// Copies changes of ACLs, of users, and of users' memberships in access groups from the
+    /// source.
     Access(Vec<access::Change>),
     /// Records whether the mirror keeps the schema registry in import mode.
     HoldRegistry(bool),
@@ -75,13 +81,15 @@ pub enum Step {
     Checkpoint(Vec<(PartitionId, LeaderEpoch, Checkpoint)>),
     /// Truncates the partition, so that it is copied again from the start.
     CopyAfresh(PartitionId, LeaderEpoch),
-    /// Ends the `Returning` phase of these topics, so that copying starts.
+    /// Starts the copying of these topics after a failback. It ends their `Returning` phase, in
+    /// which the groups' offsets are adjusted to the truncated logs.
     Returned(Vec<TopicId>),
     /// Starts the promotion of these topics. Here and below, `None` stands for all topics.
     Promote(Option<Vec<TopicId>>),
     /// Abandons the promotion for this reason.
     Refuse(String),
-    /// Completes the promotion of these topics.
+    /// Completes the promotion of these topics. `is_all` says that it covers the whole mirror, and
+    /// `is_source_fenced` that the source topics refuse writes.
     Promoted {
         topics: Vec<TopicId>,
         is_all: bool,
@@ -146,6 +154,7 @@ struct MirrorEditor<'a> {
 }
 
 impl MirrorEditor<'_> {
+    /// Applies the step. It returns `None` where the step does not fit the state.
     fn step(&mut self, step: Step) -> Option<()> {
         use Phase::{Copying, Ending, Open, Promoting, Returning};
         match step {
@@ -327,6 +336,8 @@ impl MirrorEditor<'_> {
         topics
     }
 
+    /// Starts a new leader epoch in a linked partition, above the epochs that its source may use,
+    /// and returns it.
     fn bump_leader_epoch(
         &mut self,
         PartitionId { topic_id: id, partition: index }: PartitionId,
@@ -363,8 +374,9 @@ impl MirrorEditor<'_> {
         Some(())
     }
 
-    /// A link in the `Copying` phase. Its range of source epochs ends above both the source's epoch
-    /// and `used_below`, the local topic's lowest unused leader epoch.
+    /// A link in the `Copying` phase. Its range of source epochs, which are the leader epochs that
+    /// copied batches may have, ends above both the source's epoch and `used_below`, the local
+    /// topic's lowest unused leader epoch.
     fn new_link(&self, origin: Origin, since: TimestampMs, used_below: i32) -> Link {
         let Origin { source_id, lineage, leader_epoch, config_keys, .. } = origin;
         Link {
@@ -379,6 +391,8 @@ impl MirrorEditor<'_> {
         }
     }
 
+    /// Adds the mirror unless it exists, and turns the topics in `returns` into its copies. A topic
+    /// is skipped if it has not moved away, or cannot be truncated to its `ends`.
     fn create(&mut self, mirror: Mirror, returns: Vec<Return>) {
         if self.state.mirrors.get(self.name).is_some() {
             return;
@@ -443,6 +457,8 @@ impl MirrorEditor<'_> {
         Some(())
     }
 
+    /// Sets the fence state of each topic, unless its source is fenced already or the topic has
+    /// moved away.
     fn order_fences(&mut self, topics: Vec<TopicId>, fence: &Fence) {
         for id in topics {
             if self.link_mut(id).is_some_and(|link| !link.is_source_fenced && link.moved.is_none())
@@ -464,6 +480,7 @@ impl MirrorEditor<'_> {
         }
     }
 
+    /// On a source, makes the topics read-only because they have failed over to the cluster `by`.
     fn impose_fences(&mut self, topics: Vec<TopicId>, by: &str) {
         for id in topics {
             // A late request must not touch a topic that a failback has turned into a copy.
@@ -487,6 +504,8 @@ impl MirrorEditor<'_> {
         }
     }
 
+    /// Creates the link of a topic that does not exist here yet, or updates the link of one that is
+    /// being copied.
     fn link(&mut self, origin: Origin, now: TimestampMs) {
         let id = origin.local_id;
         let Some(unused_epoch_number) =
@@ -509,6 +528,7 @@ impl MirrorEditor<'_> {
         }
     }
 
+    /// Drops the oldest links of deleted topics beyond `DELETED_LINKS_MAX`.
     fn forget_old_links(&mut self) {
         let deleted =
             self.state.mirrors.links().filter(|(id, link)| {
@@ -549,6 +569,7 @@ impl MirrorEditor<'_> {
         self.state.mirrors.by_name.remove_mut(self.name).then_some(())
     }
 
+    /// Applies copied changes of access rights, and notes which memberships the mirror added.
     fn copy_access(&mut self, changes: Vec<access::Change>) -> Option<()> {
         let note = |change: &access::Change| match change {
             access::Change::AddMembership(added) => Some((added.key(), Some(String::new()))),
@@ -583,7 +604,8 @@ impl MirrorEditor<'_> {
         self.state.topic_by_id(id)?;
         let link = self.state.mirrors.link(id).cloned().unwrap_or_default();
         let moved = to.map(|cluster| (self.name.to_owned(), cluster));
-        // The first mirror to move a topic keeps it.
+        // Once a topic has moved, its destination cannot be replaced, and only the mirror that
+        // moved it may undo the move.
         let is_allowed = link
             .moved
             .as_ref()
@@ -619,8 +641,8 @@ pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &m
     let Some(was_deleted) = state.mirrors.link(id).map(|link| link.was_deleted) else { return };
     let mut editor = MirrorEditor { state, delta, name: "" };
     for partition_id in editor.partition_ids(id).into_iter().skip(first) {
-        // A deleted topic had the same id, so the replicas truncate to zero. Otherwise a leftover
-        // directory would be mistaken for this topic's.
+        // A deleted topic had the same id, so a replica could mistake a leftover directory for this
+        // topic's. The replicas therefore truncate to zero.
         if was_deleted {
             editor.rewind(partition_id, Offset::ZERO);
         } else {

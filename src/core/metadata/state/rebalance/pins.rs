@@ -16,6 +16,7 @@ use purlin_settings::broker::REBALANCE_SOFT_PINS_ENABLE;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Whether a pin stops only rebalances (`Soft`), or self-healing too (`Hard`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PinStrength {
     Soft,
@@ -27,6 +28,8 @@ impl PinStrength {
     /// every node applies a command alike.
     fn of_assignments(state: &State) -> Self {
         let cluster = SingleLayer(state.configs(&ConfigResource::BrokerDefault));
+        // If the setting is not given, its default depends on whether the cluster has the defaults
+        // that came with metadata version 11.
         let is_soft =
             REBALANCE_SOFT_PINS_ENABLE.given(&cluster).unwrap_or(state.has_defaults_of_version_11);
         if is_soft { Self::Soft } else { Self::Hard }
@@ -52,6 +55,7 @@ impl Topic {
     }
 }
 
+/// A topic's pins of one strength, or `None` if the topic does not exist.
 fn pins_mut(state: &mut State, id: TopicId, strength: PinStrength) -> Option<&mut PinMap> {
     let name = state.topic_names.get(&id)?;
     let pins = Arc::make_mut(&mut state.topics.get_mut(name)?.pins);
@@ -64,11 +68,13 @@ fn pins_mut(state: &mut State, id: TopicId, strength: PinStrength) -> Option<&mu
 /// Pins a topic's manually assigned partitions from index `first` on. The caller must record the
 /// topic's change in its `Delta`.
 pub(in crate::state) fn pin_new(state: &mut State, id: TopicId, first: usize) {
+    // Under an older metadata version's rule, such partitions get no pin.
     if !state.old_rules().has(OldRule::AssignmentsUnpinned) {
         pin_from(state, id, first, PinStrength::of_assignments(state));
     }
 }
 
+/// Pins the topic's partitions from index `first` on.
 fn pin_from(state: &mut State, id: TopicId, first: usize, strength: PinStrength) {
     let count = state.topic_by_id(id).map_or(0, Topic::partition_count);
     if let Some(pins) = pins_mut(state, id, strength) {
@@ -117,6 +123,8 @@ pub(super) fn assign(
         };
         for strength in [PinStrength::Soft, PinStrength::Hard] {
             let Some(pins) = pins_mut(state, topic.id, strength) else { continue };
+            // `set_by` is the target of the reassignment that set a pin. The pin stays unless that
+            // reassignment was still running, and is now cancelled or replaced.
             let stays = pins.get(&index).is_some_and(|pin| {
                 !before.is_reassigning() || pin.set_by.as_ref() != Some(&before.target())
             });

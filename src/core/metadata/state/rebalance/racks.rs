@@ -11,6 +11,7 @@ pub use findings::rack_findings;
 /// The registered nodes by rack, whether they run or not.
 #[derive(Debug, Default)]
 pub(super) struct Racks<'a> {
+    /// The nodes of each rack, by the rack's name.
     members: BTreeMap<&'a str, Vec<NodeId>>,
     rack_of: BTreeMap<NodeId, &'a str>,
     /// The nodes that have no rack and are not dead.
@@ -34,8 +35,8 @@ impl<'a> Racks<'a> {
     }
 
     /// Whether replicas may be spread over racks, which needs several racks and a rack on every
-    /// node. If some nodes had none, the first node that names a rack would get a replica of every
-    /// partition.
+    /// node. Without the second condition, while racks are being added node by node, the first node
+    /// that names a rack would look like a rack of its own and get a replica of every partition.
     pub(super) fn can_spread(&self) -> bool {
         self.members.len() > 1 && self.unassigned.is_empty()
     }

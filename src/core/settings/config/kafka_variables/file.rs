@@ -1,5 +1,6 @@
 //! Finds and reads a `server.properties` that a user has mounted into the container where Kafka's
-//! images expect it, so that Purlin's image can replace them.
+//! images expect it, so that Purlin's image can replace those images. A `Layer` holds the settings
+//! from one source, by key.
 
 use crate::broker::KAFKA_PROPERTIES_FILE;
 use crate::config::layer::{Layer, Origin, Problems, Setting};
@@ -29,8 +30,8 @@ const PATHS: [&str; 13] = [
 pub struct KafkaFiles(pub(super) Vec<PathBuf>);
 
 impl KafkaFiles {
-    /// Finds the mounted files. One that cannot be inspected counts as present, so that reading it
-    /// reports why.
+    /// Finds the mounted files. A path that this user may not inspect counts as present, so that
+    /// reading it reports why.
     pub fn find() -> Self {
         let is_present = |path: &PathBuf| match path.metadata() {
             Ok(_) => true,
@@ -52,8 +53,8 @@ impl KafkaFiles {
     }
 
     /// Chooses the mounted file that a node reads if no setting names one. `config`, the node's own
-    /// config file, is never chosen. Only a new node (`is_new`) gets a file, because a leftover
-    /// retention setting would delete an existing node's records.
+    /// config file, is never chosen. Only a new node (`is_new`) gets a file, because a retention
+    /// setting in a leftover file could delete an existing node's records.
     pub(in crate::config) fn choose(
         &self,
         is_new: bool,
@@ -81,7 +82,7 @@ impl KafkaFiles {
     }
 }
 
-/// The variable of the setting that names the file.
+/// The environment variable for the setting that names the properties file.
 pub(in crate::config) const VARIABLE: &str = "PURLIN_PURLIN_KAFKA_PROPERTIES_FILE";
 
 /// The settings in the file that `file_setting` names. An empty name stands for none.
@@ -111,6 +112,7 @@ pub(super) fn outranks_variables(file_setting: &Setting) -> bool {
     file_setting.value.starts_with("/bitnami/")
 }
 
+/// Reads a properties file, and leaves out the settings with empty values.
 fn read(path: &Path) -> Result<Layer, Error> {
     let source_name = path.display().to_string();
     let mut layer = Layer::new();

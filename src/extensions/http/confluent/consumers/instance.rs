@@ -31,14 +31,17 @@ use tokio::time::{Instant, timeout};
 
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The state of one consumer instance.
 pub(super) struct Instance {
+    /// The state that all requests of this node's HTTP port share.
     port: Arc<Port>,
+    /// The Kafka client, which has the caller's rights.
     session: Arc<Session>,
     group: String,
     settings: Settings,
     subscription: Option<Subscription>,
-    /// The group membership. After a failure it is `None` until the next poll, even with a
-    /// subscription.
+    /// The instance's membership in its consumer group. After a failure it is `None` until the next
+    /// poll, even with a subscription.
     member: Option<Assignee>,
     /// Why the membership ended between two polls.
     failure: Option<Error>,
@@ -61,6 +64,7 @@ fn subscription_conflict_error() -> Error {
     )
 }
 
+/// Converts a failure of the group membership to the error that Confluent's API gives.
 fn membership_error(error: ClientError) -> Error {
     match error.code() {
         Some(ErrorCode::InvalidRegularExpression) => {
@@ -112,8 +116,9 @@ impl Instance {
         caller: &Caller,
         command: Command,
     ) -> Result<Response, Error> {
-        // The Kafka client is replaced if the caller's user groups have changed. An instance
-        // outlives the login token that created it, and must not keep that token's rights.
+        // The Kafka client is replaced if the caller's access groups (the groups of users that ACLs
+        // name) have changed. An instance outlives the login token that created it, and must not
+        // keep that token's rights.
         if self.session.groups != caller.identity().groups {
             self.session = caller.session().await?;
         }
@@ -168,6 +173,7 @@ impl Instance {
         self.join().await
     }
 
+    /// Joins the consumer group, if the instance has a subscription and is not a member yet.
     async fn join(&mut self) -> Result<(), Error> {
         let unjoined_subscription =
             self.subscription.as_ref().filter(|_| self.member.is_none()).cloned();
@@ -243,6 +249,7 @@ impl Instance {
         }
     }
 
+    /// Commits the offsets that the client posted, or all current positions if `commits` is `None`.
     async fn commit(
         &mut self,
         caller: &Caller,
@@ -339,8 +346,9 @@ impl Instance {
                 .read_positions()
                 .for_each(|read_position| reader.add(read_position.clone()));
             // Positions that have no offset yet are looked up here and stored at once. The reader
-            // must not do that, because a failed or abandoned poll discards its positions, and a
-            // second lookup of the latest offset would skip the records in between.
+            // must not look them up, because a failed or abandoned poll discards the reader's
+            // positions. The next poll would then look up the latest offset again, and skip the
+            // records in between.
             let resolution = self.positions.pending().resolve_any_pending(caller, reset).boxed();
             let first = tokio::select! {
                 biased;
@@ -408,9 +416,9 @@ impl Instance {
         result
     }
 
-    /// Resets a position that is gone, so that `auto.offset.reset` chooses the next one. If a
-    /// subscribed topic was deleted or re-created, the partition is removed until the group assigns
-    /// it again.
+    /// Resets a position that no longer exists in its partition, so that `auto.offset.reset`
+    /// chooses the next one. If a subscribed topic was deleted or re-created, the partition is
+    /// removed until the group assigns it again.
     fn reset_lost_position(&mut self, caller: &Caller, lost: &ReadPosition) {
         let is_same =
             caller.port().host().topic(&lost.topic).is_some_and(|topic| topic.id == lost.topic_id);

@@ -1,5 +1,5 @@
-//! Confluent's routes that write. They translate bodies and outcomes; `crate::produce` does the
-//! rest.
+//! The routes of Confluent's REST Proxy API that produce records. They translate request bodies and
+//! outcomes, and `crate::produce` writes the records.
 
 pub(crate) mod clusters;
 mod documents;
@@ -14,17 +14,18 @@ use purlin_base::protocol::records::Header;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+/// One record header in a request's body.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PostedHeader<'a> {
-    /// Strimzi's bridge calls it `key`.
+    /// The header's name, which Strimzi's Kafka bridge calls `key`.
     #[serde(alias = "key")]
     name: String,
     #[serde(borrow)]
     value: Option<&'a RawValue>,
 }
 
-/// Reads a list of names with values in base64.
+/// Reads a record's headers, which are a JSON list of names with values in base64.
 fn headers(list: Option<&RawValue>) -> Result<Vec<Header>, String> {
     let Some(text) = list.map(RawValue::get) else { return Ok(Vec::new()) };
     if text.len() > Records::HEADERS_BYTES_MAX {
@@ -40,7 +41,8 @@ fn headers(list: Option<&RawValue>) -> Result<Vec<Header>, String> {
     list.into_iter().map(header).collect()
 }
 
-/// Reads a JSON object. Serde alone would also take a list of its values.
+/// Reads a JSON object. It checks the opening brace, because serde would also read a struct from a
+/// JSON array of its field values.
 fn object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, String> {
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err("expected a JSON object".to_owned());

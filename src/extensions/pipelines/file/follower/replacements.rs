@@ -4,7 +4,9 @@
 //!
 //! A new file, the *copy*, takes over the read position of an *original* that no longer has its
 //! name. It must begin with what was read of the original, and must not be a fresh file that merely
-//! starts with the same lines. The original stays open, because a writer may still append to it.
+//! starts with the same lines. The original stays open, because a writer may still append to it. A
+//! `Tail` is an open file that is being followed, and a `Mark` is an offset with checksums of the
+//! content before it.
 
 use super::Follower;
 use crate::error::Error;
@@ -32,7 +34,9 @@ impl Follower {
         new: Vec<DiscoveredFile>,
         listed: &Listed,
     ) -> Result<Vec<DiscoveredFile>, Error> {
-        // A copy may have the inode of another file's original, so all positions are taken first.
+        // A copy may have the inode of another file's original, and would overwrite the position
+        // that is stored under that inode. So all copies take their originals' positions before any
+        // is followed.
         let inherited: Vec<_> = new
             .iter()
             .map(|discovered| self.take_position_of_absent_original(discovered, listed))
@@ -62,8 +66,8 @@ impl Follower {
         Ok(kept)
     }
 
-    /// Takes the position of the original of `copy`, if that vanished while no instance had it
-    /// open.
+    /// Takes the position of the original of `copy`, if that vanished while no instance of the
+    /// pipeline had it open.
     fn take_position_of_absent_original(
         &mut self,
         copy: &DiscoveredFile,
@@ -117,6 +121,8 @@ impl Follower {
         Ok(Some(inherited))
     }
 
+    /// The open files that are no longer listed, and that `copy` may have replaced, judging by
+    /// their names.
     fn open_originals<'a>(
         &'a self,
         copy: &'a DiscoveredFile,
@@ -155,8 +161,8 @@ fn may_replace(copy: &DiscoveredFile, original: &Position, listed: &Listed) -> b
             || names::base_of(&entry.path).is_some_and(|log| is_rotation_of(&log)))
 }
 
-/// Whether `discovered` is a new log that only begins as its predecessor did. Under a rotated
-/// name of the original, it can only be a copy.
+/// Whether `discovered` is a new log that only begins as its predecessor did. A file that has a
+/// rotated name of the original never counts as new.
 fn is_created_again(
     discovered: &DiscoveredFile,
     original: &Position,

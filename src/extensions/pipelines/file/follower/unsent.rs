@@ -1,5 +1,7 @@
 //! Reports the files that a pipeline's file source has not sent to their end. They appear in the
-//! pipeline's status, and decide whether a run with `--exit-at-end` waits for more input.
+//! pipeline's status, and decide whether a run with `--exit-at-end` waits for more input. A `Tail`
+//! is an open file that the source follows, and its *remainder* is what follows the last row that
+//! was read.
 
 use crate::connector::HeldBackInput;
 use crate::file::rows::{AWAITS_WRITER, Remainder};
@@ -12,12 +14,14 @@ use std::time::{Duration, Instant};
 /// The longest time that a run with `--exit-at-end` waits for rows without a line end.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Extra time that lets a run wait for files which were written just after the first one.
+/// Time that is added to the wait for a last row, so that the same wait also covers files that were
+/// last written just after the first file that is waited for.
 const WAIT_MARGIN: Duration = Duration::from_secs(2);
 
 /// The most files that an error names.
 const NAMED_MAX: usize = 5;
 
+/// What the source remembers between two reports of unsent files.
 #[derive(Default)]
 pub(super) struct UnsentFiles {
     /// When a last row without a line end was first waited for. The wait is limited from then on,
@@ -110,10 +114,12 @@ pub(super) fn unreadable(
     ))
 }
 
+/// The error message about files that are not sent.
 fn explain(files: &[String]) -> String {
     format!("not sent: {}; `purlin connect check` names the cause", list(files))
 }
 
+/// Joins the first `NAMED_MAX` names, and counts the rest.
 fn list(files: &[String]) -> String {
     let (named, others) = files.split_at(files.len().min(NAMED_MAX));
     let others =

@@ -85,6 +85,8 @@ async fn heartbeat(
     Ok(response)
 }
 
+/// Creates missing internal topics with the caller's rights. The error is a text for the
+/// heartbeat's status.
 async fn create(broker: &Broker, call: &Call, missing: Vec<InternalTopic>) -> Result<(), String> {
     if let Some(denied) = missing.iter().find(|topic| !call.access.may_create_topic(&topic.name)) {
         return Err(format!(
@@ -111,6 +113,8 @@ async fn create(broker: &Broker, call: &Call, missing: Vec<InternalTopic>) -> Re
     })
 }
 
+/// Converts an internal topic for CreateTopics. A replication factor of 0 means the cluster's
+/// default.
 fn creatable(topic: InternalTopic) -> CreatableTopic {
     CreatableTopic {
         name: topic.name,

@@ -21,6 +21,7 @@ const SOURCE_DEFAULT: i8 = 5;
 /// One config of a topic.
 #[derive(Debug, Default)]
 struct LayeredConfig {
+    /// The value that is in force now.
     value: Option<String>,
     /// The values that are set, in order of precedence, as (source, name in that source, value).
     layers: Vec<(i8, String, String)>,
@@ -32,7 +33,8 @@ impl LayeredConfig {
         let is_changed = |(source, name, _): &&(i8, String, String)| {
             *source == precedence && name == change.name()
         };
-        // Brokers append to what is set in the same source, or else to the release's default.
+        // A broker appends to, or subtracts from, the list that is set in the same source. If that
+        // source has none, it starts from the built-in default.
         let list = self.layers.iter().find(|layer| is_changed(layer) || layer.0 == SOURCE_DEFAULT);
         let list = list.map_or("", |(.., value)| value.as_str());
         let new_value = match change {
@@ -75,6 +77,7 @@ fn change_of<'c>(
     changes.iter().find(|change| change.name() == name)
 }
 
+/// The configs of one topic that an assessment reads, by config name.
 #[derive(Debug)]
 pub(super) struct TopicConfigs {
     pub(super) name: String,

@@ -1,6 +1,7 @@
 //! ConsumerGroupHeartbeat: a member joins, stays, or leaves (KIP-848).
 //!
-//! Invariant: every check that can refuse a request runs before its first record is written.
+//! A `Step` is the handling of one request, and collects the records that it appends to the group's
+//! log. Invariant: every check that can refuse a request runs before its first record is written.
 
 use super::ConsumerGroups;
 use super::member::{EPOCH_STATIC_LEAVE, Member, State, metadata_bytes};
@@ -81,6 +82,7 @@ impl ConsumerGroups<'_> {
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
         let is_join = request.member_epoch == EPOCH_JOIN;
         let name = request.group_id.detach();
+        // `fresh_id` is a newly generated member id, for a client that sends none.
         let id = if request.member_id.is_empty() { &caller.fresh_id } else { &request.member_id };
         let id = id.detach();
         let owned = request.topic_partitions.as_deref().map(from_wire);
@@ -92,6 +94,8 @@ impl ConsumerGroups<'_> {
         let empty_group = ConsumerGroup::default();
         let group = match self.table.groups.get(&name) {
             Some(Group::Consumer(group)) => group,
+            // The member may have joined in a cluster that this one has mirrored. UNKNOWN_MEMBER_ID
+            // makes it rejoin, whereas it would take GROUP_ID_NOT_FOUND as fatal.
             _ if !is_join && self.table.may_have_mirrored_members(step.topics, &name) => {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
@@ -120,7 +124,8 @@ impl ConsumerGroups<'_> {
         let session_ms = self.config.consumer_session_ms(step.topics, &name);
         self.start_session(step, &name, &id, session_ms);
 
-        // A full heartbeat gets the assignment, because its sender is new or has missed a response.
+        // A full heartbeat, which is a join or sets all of these optional fields, gets the
+        // assignment, because its sender is new or has missed a response.
         let is_full = is_join
             || (request.rebalance_timeout_ms != -1
                 && (request.subscribed_topic_names.is_some()
@@ -181,6 +186,8 @@ impl ConsumerGroups<'_> {
         })
     }
 
+    /// Refuses a subscription pattern that is invalid, or that would give the group too many
+    /// patterns.
     fn check_pattern(&self, group: &str, pattern: Option<&Str>) -> Result<(), Refusal> {
         let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else { return Ok(()) };
         if let Some(Group::Consumer(group)) = self.table.groups.get(group) {

@@ -1,5 +1,7 @@
 //! Changes the subscription, assignment and membership of one member of a consumer group. Members
-//! of both protocols use this code.
+//! of the classic protocol and of KIP-848's use this code. A `Step` is the handling of one request
+//! or timer, and collects the records that it appends. The *target* is the assignment that the
+//! group is moving to, and `owned` is what a member reports to have now.
 
 use super::ConsumerGroups;
 use super::member::{CurrentAssignment, EPOCH_STATIC_LEAVE, State};
@@ -28,6 +30,7 @@ impl ConsumerGroups<'_> {
     ) -> bool {
         let mut is_resubscribed = false;
         if let Some(metadata) = metadata {
+            // `is_known` says that the member's metadata has been stored before.
             let old = self.table.consumer_member(group, id).filter(|member| member.is_known);
             let had_pattern = old.is_some_and(|old| old.metadata.pattern.is_some());
             let is_other_pattern = old.is_none_or(|old| old.metadata.pattern != metadata.pattern);
@@ -43,6 +46,7 @@ impl ConsumerGroups<'_> {
                 self.drop_unused_patterns(step, group);
             }
             if is_other_pattern && has_pattern {
+                // This limits the pattern to the topics that the request's sender may describe.
                 self.update_viewer(step, group, id);
                 self.look_up_new_patterns(step, group);
             }
@@ -127,6 +131,7 @@ impl ConsumerGroups<'_> {
         Some(next.assigned != before.assigned)
     }
 
+    /// Writes the record of the member's current assignment.
     pub(super) fn write_current(
         &mut self,
         step: &mut Step<'_>,
@@ -141,7 +146,8 @@ impl ConsumerGroups<'_> {
     }
 
     /// For each partition whose offset this commit moves backwards, refuses commits from the
-    /// member's earlier epochs from now on. A delayed one could otherwise undo the rewind.
+    /// member's earlier epochs from now on. Without that, a delayed commit from such an epoch could
+    /// undo the rewind. `held_since` has the oldest epoch that may commit each partition.
     pub(in crate::group) fn record_consumer_rewinds(
         &mut self,
         step: &mut Step<'_>,
@@ -221,7 +227,8 @@ impl ConsumerGroups<'_> {
         let hash = if emptied { 0 } else { group.metadata_hash };
         let epoch = group.epoch.saturating_add(1);
         self.write_epoch(step, name, epoch, hash);
-        // The time of an empty group's last target records when it became empty.
+        // The target epoch's record has a time. It is written for an empty group too, to record
+        // when the group became empty.
         if emptied {
             self.write_target_epoch(step, name, epoch);
         }
@@ -272,8 +279,8 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Removes a member that did not revoke its partitions in time, or a classic one that did not
-    /// join or sync in time.
+    /// Removes a member that did not revoke its partitions in time, or a member of the classic
+    /// protocol that did not join or sync in time.
     pub(in crate::group) fn consumer_rebalance_timed_out(
         &mut self,
         step: &mut Step<'_>,

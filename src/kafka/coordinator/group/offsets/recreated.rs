@@ -1,12 +1,13 @@
-//! Commits that name a topic, but hold a position in a deleted topic of that name.
+//! Handles offset commits for a topic that was deleted and created again, whose offset is still a
+//! position in the deleted topic.
 //!
 //! Such a commit is refused, since the group would skip records of the new topic. A group without
 //! an offset there also gets offset 0, because after a restart it could otherwise begin at the end.
 //!
-//! Such a commit is recognised by its leader epoch, unless that is 0: some clients send 0 when they
-//! know no epoch, and records that were restored from tiered storage have it too. So a commit with
-//! epoch 0 is refused only if its offset is at or beyond the last one that a running group had
-//! committed in the deleted topic.
+//! Such a commit is recognised by its leader epoch, which is below the new topic's first. Epoch 0
+//! proves nothing, because some clients send 0 when they know no epoch, and records that were
+//! restored from tiered storage have it too. So a commit with epoch 0 is refused only if its offset
+//! is at or beyond the last one that a running group had committed in the deleted topic.
 
 use super::store::{StoredOffset, may_be_same_topic};
 use super::{OffsetKey, OffsetValue, Offsets};
@@ -24,10 +25,11 @@ use std::collections::BTreeMap;
 /// `Committer::refusal`).
 pub(crate) const DELETED_TOPIC_ERROR: ErrorCode = ErrorCode::FencedLeaderEpoch;
 
-/// How long a member may go on with records of a deleted topic: the default `max.poll.interval.ms`.
+/// How long a position in a deleted topic is remembered. It is the default `max.poll.interval.ms`,
+/// for which a member may go on processing that topic's records.
 const POSITION_RETENTION_MS: i64 = 300_000;
 
-/// Positions that a shard remembers.
+/// The most positions that are remembered for one partition of the offsets topic.
 const POSITIONS_MAX: usize = 1_024;
 
 /// Who sends a commit.
@@ -35,11 +37,13 @@ const POSITIONS_MAX: usize = 1_024;
 pub(super) enum Committer {
     /// A tool, or a consumer that assigns its own partitions.
     NonMember,
+    /// A member of a group with the classic protocol.
     ClassicMember {
         generation: i32,
     },
     /// A member of a consumer group (KIP-848) or a streams group.
     Member,
+    /// A transactional producer, with TxnOffsetCommit.
     Transaction,
 }
 
@@ -55,14 +59,16 @@ impl Committer {
     }
 }
 
-/// The last positions with epoch 0 in deleted topics, by group, topic and partition. They are not
-/// stored.
+/// The last positions with epoch 0 in deleted topics, by group, topic and partition. They are kept
+/// only in memory.
 #[derive(Debug, Default)]
 pub(super) struct DeletedTopicPositions(BTreeMap<(Str, Str, PartitionIndex), LastPosition>);
 
+/// The last offset that a group had committed in one partition of a deleted topic.
 #[derive(Debug)]
 struct LastPosition {
     offset: Offset,
+    /// The monotonic time at which this position is forgotten.
     until_ms: i64,
     /// The sender and offset of the last commit that was refused for continuing this position.
     refused: Option<(Committer, Offset)>,

@@ -29,7 +29,9 @@ const TAGS_STATUS_SINCE: i16 = 1;
 pub struct Heartbeat {
     caller: Caller,
     request: StreamsGroupHeartbeatRequest,
+    /// The configs that apply to this group.
     settings: StreamsSettings,
+    /// The checked topology in its stored form. Only a join has one.
     topology: Option<TopologyValue>,
     /// The tasks that the member reports to have, or `None` if the request does not list them.
     owned: Option<Tasks>,
@@ -39,10 +41,12 @@ fn invalid(why: impl Into<Str>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, why)
 }
 
+/// The encoded size of the record's value.
 fn size(record: &StreamsRecord) -> usize {
     record.encode(&Str::EMPTY).value.map_or(0, |value| value.len())
 }
 
+/// The first rule of the protocol that the request breaks, if any.
 fn validation_error(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let names = [
@@ -140,6 +144,7 @@ impl Heartbeat {
         self.request.member_epoch == EPOCH_JOIN
     }
 
+    /// Merges the heartbeat into the member's `old` metadata.
     fn metadata(&self, old: &MemberValue) -> MemberValue {
         let request = &self.request;
         MemberValue {
@@ -205,6 +210,8 @@ impl Heartbeat {
         }
     }
 
+    /// Whether the heartbeat's topology has a higher epoch than the group's, or the same epoch and
+    /// other subtopologies.
     fn changes_topology(&self, StreamsGroup { topology: old, .. }: &StreamsGroup) -> bool {
         self.topology.as_ref().is_some_and(|new| {
             new.epoch > old.epoch
@@ -212,6 +219,8 @@ impl Heartbeat {
         })
     }
 
+    /// Refuses a new topology while the group has members, and reported tasks that the topology
+    /// lacks.
     fn check_topology(&self, group: &StreamsGroup) -> Result<(), Refusal> {
         if self.changes_topology(group) && !group.is_empty() {
             return Err(invalid(
@@ -309,6 +318,8 @@ impl Heartbeat {
         ))
     }
 
+    /// Builds the response. `delay_ms` is how long the group's next assignment is still put off, if
+    /// it is.
     fn respond(
         &self,
         group: &mut StreamsGroup,
@@ -328,7 +339,8 @@ impl Heartbeat {
             .and_then(|delay_ms| i32::try_from(delay_ms).ok())
             .or(current.is_waiting.then_some(QUICK_HEARTBEAT_MS));
         // The heartbeat interval is not shortened while the group's topics are not ready, because a
-        // client waits only two intervals for a missing source topic.
+        // client waits only two intervals for a missing source topic, and a shorter interval would
+        // make it give up sooner.
         let early_interval_ms =
             early_interval_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
         // While an assignment is delayed, the member's own endpoint epoch is echoed, so that it is
@@ -360,6 +372,7 @@ impl Heartbeat {
         response
     }
 
+    /// The conditions of the group that the response reports to the member.
     fn statuses(
         &self,
         group: &StreamsGroup,

@@ -17,16 +17,23 @@ use std::sync::Arc;
 /// The state of one input. Each kind of warning is given once.
 pub(super) struct Lines<'a> {
     settings: &'a RecordSettings,
+    /// The input's name, with which warnings begin.
     name: Arc<str>,
     /// Whether warnings are suppressed, because they were printed when the file was read a first
     /// time to check it.
     is_quiet: bool,
     /// Whether the file's first line ended in CRLF.
     crlf: bool,
+    /// Whether a carriage return that stays in a record was reported.
     warned_of_cr: bool,
+    /// Whether a byte order mark that stays in a record was reported.
     warned_of_bom: bool,
+    /// Whether a quoted CSV cell that is cut in two was reported.
     warned_of_quote: bool,
+    /// Whether a warning of a schema's encoder was printed.
     warned_of_field: bool,
+    /// Whether a timestamp in the wrong unit was reported. It starts as true if the settings give a
+    /// timestamp.
     warned_of_timestamp: bool,
     /// The number of records that had no key delimiter.
     without_key: usize,
@@ -64,6 +71,7 @@ impl<'a> Lines<'a> {
         let keyed = self.settings.key_delimiter.is_some();
         let is_text = keyed || self.settings.json || self.settings.encoders.has_value();
         if number == 1 {
+            // "Wide" text is UTF-16 or UTF-32.
             if is_wide(&line) {
                 return Err(
                     "the input is UTF-16 or UTF-32; save it as UTF-8, or pipe it through iconv"
@@ -139,6 +147,7 @@ impl<'a> Lines<'a> {
         }
     }
 
+    /// Warns if the record's timestamp seems to be in another unit than milliseconds.
     pub(super) fn check_timestamp(&mut self, number: u64, record: &ProducerRecord) {
         if !self.warned_of_timestamp
             && let Some(warning) = record.timestamp_ms.and_then(timestamp_warning)
@@ -189,6 +198,7 @@ impl<'a> Lines<'a> {
     }
 }
 
+/// Whether the records of the input are separated by newlines.
 pub(super) fn is_lines(framing: &Framing) -> bool {
     matches!(framing, Framing::Delimiter(delimiter) if delimiter == b"\n")
 }

@@ -13,19 +13,24 @@ pub(crate) type RecordPosition = (u8, i32, i64);
 /// A member's process, and one of its share sessions.
 pub(crate) type Session = (u32, u64);
 
-/// Where a record is, its unique id, and its key.
+/// A record's position, its unique id, and its key.
 pub(crate) type Job = (RecordPosition, u64, Option<u64>);
 
 /// The configs of one queue: a topic, a share group and a dead-letter topic.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Queue {
+    /// Identifies the queue in other events.
     pub(crate) number: u8,
+    /// How long a member keeps the lock on a job that it has acquired.
     pub(crate) lock_ms: u64,
+    /// The most times that a job is delivered.
     pub(crate) delivery_limit: i16,
+    /// The back-off before a job is delivered again.
     pub(crate) backoff_ms: u64,
     /// Whether jobs with the same key are delivered one at a time, in order.
     pub(crate) is_ordered: bool,
     pub(crate) is_compacted: bool,
+    /// Whether jobs are written in transactions.
     pub(crate) has_transactions: bool,
     /// Whether a dead letter carries the value of its job.
     pub(crate) copies_records: bool,
@@ -34,6 +39,7 @@ pub(crate) struct Queue {
     pub(crate) has_waiting_jobs: bool,
 }
 
+/// The type of an acknowledgement in a share group (KIP-932).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Ack {
@@ -43,9 +49,12 @@ pub(crate) enum Ack {
     Renew,
 }
 
+/// One entry of the history. `requested`, `asked` and `sent` are the times at which a request
+/// began, and `received` is the time of its response.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
+    /// The queue was created with these configs.
     Created(Queue),
     /// These jobs were written: their producer got an acknowledgement, and any transaction
     /// committed.

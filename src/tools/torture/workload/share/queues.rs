@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::time::Instant;
 
+/// The number of queues.
 pub(super) const QUEUES: u8 = 3;
 
 /// What the processes of the workload share.
 #[derive(Debug)]
 pub(crate) struct Share {
     pub(super) queues: Vec<Queue>,
+    /// The start of the clock on which the workload's events are timed.
     pub(super) begun: Instant,
     /// The id of the next record that is written.
     pub(super) ids: AtomicU64,
@@ -25,7 +27,8 @@ pub(crate) struct Share {
 
 impl Share {
     /// Draws the features of the queues. The first always has key order, and the second never.
-    /// Neither is compacted, because compaction would excuse missing records.
+    /// Neither of these two is compacted, because in a compacted queue the checker cannot tell a
+    /// lost record from one that compaction removed.
     pub(crate) fn draw(seed: u64) -> Arc<Self> {
         let mut rng = Seeded::new(seed.rotate_left(17));
         let queue = |number| Queue {

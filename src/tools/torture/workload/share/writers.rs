@@ -19,10 +19,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A burst has up to this many records, and half as many on average.
+/// A burst, which is the records that a writer sends at once, has up to this many records, and half
+/// as many on average.
 const BURST_MAX: u64 = 12;
 
-/// Writers wait above this lag, so that a slow machine still drains the queue in the end.
+/// Writers wait while the group's lag is above this many records, so that a slow machine still
+/// drains the queue in the end.
 const LAG_MAX: i64 = 600;
 
 /// How often a writer checks the group's lag.
@@ -96,6 +98,7 @@ impl QueueWorkload {
         !self.world.is_over()
     }
 
+    /// Writes bursts of jobs without transactions, until the run is over.
     pub(super) async fn write(self) {
         let mut rng = self.new_rng();
         let mut checked = Instant::now();
@@ -120,6 +123,7 @@ impl QueueWorkload {
         }
     }
 
+    /// Writes bursts of jobs in transactions, some of which abort, until the run is over.
     pub(super) async fn transact(self) {
         let mut rng = self.new_rng();
         let mut checked = Instant::now();
@@ -158,7 +162,8 @@ impl QueueWorkload {
         let ids = sent.iter().map(|((id, _), _)| *id).collect();
         let (jobs, are_all_stored) = self.stored(sent).await;
         if rng.chance(5) {
-            // The open transaction holds back the records of the other writer.
+            // The transaction stays open for a while, so that it holds back the delivery of the
+            // records that the non-transactional writer adds meanwhile.
             tokio::time::sleep(Duration::from_millis(rng.below(1_500))).await;
         }
         if !are_all_stored || rng.chance(35) {

@@ -35,6 +35,8 @@ pub(in crate::state) fn balance_leaders(
     layout
 }
 
+/// Moves preferred leaderships between the replicas of each item, until the nodes lead equally
+/// many.
 struct LeaderBalancer<'a> {
     items: &'a [Item],
     /// The nodes that may lead: those that are active and not draining.
@@ -46,16 +48,17 @@ struct LeaderBalancer<'a> {
 }
 
 impl LeaderBalancer<'_> {
-    /// Whether the item's preferred leader may change. It may not if the item is fixed, or if that
-    /// leader is down or drained, because it should lead again when it is back.
+    /// Whether the item's preferred leader may change. It may not if the item is `fixed`, which
+    /// means that the plan must leave it alone. Nor may it if that leader is down or drained,
+    /// because the node should lead again when it is back.
     fn can_reorder(&self, item: usize) -> bool {
         let item = &self.items[item];
         !item.fixed && item.replicas.first().is_some_and(|id| self.nodes.contains(id))
     }
 
-    /// Passes a leadership along the shortest chain of partitions from one node to the other.
-    /// Returns false if there is no such chain. The nodes in between give up one leadership and
-    /// gain another.
+    /// Passes one leadership of `topic` from `from` to `to`, along the shortest chain of nodes in
+    /// which each leads a partition that the next has a replica of. Returns false if there is no
+    /// such chain. The nodes in between give up one leadership and gain another.
     fn transfer_along_chain(&mut self, topic: usize, from: NodeId, to: NodeId) -> bool {
         let mut reached_by: BTreeMap<NodeId, (NodeId, usize)> = BTreeMap::new();
         let mut frontier = VecDeque::from([from]);
@@ -89,6 +92,7 @@ impl CountBalancer for LeaderBalancer<'_> {
         &self.led
     }
 
+    // A weight breaks ties between nodes with equal counts. Leaders need no such preference.
     fn weight(&self, _: NodeId) -> u64 {
         0
     }

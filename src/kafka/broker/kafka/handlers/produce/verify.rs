@@ -2,7 +2,8 @@
 //! (KIP-890).
 //!
 //! A batch must not open a transaction that the coordinator does not know of: no marker would end
-//! it, and it would hold back the last stable offset.
+//! it, and it would hold back the last stable offset. A `TxnGuard` lets the partition check, as it
+//! appends, that the verified transaction has not ended since.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -67,7 +68,8 @@ impl TxnVerification {
             };
             let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
             let writer = writer.get_or_insert_with(|| Writer {
-                // The id is copied, because a reference would keep the frame's buffer shared.
+                // The id is copied, because a reference would keep the whole request's buffer alive
+                // and shared.
                 transactional_id: transactional_id.detach(),
                 producer,
                 adds_partitions: call.version >= ADDS_PARTITIONS_SINCE,
@@ -90,6 +92,8 @@ impl TxnVerification {
             return Self { results, writer, keeps_times: call.can_retry };
         };
         let coordinator = broker.context.coordinators.transactions();
+        // `enlist` asks the coordinator, and returns the partitions that are not in the
+        // transaction.
         let (rejected, why) = match coordinator.enlist(transactional_writer, unopened.clone()).await
         {
             Ok(missing) => {
@@ -130,6 +134,7 @@ impl TxnVerification {
         let guard = self.results.get(partition.topic_partition()).cloned().transpose()?;
         match guard.filter(is_same_producer).zip(self.writer.as_ref()) {
             Some((mut guard, writer)) => {
+                // `screen` fails if the batch may be a delayed one of an earlier transaction.
                 let repeats = |stored: &Bytes| have_same_records(batch, stored, self.keeps_times);
                 writer.screen(partition, &mut guard, &repeats).map_err(late_batch_failure)?;
                 Ok(Some(guard))
@@ -141,6 +146,7 @@ impl TxnVerification {
     }
 }
 
+/// The topic, partition and header of each transactional batch in the request.
 fn transactional_batches(
     broker: &Broker,
     call: &Call,
