@@ -1,7 +1,7 @@
 //! This crate assembles the other crates into one running node.
 //!
-//! The metadata decides which partitions this node holds, `replicas` makes them so, and the
-//! listeners serve them. Each folder uses only those below it in this map:
+//! The metadata decides which partitions this node holds, `replicas` opens and closes them to
+//! match, and the listeners serve them. Each folder uses only those below it in this map:
 //!
 //! | Folder | Job |
 //! |---|---|
@@ -55,7 +55,7 @@ use purlin_settings::config::{self, NodeConfig, NodeFlags, StartMode};
 /// Puts the settings of a node together from flags, the process's environment and files.
 ///
 /// # Errors
-/// The first key or value that does not fit, with a suggestion.
+/// Returns an error for the first unknown key or invalid value, with a suggestion.
 pub fn load_config(mode: StartMode, flags: &NodeFlags) -> Result<NodeConfig, config::Error> {
     load_within(settings::variables(), mode, flags)
 }
@@ -73,6 +73,7 @@ pub fn check_settings(set: &[String]) -> Result<(), config::Error> {
     load_within(std::iter::empty(), StartMode::Init, &flags).map(drop)
 }
 
+/// As `load_config`, with the given environment variables in place of the process's.
 fn load_within(
     environment: impl Iterator<Item = (String, String)>,
     mode: StartMode,

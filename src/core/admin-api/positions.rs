@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 /// The positions of groups, keyed by group.
 #[derive(Debug, Default)]
 pub struct Positions {
+    /// The committed offsets of consumer groups.
     pub offsets: BTreeMap<String, Vec<CommittedOffset>>,
     /// The positions of share groups.
     pub shares: BTreeMap<String, Vec<SharePosition>>,
@@ -42,10 +43,12 @@ pub struct OffsetsCursor {
     pub after: Option<(String, PartitionIndex)>,
 }
 
-/// One page of the groups of a coordinator shard.
+/// One page of the groups of a coordinator shard, which serves one partition of
+/// `__consumer_offsets`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct OffsetsPage {
     pub offsets: BTreeMap<String, Vec<CommittedOffset>>,
+    /// The names of the share groups on this page. The page does not have their positions.
     pub share_groups: Vec<String>,
     /// Where the next page begins, or `None` on the last page.
     pub next: Option<OffsetsCursor>,

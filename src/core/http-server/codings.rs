@@ -1,6 +1,7 @@
 //! Refuses request bodies that have a transfer coding other than `chunked`.
 //!
-//! hyper removes only the chunks, so a handler would take the encoded bytes for the body.
+//! hyper decodes only `chunked`. With another coding, such as gzip, a handler would mistake the
+//! encoded bytes for the body.
 
 use axum::http::{HeaderMap, header};
 

@@ -2,7 +2,8 @@
 //!
 //! A broker must stop naming itself as leader once the controller may have moved its partitions. It
 //! measures its session from when it sent a heartbeat, not from the response, because the
-//! controller's count cannot have begun earlier than that.
+//! controller's count cannot have begun earlier than that. The *lease* is the session as the broker
+//! measures it.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -14,14 +15,15 @@ const CONTROLLER_SESSION_REDUCTION_MS_MAX: u64 = 300;
 const NEVER: i64 = -1;
 
 /// The controller extends a session only if a quorum has confirmed its leadership at most this long
-/// ago. A successor starts its sessions no earlier than that confirmation, so each broker ends its
-/// lease this much sooner.
+/// ago. A new controller may have taken over just after that confirmation, and started its own
+/// count of the session then. To be safe, each broker ends its lease this much sooner.
 pub(super) fn confirmation_age_ms_max(session_timeout_ms: u64) -> u64 {
     session_timeout_ms / 10
 }
 
-/// How much shorter the controller's own session is. Its successor can then fence it that much
-/// sooner, which makes up for part of the election.
+/// How much shorter the broker session of the controller's own node is. If that node dies, the next
+/// controller can fence it that much sooner, which makes up for part of the time that the election
+/// took.
 pub(super) fn own_session_reduction_ms(session_timeout_ms: u64) -> u64 {
     (session_timeout_ms / 10 * 3).min(CONTROLLER_SESSION_REDUCTION_MS_MAX)
 }
@@ -30,11 +32,13 @@ pub(super) fn own_session_reduction_ms(session_timeout_ms: u64) -> u64 {
 #[derive(Debug)]
 pub(super) struct SessionLease {
     sent_ms: AtomicI64,
+    /// Whether the controller has unfenced this process at any time.
     ever_confirmed: AtomicBool,
     /// The age of `sent_ms` beyond which the broker counts as cut off: two session timeouts.
     timeout_ms: i64,
     /// The age of `sent_ms` beyond which the controller may have ended the session.
     session_ms: i64,
+    /// How much shorter the session is while this node is itself the controller.
     own_reduction_ms: i64,
 }
 
@@ -86,6 +90,7 @@ impl SessionLease {
         self.is_older(self.session_ms, now_ms)
     }
 
+    /// Whether no confirmed heartbeat was sent within the last `span_ms`.
     fn is_older(&self, span_ms: i64, now_ms: i64) -> bool {
         let sent_ms = self.sent_ms.load(Ordering::Acquire);
         sent_ms == NEVER || now_ms.saturating_sub(sent_ms) > span_ms

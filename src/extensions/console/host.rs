@@ -1,4 +1,4 @@
-//! What the console needs from the node that serves it.
+//! What the web console needs from the node that serves it.
 
 use futures::future::BoxFuture;
 use purlin_admin_api::health::Finding;
@@ -24,11 +24,12 @@ pub trait Host: Send + Sync {
     /// The backlog and delivery counts of all share groups, from their partitions' leaders. No ACLs
     /// are applied.
     fn queues(&self) -> BoxFuture<'_, ClusterQueues>;
-    /// All mirrors, as the nodes that respond see them, in the JSON of `purlin mirror describe`.
+    /// All mirrors (copies of topics from other clusters), as the nodes that respond see them, in
+    /// the JSON of `purlin mirror describe`.
     fn mirrors(&self) -> BoxFuture<'_, Vec<serde_json::Value>>;
 }
 
-/// Opens a Kafka client that acts as a caller.
+/// Opens a Kafka client that has the identity and permissions of the console user's `Session`.
 pub type Connect = dyn Fn(
         &Session,
         ClusterOptions,
@@ -40,10 +41,12 @@ pub type Connect = dyn Fn(
 #[derive(Clone)]
 pub struct Local {
     pub node: NodeId,
+    /// The node's current snapshot of the cluster metadata.
     pub image: Arc<Image>,
     pub config: Arc<BrokerConfig>,
     /// Its Kafka listeners, as advertised.
     pub endpoints: Vec<Endpoint>,
+    /// Opens Kafka clients on behalf of console users.
     pub connect: Arc<Connect>,
     /// Whether a schema was ever stored in this cluster.
     pub has_schemas: bool,

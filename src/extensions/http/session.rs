@@ -16,15 +16,18 @@ use std::time::{Duration, Instant};
 /// The client id that quotas and logs see.
 const CLIENT_ID: &str = "purlin-http";
 
+/// How long an unused session stays in the cache.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// A caller's client. It stays open while anything holds it.
 pub struct Session {
     pub cluster: Arc<Cluster>,
+    /// A schema registry client that works through `cluster`.
     pub registry: Registry,
     /// The user groups that the caller's token lists, which the session's connections present to
     /// the brokers for ACL checks.
     pub(crate) groups: TokenGroups,
+    /// The values that `state` hands out, one for each type.
     states: StateMap,
 }
 
@@ -51,6 +54,8 @@ impl Sessions {
         Self::new(capacity, IDLE_MAX, Eviction::UnlessHeld)
     }
 
+    /// Returns the caller's session. If there is none, `host` (the node that serves the port)
+    /// connects a new client for it.
     pub(crate) async fn open(
         &self,
         host: &dyn Host,
@@ -66,6 +71,7 @@ impl Sessions {
         self.slot_of(caller, Instant::now())?.get_or_try_init(connect).await.cloned()
     }
 
+    /// The cache entry for the caller's session. It is empty until a client has connected.
     fn slot_of(&self, caller: &access::Session, now: Instant) -> Result<Slot<Session>, Error> {
         self.slot((caller.principal.clone(), caller.address, caller.groups.clone()), now)
     }

@@ -14,6 +14,7 @@ const COMPACTION_CONFIGS: [&str; 3] =
 /// The retention and compaction configs of one topic.
 #[derive(Debug, Clone)]
 pub(super) struct Retention {
+    /// The age limit, `retention.ms`.
     pub(super) ms: Limit,
     /// The size limit of each partition.
     pub(super) bytes: Limit,
@@ -25,8 +26,8 @@ pub(super) struct Retention {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Limit {
     pub(super) value: i64,
-    /// Whether the topic sets this limit itself. Otherwise a new topic gets it from the cluster
-    /// anyway.
+    /// Whether the topic sets this limit itself. If not, the limit is the cluster's default, which
+    /// a new topic gets without any config.
     pub(super) is_topic_override: bool,
 }
 
@@ -40,7 +41,8 @@ impl Limit {
 }
 
 impl Retention {
-    /// `None` if the configs are missing, as without the permission to read them.
+    /// Reads a topic's described configs. Returns `None` if the needed ones are missing, which
+    /// happens without the permission to read them.
     pub(super) fn of(configs: &[ConfigEntry]) -> Option<Self> {
         let entry = |key: &str| configs.iter().find(|entry| entry.name == key);
         let policy = entry("cleanup.policy")?.value.as_deref()?;

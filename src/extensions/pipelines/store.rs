@@ -2,7 +2,8 @@
 //! the positions of sources, the process that owns each source, and the status of each running
 //! process (*instance*).
 //!
-//! A key is `PIPELINE/KIND/NAME`, and a value is JSON. Positions and owners are written in
+//! A *source* reads an external system into topics, and its named *positions* say how far it has
+//! read. A key is `PIPELINE/KIND/NAME`, and a value is JSON. Positions and owners are written in
 //! transactions, statuses outside of them.
 
 use super::error::Error;
@@ -36,7 +37,8 @@ pub(super) const OFFSET_PREFIX: &str = "offset/";
 /// stay unused.
 const PARTITIONS: i32 = 8;
 
-/// Small segments are compacted soon, which keeps the start of a pipeline quick.
+/// The state topic's `segment.bytes`. Small segments are compacted soon, which keeps the start of a
+/// pipeline quick.
 const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
 
 /// What a record of the state topic describes.
@@ -54,7 +56,9 @@ pub(super) enum Entry<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Stored {
     pub(super) positions: Positions,
+    /// The token of the one process that may read the source.
     pub(super) owner: Option<String>,
+    /// The status of each instance, by its name.
     pub(super) statuses: BTreeMap<String, Status>,
 }
 
@@ -63,8 +67,8 @@ impl Stored {
         self.positions.is_empty() && self.owner.is_none() && self.statuses.is_empty()
     }
 
-    /// Applies one record of the state topic. Unknown kinds are from a later release, and are
-    /// skipped.
+    /// Applies one record of the state topic. Unknown kinds are from a later Purlin release, and
+    /// are skipped.
     fn apply(&mut self, kind: &str, name: &str, value: Option<&[u8]>) -> serde_json::Result<()> {
         match (kind, value) {
             ("position", Some(json)) => {
@@ -82,7 +86,7 @@ impl Stored {
     }
 }
 
-/// The consumer group of a pipeline, and the transactional id of its source.
+/// The name that a pipeline uses both for its consumer group and as its source's transactional id.
 pub(super) fn client_name(pipeline: &str) -> String {
     format!("{PIPELINE_GROUP_PREFIX}{pipeline}")
 }
@@ -239,6 +243,8 @@ pub(super) async fn load_statuses(
     read(cluster, &Vec::from_iter(0..PARTITIONS), None, View::Statuses).await
 }
 
+/// Reads these partitions of the state topic up to their current ends, and returns the state of
+/// each pipeline in them, or of the pipeline `only`.
 async fn read(
     cluster: &Arc<Cluster>,
     partitions: &[i32],
@@ -259,8 +265,9 @@ async fn read(
     };
     let mut consumer = Consumer::new(cluster.clone(), options);
     match consumer.assign(STATE_TOPIC, partitions, StartAt::Earliest).await {
-        // A missing topic is retried here. The caller has just created it, so the broker's metadata
-        // is stale, and an empty state would be mistaken for a first run.
+        // A caller with this view has just created the topic, so "unknown" means that the broker's
+        // metadata is stale. An empty state would be mistaken for a first run, so this returns an
+        // error that is retried.
         Err(error @ purlin_client_core::Error::UnknownTopic { .. }) if view == View::Complete => {
             return Err(Error::Outage(error.to_string()));
         }
@@ -270,8 +277,8 @@ async fn read(
     let up_to = if view == View::Stable { committed } else { uncommitted };
     let ends = list_offsets(cluster, STATE_TOPIC, partitions, OffsetQuery::Latest, up_to).await?;
     // Reading stops at the current ends, although compaction may replace a record before an end
-    // with one after it. That is harmless: nobody writes the positions once earlier owners are
-    // fenced, and statuses are written again soon.
+    // with one after it, so that both are missed. That is harmless: nobody writes the positions
+    // once earlier owners are fenced, and statuses are written again soon.
     for (partition, end) in ends {
         consumer.stop_at(STATE_TOPIC, partition, end);
     }

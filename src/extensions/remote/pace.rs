@@ -8,6 +8,8 @@ use tokio::time::Instant;
 /// Admits transfers one at a time. Each delays the next by its size divided by the rate.
 #[derive(Debug)]
 pub(super) struct RateLimit {
+    /// The limit in bytes per second. It is outside the lock, so that it can change while a
+    /// transfer waits.
     rate: AtomicU64,
     /// A transfer holds this lock while it waits, so transfers are admitted in order.
     limiter: tokio::sync::Mutex<Limiter>,
@@ -27,6 +29,7 @@ impl RateLimit {
         self.rate.store(rate.max(1), Relaxed);
     }
 
+    /// Waits until a transfer of `bytes` may start, and charges it to the limit.
     pub(super) async fn admit(&self, bytes: u64) {
         let mut limiter = self.limiter.lock().await;
         loop {

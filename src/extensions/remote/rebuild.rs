@@ -1,5 +1,9 @@
 //! Rebuilds a partition's lost *manifest*, its list of blocks in tiered storage. It starts from an
-//! earlier manifest (the *base*), if there is one, and adds the blocks of later data objects.
+//! earlier manifest (the *base*), if there is one, and adds the blocks of later data objects. A
+//! *block* is a run of batches in a data object, and a `Summary` describes one. An *index* object
+//! holds a manifest or one of its *pages*. The *pointer* names the committed manifest, and has its
+//! end and size. To *seal* is to encode for storage, and an error is a *loss* if an object is
+//! missing or corrupt.
 //!
 //! Each object's name has a leader epoch and the *generation* of the manifest that it was uploaded
 //! for. An *orphan* is an object that was uploaded but never committed, and it may hold records
@@ -20,6 +24,7 @@ use std::ops::Range;
 /// The most earlier manifests and pages that a rebuild tries as its base.
 const REBUILD_BASES_MAX: usize = 8;
 
+/// An object in the bucket's listing, with its size.
 struct ListedObject {
     id: ObjectId,
     name: String,
@@ -27,7 +32,8 @@ struct ListedObject {
 }
 
 /// Builds a manifest without index pages, from the start of `needed` up to a gap or the pointer's
-/// end. Fails if it does not cover `needed`. Blocks without timestamps age from `now`.
+/// end. Fails if it does not cover `needed`. For retention, blocks without timestamps count as
+/// written at `now`.
 pub async fn rebuild(
     objects: Objects<'_>,
     pointer: &Pointer,
@@ -160,7 +166,8 @@ async fn read(
     Ok(blocks)
 }
 
-/// Whether any blocks overlap. Their bytes would count twice, and could hide the loss of others.
+/// Whether any blocks overlap. Their bytes would count twice, so the total size could match the
+/// pointer's although other blocks are lost.
 fn has_overlaps(blocks_by_generation: &BTreeMap<u64, Vec<Summary>>) -> bool {
     let mut ranges = Vec::from_iter(
         blocks_by_generation.values().flatten().map(|block| (block.entry.start, block.entry.end)),

@@ -61,6 +61,7 @@ pub fn diff(old: &Source, new: &Source) -> Vec<DiffLine> {
     changes.into_iter().filter_map(line).collect()
 }
 
+/// The lines that are compared: the indented schema, and then one line for each of its references.
 fn lines(source: &Source) -> Vec<String> {
     let references = source.references.iter().map(|reference| {
         let name = reference.name.escape_debug();

@@ -3,7 +3,9 @@
 //!
 //! A *tier* is a partition's records in the bucket, which a *manifest* lists. The metadata has a
 //! *pointer* to the manifest, and a *head* repeats that pointer in the bucket. A `Home` names the
-//! cluster and topic under which objects are stored.
+//! cluster and topic under which objects are stored. A manifest is stored in *pages*, and each
+//! commit gives it a higher *generation*. An error is a *loss* if an object is missing or corrupt.
+//! A *copy* of the cluster is one of several that run with the same id, as after cloning its disks.
 
 use super::change::PartitionTier;
 use super::{Error, Tiering};
@@ -46,6 +48,7 @@ impl Tiering {
         let url = (!is_same_url).then(|| attachment.url.clone());
         let home = Home { url, cluster: attachment.cluster, topic: attachment.topic };
         let newest = heads::newest(&tier.store, &home, tier.index).await?;
+        // `retired` is an older head that the restore asks for in place of the newest one.
         let head = attachment.retired.or(newest.map(|head| (head.pointer, head.start)));
         let Some((pointer, start)) = head.filter(|head| head.0.end >= attachment.end) else {
             let heads = home.heads(tier.index);
@@ -105,14 +108,17 @@ pub(super) async fn check_replacement(
 }
 
 impl PartitionTier<'_> {
+    /// Returns `home`, unless it is this partition's own home.
     fn home_if_foreign(&self, home: &Home) -> Option<Arc<Home>> {
         (*home != self.home).then(|| Arc::new(home.clone()))
     }
 
+    /// Reads the root page of the manifest that `pointer` names under `home`.
     async fn manifest_of(&self, home: &Home, pointer: &Pointer) -> Result<Manifest, Error> {
         self.page(&Entry { home: self.home_if_foreign(home), ..Entry::root(pointer) }).await
     }
 
+    /// Reconstructs a lost manifest for the `needed` offsets from the objects under `home`.
     async fn rebuild_manifest(
         &self,
         home: &Home,
@@ -137,10 +143,10 @@ impl PartitionTier<'_> {
         Ok(manifest)
     }
 
-    /// Replaces a manifest that is another cluster's, or lost, by the newest one in the bucket. The
-    /// replacement is truncated where the local log takes over, because their records may differ
-    /// beyond that offset. `may_rebuild` allows rebuilding a lost manifest from the objects, which
-    /// can download the whole partition.
+    /// Replaces the `committed` manifest, which is another cluster's or is lost, by the newest one
+    /// in the bucket. The replacement is truncated where the local log takes over, because the
+    /// bucket and the local log may have different records beyond that offset. `may_rebuild` allows
+    /// rebuilding a lost manifest from the objects, which can download the whole partition.
     pub(super) async fn rebase(
         &self,
         committed: Pointer,
@@ -172,7 +178,8 @@ impl PartitionTier<'_> {
         let mut change = self.change(manifest);
         change.generation = pointer.manifest.generation + 1;
         // If this cluster is a clone that has moved to its own prefix, the original cluster may
-        // delete any object under the old one. So all local records are uploaded again.
+        // delete any object under the old prefix. The tier is therefore cut at the local log's
+        // start, so that all local records are uploaded again.
         let is_leaving =
             home != self.home && self.tiering.metadata.image().state().bucket().has_left();
         change

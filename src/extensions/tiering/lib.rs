@@ -14,10 +14,13 @@
 //!
 //! Invariants:
 //! - Only records below the last stable offset are uploaded.
-//! - The local start passes only what the newest head in the bucket covers.
-//! - While the bucket is ahead of the metadata, only a dispute is written, and nothing is evicted or deleted.
+//! - Local records are evicted (deleted from the disk) only if the newest head in the bucket covers
+//!   them.
+//! - While the bucket is ahead of the metadata, only a dispute is written, and nothing is evicted
+//!   or deleted.
 //! - No records are deleted in the bucket while another copy of the cluster disputes it.
-//! - Requests run on threads of their own, and nothing but remote reads waits for them.
+//! - Requests to the bucket run on threads of their own, and nothing but remote reads waits for
+//!   them.
 
 mod adopt;
 mod change;

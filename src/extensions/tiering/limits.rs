@@ -2,7 +2,8 @@
 //!
 //! The *claim* is a random number in the bucket that marks one copy of the cluster as its writer. A
 //! *restore point* is a state of the cluster that is saved in the bucket. One node, the *keeper*,
-//! coordinates it, and it includes *snapshots*: uploaded copies of records that tiering lacks.
+//! coordinates it, and it includes *snapshots*: uploaded copies of the records of untiered topics.
+//! An *object* in the bucket holds a range of one partition's records, in *blocks*.
 
 const MIB: u64 = 1024 * 1024;
 
@@ -18,13 +19,14 @@ pub(crate) const BLOCK_BYTES: u64 = 4 * MIB;
 /// Bytes that an upload reads from the log at a time.
 pub(crate) const READ_BYTES: u64 = MIB;
 
-/// The most partitions of a node that upload or expire remote records at once.
+/// The most partitions of a node that run a round at once. In a round, a leader uploads records or
+/// expires remote ones.
 pub(crate) const ROUNDS_MAX: usize = 64;
 
-/// How long the store's client retries a request.
+/// How long the object store's client retries a request.
 pub const RETRY_MS: u64 = 2_000;
 
-/// The shortest time between two checks of a partition that has no backlog.
+/// The shortest time between two checks of a partition that has no records waiting for upload.
 pub const CHECK_INTERVAL_MS: u64 = 500;
 
 /// Longest pause after a failure.
@@ -36,8 +38,8 @@ pub(crate) const EARLY_SWEEP_MS: u64 = 60_000;
 /// How long a node may write to the bucket after it has read the claim, before it reads it again.
 pub(crate) const CLAIM_CHECK_MS: u64 = 2_000;
 
-/// Before a write, a node replaces a claim that has reached this age. That fences any copy of the
-/// cluster that was made while the old claim was current.
+/// Before a write, a node replaces a claim that has reached this age. A copy of the cluster that
+/// was made earlier knows only the old claim, and so can no longer write.
 pub(crate) const CLAIM_RENEW_MS: u64 = 60_000;
 
 /// How long a stopping node waits for its uploads, in all.

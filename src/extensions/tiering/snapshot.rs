@@ -2,7 +2,8 @@
 //!
 //! A *restore point* is a state of the cluster that is saved in the bucket. A *snapshot* is its
 //! copy of records that tiering does not upload. A *marker* is a transaction's commit or abort
-//! marker.
+//! marker. A *manifest* lists a snapshot's objects. The log's *horizon* is the offset below which
+//! compaction may have removed tombstones and markers.
 //!
 //! Invariant: a snapshot that has a record also has the tombstone or marker that follows it.
 
@@ -23,6 +24,7 @@ const SNAPSHOT_GENERATIONS_MAX: u64 = 1_024;
 /// the bucket.
 const SNAPSHOT_AGE_MS_MAX: i64 = 86_400_000;
 
+/// A snapshot that was just taken or extended.
 #[derive(Clone, Copy)]
 pub(super) struct NewSnapshot {
     pub(super) snapshot: Snapshot,
@@ -67,6 +69,8 @@ pub(super) async fn take(
             Err(error) => return Err(error),
         }
     }
+    // The snapshot is valid only if compaction removes no tombstone or marker while it is uploaded.
+    // `expiries` changes whenever that happens.
     let expiries = || partition.history().horizon().map(|horizon| horizon.expiries);
     let before = expiries();
     let mut manifest = Manifest::default();
@@ -115,6 +119,8 @@ fn should_replace(tier: &PartitionTier<'_>, previous: &Snapshot, log_bytes: u64)
         || (age_ms > SNAPSHOT_AGE_MS_MAX && pointer.bytes != kept_bytes)
 }
 
+/// Adds the records up to `end` to `previous`. With `verifies_objects`, it fails if an object of
+/// `previous` is missing.
 async fn extend(
     tier: &PartitionTier<'_>,
     previous: Snapshot,

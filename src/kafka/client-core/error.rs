@@ -96,7 +96,7 @@ pub enum Error {
         /// The offset after the last readable record.
         latest: Offset,
     },
-    /// Bytes that came back are not what a producer wrote.
+    /// A fetched batch is corrupt.
     #[error("{topic}-{partition} at offset {offset}: {cause}")]
     Corrupt {
         /// The topic.
@@ -129,8 +129,8 @@ pub enum Error {
         /// The error of the last attempt.
         last: String,
     },
-    /// A partition has been unreadable for the consumer's `patience_ms`. The caller may read on
-    /// from the same position.
+    /// A partition has been unreadable for the consumer's `patience_ms`, the longest time for which
+    /// it retries. The caller may read on from the same position.
     #[error("nothing could be read for {:.0} s: {last}", *waited_ms as f64 / 1000.0)]
     Stalled {
         /// How long nothing could be read.
@@ -168,13 +168,14 @@ pub struct Unread {
     pub partition: i32,
     /// The next offset to be read, as far as known.
     pub read: Offset,
-    /// The end.
+    /// The offset at which reading should end.
     pub end: Offset,
 }
 
 /// How many partitions an error names.
 const LISTED_MAX: usize = 5;
 
+/// Displays the first few unread partitions, and how many more there are.
 struct UnreadList<'a>(&'a [Unread]);
 
 impl fmt::Display for UnreadList<'_> {
@@ -202,6 +203,7 @@ pub struct Attempt {
     pub times: u32,
 }
 
+/// Displays the failed attempts, and the milliseconds that they took in all.
 struct AttemptList<'a>(&'a [Attempt], u64);
 
 impl fmt::Display for AttemptList<'_> {
@@ -219,6 +221,7 @@ impl fmt::Display for AttemptList<'_> {
     }
 }
 
+/// Displays a broker's message after a colon, or nothing if there is none.
 struct MessageSuffix<'a>(&'a Option<String>);
 
 impl fmt::Display for MessageSuffix<'_> {

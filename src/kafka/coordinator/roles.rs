@@ -8,8 +8,9 @@
 //! Invariants:
 //! - Nothing waits for a role that the metadata gives to another node, or that this node has tried
 //!   and failed to take.
-//! - The timeout runs from when the node fell behind its metadata. So the holds of one request do
-//!   not add up, and a node whose disk hangs soon refuses at once.
+//! - The timeout runs from when the node fell behind its metadata. Several holds of one request
+//!   therefore share one deadline. If a hung disk keeps the node behind past that deadline,
+//!   requests are no longer delayed.
 
 use futures::future::{BoxFuture, Either, Ready, ready};
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
@@ -18,8 +19,8 @@ use purlin_replication::partition::Table;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The longest hold. Later requests of the connection wait too, so it is far below clients'
-/// timeouts.
+/// The longest hold. It is far below clients' timeouts, because a hold also delays the connection's
+/// later requests.
 const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// A role may be taken or lost before the node has caught up, so a hold also checks this often.
@@ -92,6 +93,8 @@ impl<'a> Roles<'a> {
         true
     }
 
+    /// Whether the metadata makes this node the leader, in an epoch that the local partition has
+    /// not reached yet.
     fn is_pending(self, image: &Image, Role { name, id, index }: Role<'_>) -> bool {
         let topic = if id.is_zero() { image.topic_by_name(name) } else { image.topic_by_id(id) };
         let Some(topic) = topic else { return false };

@@ -64,5 +64,6 @@ pub(super) fn start(flags: &LogFlags, is_node: bool) {
         LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
     };
     tracing_subscriber::registry().with(filter).with(lines).init();
+    // This lets the log filter be changed while the process runs.
     loggers::install(directives, move |new| drop(handle.reload(EnvFilter::new(new))));
 }

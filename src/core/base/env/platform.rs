@@ -1,7 +1,7 @@
 //! Chooses between Linux's own interfaces and the fallbacks for other Unix systems.
 //!
 //! Invariant: a fallback may be slower or know less, but keeps every promise about durability and
-//! exclusion.
+//! about the mutual exclusion of processes.
 
 use crate::development::{IS_DEVELOPMENT_BUILD, PORTABLE_VARIABLE};
 use std::io;

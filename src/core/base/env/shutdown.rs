@@ -31,8 +31,8 @@ impl Shutdown {
         *self.0.borrow()
     }
 
-    /// Runs `work`, and cancels it at the shutdown. It returns only then, even if `work` ends
-    /// earlier.
+    /// Runs `work`, and cancels it at the shutdown. This function returns only at the shutdown,
+    /// even if `work` ends earlier.
     pub async fn bound(mut self, work: impl Future<Output = ()>) {
         tokio::select! {
             () = self.wait() => {}

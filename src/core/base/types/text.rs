@@ -23,7 +23,8 @@ pub fn is_unprintable(character: char) -> bool {
 /// Quotes text as one word for bash, zsh and fish, on one line. The web console's function `quoted`
 /// follows the same rules.
 ///
-/// No such word can hold a NUL or end in a line feed, so those become their escapes as plain text.
+/// No such word can hold a NUL or end in a line feed, so these are replaced by the literal text
+/// `\0` and `\n`.
 pub fn shell_word(word: impl Display) -> String {
     let word = word.to_string().replace('\0', r"\0");
     let body = word.trim_end_matches('\n');

@@ -1,4 +1,5 @@
-//! The controller's event loop: it registers and fences brokers while this node leads the group.
+//! The controller's event loop: it registers and fences brokers while this node leads the metadata
+//! Raft group.
 //!
 //! Heartbeats go into the pure `liveness` module, which decides whom to fence, unfence or probe.
 //! Proposals and probes run as concurrent jobs, so that they never delay a heartbeat's response.
@@ -7,8 +8,9 @@
 //! pending when the term ends fails, and is not kept for the next. No decision uses the wall clock.
 //!
 //! A probe connects to a broker's address to see which process runs there. A broker with a hung or
-//! full disk is demoted: it is put in controlled shutdown, but keeps running. A leader drains by
-//! pausing its writes until its successor has caught up.
+//! full disk is demoted: it is put in controlled shutdown, but keeps running. A partition leader
+//! drains by pausing its writes until its successor has caught up. A link is the direct connection
+//! between two nodes.
 
 mod registration;
 
@@ -59,7 +61,7 @@ const LEADER_REBALANCE_PARTITIONS_MAX: usize = 1_000;
 /// The channel for the response to a [`Message`].
 pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
-/// The outcome of a registration, and how many entries were applied with it.
+/// The outcome of a registration, and the count of applied metadata entries at that point.
 pub(super) type Registered = (Result<BrokerEpoch, Refusal>, u64);
 
 /// A request to the controller's task.
@@ -74,10 +76,15 @@ pub(super) enum Message {
 /// The controller's task, which lives across terms.
 #[derive(Debug)]
 pub(super) struct EventLoop {
+    /// This node's Raft member, through which commands are proposed.
     pub(super) proposer: Arc<Proposer>,
+    /// Proposes moves of replicas between nodes.
     pub(super) rebalancer: Arc<Rebalancer>,
+    /// Serialises validated commands, so that each sees the effect of those before it.
     pub(super) validator: Arc<Validator>,
+    /// What is known of other Raft members from their calls and responses.
     pub(super) contacts: Arc<Contacts>,
+    /// The network to other nodes, which probes them and reports lost connections.
     pub(super) peers: Arc<dyn Peers>,
     pub(super) options: ControllerOptions,
     pub(super) messages: mpsc::Receiver<Message>,
@@ -96,6 +103,7 @@ enum StopReason {
 
 /// The result of a proposal or probe that ran concurrently with the loop.
 enum JobResult {
+    /// A probe of a suspected broker has ended.
     Probed {
         node_id: NodeId,
         broker_epoch: BrokerEpoch,
@@ -103,7 +111,8 @@ enum JobResult {
     },
     /// The proposal of fencing changes has ended, with or without success.
     Fenced,
-    /// A registration is to be decided again, with what its probe has found.
+    /// A registration had to wait, and must now be accepted or refused. It comes with what a probe
+    /// has found, if one was made.
     Undecided(Box<PendingRegistration>, Option<Probe>),
     /// The registration of the given broker was committed, or has failed.
     Registered(NodeId),
@@ -141,6 +150,7 @@ impl EventLoop {
         leads.then(|| self.proposer.raft.roles().vote.leader_id().term)
     }
 
+    /// Responds to a message with the error that this node is not the controller.
     fn refuse(&self, message: Message) {
         let error = || self.proposer.not_controller();
         // The caller may have given up meanwhile.
@@ -239,6 +249,7 @@ impl EventLoop {
 struct TermState {
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
+    /// The session timeout of brokers.
     session_ms: u64,
     auto_leader_rebalance: bool,
     /// The origin of the times that `liveness` gets.
@@ -246,8 +257,11 @@ struct TermState {
     liveness: Liveness,
     /// Which brokers have stopped applying metadata, or report a bad disk.
     fitness: Fitness,
+    /// Decides when a voter has been unresponsive for so long that it should lose its vote.
     voter_timeout: VoterTimeout,
+    /// Which links between nodes are broken.
     links: LinkWatch,
+    /// The newest applied metadata that this loop has seen.
     image: Arc<Image>,
     /// The fencing changes for the next proposal.
     fencing: BTreeMap<NodeId, FencingChange>,
@@ -258,14 +272,16 @@ struct TermState {
     /// After an outage, the brokers that are not yet known to run or to have stopped. Fencing waits
     /// for them, so that all stopped brokers are fenced in one command.
     unconfirmed: UnconfirmedBrokers,
-    /// Registrations that wait until the unconfirmed brokers are fenced, because each would
-    /// otherwise fence its broker's earlier process on its own.
+    /// Registrations that wait until the unconfirmed brokers are fenced. A registration fences its
+    /// broker's earlier process, which would otherwise happen outside that one command.
     deferred_registrations: BTreeMap<NodeId, (RegisterBroker, Reply<Registered>)>,
+    /// The registrations that are admitted, but not committed yet.
     registrations: Registrations,
     /// The proposals and probes that are in flight.
     jobs: FuturesUnordered<BoxFuture<'static, JobResult>>,
 }
 
+/// A broker's registration, in the form that `liveness` takes.
 fn broker_view(broker: &Broker, image: &Image) -> BrokerView {
     BrokerView {
         node_id: broker.id,
@@ -314,9 +330,10 @@ impl TermState {
             this.unconfirmed = UnconfirmedBrokers::of(others());
         }
         if let Some((predecessor, silence)) = predecessor {
-            // The previous controller gets a shorter first session, so that it is fenced sooner.
-            // The cut is at most `silence`, because only that much of any lease that it holds from
-            // an earlier controller has certainly elapsed.
+            // The previous controller gets a shorter first session, so that it is fenced sooner. It
+            // may still rely on a full session from an earlier controller. Only `silence`, the time
+            // since it was last heard from, has certainly elapsed of that session, so the reduction
+            // is no larger.
             let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
             this.liveness.shorten(predecessor, reduction_ms.min(silence.as_millis() as u64));
         }
@@ -559,8 +576,9 @@ impl TermState {
         let applied_index = self.proposer.publisher.image().applied_count().saturating_sub(1);
         self.fitness.observe(self.now_ms(), &beat, applied_index);
         // The heartbeats of a stalled broker do not renew its session, and it stays fenced until it
-        // applies entries again. An unreachable broker is treated alike, because it will stall and
-        // its followers cannot fetch.
+        // applies entries again. A broker is stalled if it has stopped applying metadata. An
+        // unreachable broker is treated alike, because it will stall and its followers cannot
+        // fetch.
         let stalled = self.fitness.is_stalled(node) || self.links.is_unreachable(node);
         if !stalled || broker.fenced {
             beat.ready &= !stalled;
@@ -609,7 +627,8 @@ impl TermState {
 
     /// Fences the brokers that stayed unconfirmed. Brokers with a deferred registration send no
     /// heartbeats, so [`Liveness`] assumes that this controller is cut off and expires no session.
-    /// A deferred registration from another node proves that it is reachable.
+    /// A deferred registration from another node proves that this controller is reachable, and
+    /// without one nobody is fenced here.
     fn fence_unconfirmed(&mut self) {
         let is_reachable =
             self.deferred_registrations.keys().any(|id| *id != self.proposer.node_id);

@@ -1,6 +1,9 @@
 //! How a node that starts at a new address tells whether its data directory is a copy of another
 //! node's. In rounds that do not overlap, it asks which process runs at each seed (a configured
 //! address for finding the cluster) and at each address in its stored metadata.
+//!
+//! A `Process` is one run of a node: its node id and incarnation id. A seed is *silent* if it does
+//! not respond. A `Mutant` is a deliberate bug that only tests can switch on.
 
 use super::Process;
 use purlin_base::ordered::CollectTree as _;
@@ -11,6 +14,7 @@ use std::collections::BTreeSet;
 /// The processes of this cluster that responded in one round.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Round {
+    /// The processes that responded at the seeds' addresses.
     pub at_seeds: BTreeSet<Process>,
     /// The processes at the addresses in the directory's metadata, which include the node's former
     /// address.
@@ -76,8 +80,9 @@ impl CopyCheck {
     }
 
     /// Whether a silent seed may be another copy that is still starting: peers respond at their
-    /// stored addresses, but none of them is at a seed. Waiting matters, because while this node's
-    /// original is down, only a duplicate of another node reveals the copying.
+    /// stored addresses, but none of them is at a seed. Waiting matters, because the node from
+    /// which this directory was copied may be down. The copying then shows only if another node was
+    /// copied too, and both of its processes respond.
     fn may_have_starting_copies(&self, round: &Round) -> bool {
         let peers =
             || round.at_stored_addresses.iter().filter(|process| **process != self.local_process);

@@ -1,8 +1,8 @@
 //! Retries metadata writes while the disk is full.
 //!
 //! openraft treats every storage error as fatal. A full disk is not: nothing was written, and space
-//! may be freed at any time. While a write waits here, the member responds to nobody, like a paused
-//! process. The rest of the group goes on, and elects another leader if necessary.
+//! may be freed at any time. While a write waits here, this Raft member responds to nobody, like a
+//! paused process. The rest of the group goes on, and elects another leader if necessary.
 //!
 //! Only idempotent writes, or those that changed nothing, are retried. A shutdown ends every wait.
 
@@ -19,6 +19,7 @@ pub(super) struct DiskFullRetry(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    /// Becomes true when the member shuts down, which ends all waits.
     stopping: watch::Sender<bool>,
     /// How many writes wait.
     waiting: AtomicUsize,

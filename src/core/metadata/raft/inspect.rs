@@ -1,7 +1,8 @@
 //! Checks the files of a metadata Raft member against each other, to find out whether durable state
 //! was lost.
 //!
-//! It never writes, so a start that is refused leaves the evidence for a repair.
+//! This module never writes. If the node then refuses to start, its files are unchanged, and show
+//! the operator what to repair.
 
 use super::checked_file::{self, FileError};
 use super::segments::{self, Found, Scan};
@@ -12,7 +13,8 @@ use openraft::EntryPayload;
 use purlin_base::env::disk::Disk;
 use std::path::Path;
 
-/// An empty file, present from the discovery of a loss until the member has caught up.
+/// The name of an empty marker file. It exists from the discovery of lost state until the member
+/// has caught up.
 pub(super) const RECOVERING: &str = "recovering";
 
 /// What a member's directory holds.
@@ -28,15 +30,18 @@ pub(super) struct Inspection {
     pub(super) purged: Option<LogId>,
     /// The flush mark: entries below this index were durable.
     pub(super) flushed: u64,
+    /// How far the log is intact.
     pub(super) log: Scan,
     /// The state in the newest intact snapshot.
     pub(super) snapshot: AppliedState,
+    /// The names of the snapshot files that are corrupt.
     pub(super) corrupt_snapshots: Vec<String>,
-    /// The newest membership in any file.
+    /// The newest Raft membership (the voters and learners) in any file.
     pub(super) membership: Membership,
 }
 
 impl Inspection {
+    /// Inspects `dir`. `owner` has the ids of the cluster and the node that it should belong to.
     pub(super) fn of(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<Self, Error> {
         let recovering = disk.exists(&dir.join(RECOVERING)).map_err(Error::io(dir))?;
         let mut this = Self { recovering, ..Self::default() };
@@ -100,7 +105,7 @@ impl Inspection {
             let id = entry.log_id;
             // This node wrote the entry as the leader, and a leader syncs each entry before it
             // writes the next. So all earlier entries were durable, even if a power loss or an
-            // older release left the flush mark behind.
+            // older Purlin release left the stored flush mark too low.
             if id.leader_id.node_id == local_id {
                 self.flushed = self.flushed.max(id.index);
             }

@@ -24,9 +24,10 @@ pub(super) fn request() -> VoteRequest {
     VoteRequest::new(NO_VOTE, None)
 }
 
-/// A waiver request, which is also a vote request for term 0. It is granted if the member would
-/// vote for a log that ends at `last`, although its own is longer. The response names an entry that
-/// the candidate must have.
+/// A request that a member waive Raft's rule that a candidate's log must be as long as its own. It
+/// is a vote request for term 0, which its node id of 3 tells apart from a poll. It is granted if
+/// the member would vote for a log that ends at `last`, although its own is longer. The response
+/// names an entry that the candidate must have.
 pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest {
     VoteRequest::new(Vote::new(0, 3), last)
 }
@@ -107,7 +108,8 @@ impl Voter {
     }
 
     /// Sends a waiver request to each leaderless voter with a longer log. If the voter would vote
-    /// for this member anyway, its report is changed to show a log as long as this member's.
+    /// for this member anyway, its report is changed to show a log as long as this member's, so
+    /// that it counts as a likely vote.
     pub(super) async fn with_waivers(&self, mut poll: PollResponses) -> PollResponses {
         let last = self.log().last();
         let reports = poll.iter_mut().filter_map(|(id, report)| Some((*id, report.as_mut()?)));
@@ -144,8 +146,11 @@ impl Voter {
         wire::unpack(&timeout(within, call).await.ok()?.ok()?).ok()
     }
 
-    /// One member's report, if it responds.
+    /// Polls one member. Returns `None` if it does not respond, and otherwise its id and report.
+    /// The report is `None` if it abstains.
     pub(super) async fn query(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
+        // `held` is the highest committed index that the member is known to have had before this
+        // poll. A response with less shows that it has lost entries.
         let held = self.log().progress().held(id);
         let response = self.request_vote(id, address, request()).await?;
         let is_rolled_back = || self.log().progress().check(id, held, response.last_log_id);

@@ -2,7 +2,8 @@
 //! (decision 080).
 //!
 //! Invariant: a decision counts only in the leader epoch in which it was made, so a deposed leader
-//! moves no bound. The command is stored in the Raft log, so the order of fields is a format.
+//! moves no bound. The command is stored in the Raft log, so the order of its fields and variants
+//! must not change.
 //!
 //! Each of these offsets is a bound, which the partition's leader decides. Below the compaction
 //! horizon, replicas may drop tombstones and transaction markers. The remote tier is the part of
@@ -48,7 +49,8 @@ pub enum Bound {
     /// Replaces the manifest whose generation number is given with the one that the pointer names.
     /// `None` gives up the remote tier.
     Pointer(u64, Option<Pointer>),
-    /// A high watermark, with the epoch of the record before it.
+    /// Records in the metadata a high watermark that the partition has reached, with the leader
+    /// epoch of the record before it.
     Commit(Offset, LeaderEpoch),
     /// An operator acknowledges that the partition's elections so far may have lost records.
     LossAcknowledged,
@@ -84,8 +86,10 @@ impl Advance {
         )
     }
 
-    /// Yields this advance. If it moves a log start, `deleted_by` is called with the new start, and
-    /// any `Commit` that it returns is yielded first, as an advance of its own.
+    /// Yields this advance, preceded by a `Commit` advance if it needs one. If this advance moves a
+    /// log start, `deleted_by` gets the new start, and returns a `Commit` if that start deletes
+    /// every committed record. The metadata must then keep the high watermark and its epoch, which
+    /// no log shows any more.
     pub fn with_commit(
         self,
         deleted_by: impl FnOnce(Offset) -> Option<Commit>,
@@ -120,6 +124,7 @@ impl Topic {
         self.bounds.values().any(|bounds| bounds.tier.is_some())
     }
 
+    /// The manifest pointers of the partitions that have a remote tier.
     pub fn pointers(&self) -> impl Iterator<Item = Pointer> {
         self.bounds.values().filter_map(LogBounds::pointer)
     }
@@ -131,7 +136,7 @@ impl Topic {
 }
 
 /// Applies the command. The decisions of a deposed leader are skipped, and so is a horizon if a
-/// replica has restarted or joined since.
+/// replica has restarted or joined since the leader decided it.
 pub fn advance(state: &mut State, command: AdvanceBounds, delta: &mut Delta) {
     if !state.old_rules().has(OldRule::BoundsIgnored) {
         for advance in command.0 {
@@ -140,6 +145,7 @@ pub fn advance(state: &mut State, command: AdvanceBounds, delta: &mut Delta) {
     }
 }
 
+/// Applies one decision. Returns `None` if it is skipped as outdated or invalid.
 fn advance_one(state: &mut State, advance: Advance, delta: &mut Delta) -> Option<()> {
     let topic = state.topic_by_id(advance.topic_id)?;
     let partition_state = topic.partition(advance.partition)?;
@@ -155,6 +161,7 @@ fn advance_one(state: &mut State, advance: Advance, delta: &mut Delta) -> Option
         }
         Bound::LocalStart(log_start, evicted_max_timestamp) => {
             let is_uploaded = log_start <= before.pointer()?.end;
+            // A `Mutant` is a deliberate bug that only tests can switch on.
             (is_uploaded || Mutant::EvictedBeforeUpload.is_active()).then_some(())?;
             let tier = before.tier.map(|tier| Tier { evicted_max_timestamp, ..tier });
             LogBounds { log_start, tier, ..before }

@@ -13,15 +13,16 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
 
-/// The most replicas on one node. Applying a reassignment checks it, so changing this value needs a
-/// new metadata version.
+/// The most replicas on one node. Every node checks it when it applies a reassignment, and all must
+/// reach the same result. Changing this value therefore needs a new metadata version.
 pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
 
 /// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka
 /// refuses every larger CreateTopics as a whole.
 const INDIVIDUAL_RESULTS_PARTITIONS_MAX: usize = 10_000;
 
-/// The replicas on each node, during one command. They are counted only near the limit.
+/// The replicas on each node, during one command. It is `None` until the cluster has so many
+/// partitions that a node could pass the limit, which saves counting.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaCounts(Option<BTreeMap<NodeId, usize>>);
 
@@ -34,6 +35,7 @@ impl ReplicaCounts {
         topic: &str,
         more: usize,
     ) -> Option<&BTreeMap<NodeId, usize>> {
+        // Log entries of old metadata versions were applied without this limit, and still are.
         let applies = !state.old_rules().has(OldRule::NodesUnlimited)
             && state.partition_count() + more > NODE_PARTITIONS_MAX
             && !INTERNAL_TOPICS.contains(&topic);
@@ -102,6 +104,7 @@ impl ReplicaCounts {
     }
 }
 
+/// The number of replicas that each node has of these partitions.
 fn count<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeMap<NodeId, usize> {
     let mut counts = BTreeMap::new();
     for node in partitions.flat_map(|partition| &partition.replicas) {
@@ -110,6 +113,7 @@ fn count<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeMap<NodeId
     counts
 }
 
+/// Refuses `more` replicas on `node` if they would take it above the limit.
 fn check(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<(), Refusal> {
     let held = counts.get(&node).copied().unwrap_or(0);
     if held + more <= NODE_PARTITIONS_MAX {
@@ -127,6 +131,7 @@ fn check(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<
 /// The new partitions that a request asks for in one topic.
 struct PartitionDemand {
     partitions: usize,
+    /// The replication factor.
     factor: usize,
 }
 
@@ -140,6 +145,7 @@ impl PartitionDemand {
         is_counted.then_some(Self { partitions, factor })
     }
 
+    /// The demand of one topic in a CreateTopics request.
     fn of_topic(state: &State, command: &CreateTopics, new: &NewTopic) -> Option<Self> {
         if state.topic_by_name(&new.name).is_some() {
             return None;
@@ -160,6 +166,7 @@ impl PartitionDemand {
         Self::new(state, &new.name, partitions, usize::try_from(factor).ok()?)
     }
 
+    /// The demand of one topic in a CreatePartitions request.
     fn of_growth(state: &State, more: &MorePartitions) -> Option<Self> {
         let topic = state.topic_by_name(&more.name)?;
         let count = usize::try_from(more.count).ok();
@@ -174,7 +181,7 @@ impl PartitionDemand {
 /// has capacity for.
 ///
 /// Only the validation before a proposal may call this. Applying an entry must not, because older
-/// logs hold such requests that created some of their topics, and a replay must give the same
+/// logs hold oversized requests of which some topics were created, and a replay must give the same
 /// result.
 pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Response> {
     fn refused<T>(name: &str, refusal: &Refusal) -> TopicResult<T> {
@@ -200,6 +207,8 @@ pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Respo
     }
 }
 
+/// Refuses a large request whose partitions together exceed the cluster's limit, or the room that
+/// is left on all nodes.
 fn check_total_demand(state: &State, demands: &[PartitionDemand]) -> Result<(), Refusal> {
     let partitions: usize = demands.iter().map(|demand| demand.partitions).sum();
     if partitions <= INDIVIDUAL_RESULTS_PARTITIONS_MAX {

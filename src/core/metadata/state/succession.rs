@@ -1,14 +1,16 @@
-//! A node that joins at the rpc address of a fenced one: the same machine or pod, with an empty
-//! disk.
+//! Handles a node that joins at the rpc address of a fenced node. It is taken to be the same
+//! machine or pod, with an empty disk.
 //!
 //! The new node is the *successor*, and the old one its *predecessor*. The predecessor counts as
 //! dead at once, so its replicas and its vote move to other nodes. It keeps each replica until the
-//! replacement is in sync, so a wrong guess only costs copying.
+//! replacement is in sync, so if the predecessor is not really dead, the only cost is needless
+//! copying.
 
 use super::model::{Partition, State};
 use super::node_registry::Node;
 use purlin_base::types::NodeId;
 
+/// Whether `old` has the same rpc address as `new`, joined earlier, and has not been removed.
 fn precedes(old: &Node, new: &Node) -> bool {
     old.rpc == new.rpc && !old.removed && (old.admitted_at, old.id) < (new.admitted_at, new.id)
 }

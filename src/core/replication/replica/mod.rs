@@ -229,6 +229,7 @@ impl State {
     #[must_use]
     pub fn knows_high_watermark(&self) -> bool {
         self.leader().is_some_and(|leader| {
+            // A `Mutant` is a deliberate bug that only tests can switch on.
             self.high_watermark >= leader.epoch_start() || Mutant::EarlyOffsetsShown.is_active()
         })
     }
@@ -253,6 +254,7 @@ impl State {
         self.markers = Markers { from, end };
     }
 
+    /// The rule that says which records must be flushed, and not only appended, to be committed.
     pub(crate) fn commit_rule(&self) -> CommitRule {
         CommitRule { is_cached: self.settings.write_caching, markers: self.markers }
     }
@@ -285,6 +287,7 @@ impl State {
         self.log.flushed = self.log.flushed.max(upto).min(self.log.end);
     }
 
+    /// `min.insync.replicas`, capped by the number of replicas, and at least 1.
     fn isr_needed(&self, leader: &Leader) -> usize {
         self.settings.min_insync_replicas.min(leader.replica_count()).max(1)
     }
@@ -311,7 +314,8 @@ pub(crate) fn step_into(state: &mut State, input: Input, effects: &mut Vec<Effec
     if !matches!(state.role, Role::Failed { .. }) {
         dispatch(state, input, effects);
     }
-    // Only truncation may lower it: after an unclean election, a follower loses committed records.
+    // Only truncation may lower the high watermark: after an unclean election, a follower loses
+    // committed records.
     ensure(
         Invariant::MonotonicHighWatermark,
         is_truncation || state.high_watermark >= before,
@@ -324,6 +328,8 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms } => {
             let isr = isr::Isr::decided(isr, elr, partition_epoch);
             leader::lead(state, epoch, &replicas, isr, now_ms, effects);
+            // Retained replicas have stopped cleanly and stay in the ELR. If they hold up a commit,
+            // the controller is asked to remove them.
             retained::release_if_blocking(state, None, effects);
         }
         Input::Follow { leader, epoch } => follower::follow(state, leader, epoch, effects),

@@ -1,6 +1,6 @@
 //! Quotas and the entities that have them (KIP-13, KIP-55, KIP-124, KIP-546, KIP-599, KIP-612).
 //!
-//! The order of variants and fields is the stored format.
+//! The order of variants and fields is part of the stored format, and must not change.
 
 use super::check_name;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub enum QuotaKind {
     Produce,
     /// Bytes of fetched records per second.
     Fetch,
-    /// Time in request handlers; 100 is one thread.
+    /// Time in request handlers, in percent of one thread.
     Request,
     /// Partitions created or deleted per second.
     Mutation,

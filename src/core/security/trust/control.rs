@@ -3,7 +3,7 @@
 //! the nodes' certificates.
 //!
 //! The requests travel as JSON in a tagged field of an empty UpdateFeatures request, and so need
-//! Alter on the cluster.
+//! the Alter permission on the cluster.
 
 use super::Stage;
 use futures::future::BoxFuture;
@@ -14,9 +14,13 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
+    /// Issues a join token that is valid for this many seconds.
     Token { lifetime_s: i64 },
+    /// Shows the built-in CAs.
     Describe,
+    /// Starts to replace the CA with a new one.
     BeginRotation,
+    /// Completes the replacement of the CA.
     FinishRotation,
 }
 
@@ -32,6 +36,7 @@ pub struct IssuedToken {
     pub token: String,
     /// Names the token in the audit log.
     pub id: String,
+    /// When the token expires, as text for display.
     pub expires: String,
     /// The rpc address of the node that issued the token, through which the new node can join.
     pub seed: String,
@@ -52,6 +57,7 @@ pub struct Authorities {
 /// The description of one CA.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AuthorityRow {
+    /// The fingerprint of the CA's certificate.
     pub sha256: String,
     pub expires: String,
     /// Whether this CA is the one that signs new node certificates.

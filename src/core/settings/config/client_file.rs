@@ -19,6 +19,7 @@ pub fn read_client_file(path: &Path) -> Result<Entries, String> {
     parse(&text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
+/// Parses the text of such a file, in the syntax that its keys indicate.
 pub fn parse(text: &str) -> Result<Entries, String> {
     let lines = || text.lines().map(str::trim);
     if lines().any(|line| JAVA_KEYS.iter().any(|key| line.starts_with(key))) {
@@ -27,7 +28,8 @@ pub fn parse(text: &str) -> Result<Entries, String> {
     }
     let entry = |(index, line): (usize, &str)| match line.split_once('=') {
         Some((key, value)) if is_bare_key(key.trim()) => {
-            // Colons in addresses are unescaped, because Java's `Properties.store` writes `\:`.
+            // Java's `Properties.store` writes a colon as `\:`, so this escape is undone in
+            // addresses.
             let value = match key.trim() {
                 "bootstrap.servers" => value.replace("\\:", ":"),
                 _ => value.to_owned(),

@@ -34,8 +34,9 @@ pub struct ReadAheadPiece {
 }
 
 impl ReadPlan {
-    /// Plans the piece from `next` on, with this read's size limit. `None` if the tail cache holds
-    /// it, nothing is left to read, or the read-ahead budget is spent.
+    /// Plans the piece from `next` on, with this read's size limit. Returns `None` if the tail
+    /// cache (the log's newest batches, in memory) holds it, nothing is left to read, or the
+    /// read-ahead budget is spent.
     #[must_use]
     pub fn ahead(&self, log: &Log, next: Offset) -> Option<ReadAheadPlan> {
         let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;

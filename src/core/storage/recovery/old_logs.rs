@@ -1,8 +1,9 @@
-//! Handles logs that an older release wrote, and that therefore lack files of newer versions of the
-//! data directory. The oldest of them get a marker file, the mark.
+//! Handles logs that an older Purlin release wrote, and that therefore lack files of newer versions
+//! of the data directory. The oldest of them get a marker file, the mark.
 //!
 //! Such a log is first opened after its directory has the new version, perhaps long after, and
-//! perhaps as a crash left it. Most missing files only cost evidence or time:
+//! perhaps as a crash left it. Most missing files only make recovery slower, or leave it with less
+//! information:
 //!
 //! | Below version | A log has no | So |
 //! |---|---|---|
@@ -15,9 +16,10 @@
 //! | 10 | row in `clean-stop` | its first election waits as after a crash |
 //!
 //! A missing entry in `durable-offsets`, which records where each log starts and how far it was
-//! flushed, would cause wrong decisions. A first segment that retention deleted after the last
-//! checkpoint would look lost, and a directory without a topic id would look like another topic's.
-//! The metadata of that time has no record of elections that lost records, either.
+//! flushed, would cause wrong decisions if the log were not marked. A first segment that retention
+//! deleted after the last checkpoint would look lost, and a directory without a topic id would look
+//! like another topic's. The metadata of that time has no record of elections that lost records,
+//! either.
 //!
 //! Invariant: a log from below version 3 gets the mark before its data directory is upgraded, and
 //! keeps it until its entry in `durable-offsets` is durable. The mark lies in the log's directory,
@@ -40,8 +42,9 @@ pub(crate) const MARK: &str = "predates-durable-offsets";
 /// The first version whose logs have entries in `durable-offsets`.
 const DURABLE_OFFSETS_SINCE: MetadataVersion = MetadataVersion(3);
 
-/// Marks the logs of `data_dir` if its version requires that. `meta.properties` may record a later
-/// version once this has succeeded. It can be repeated after a crash, and older releases ignore it.
+/// Marks the logs of `data_dir` if its version requires that. The caller may write a later version
+/// to `meta.properties` only after this has succeeded. The call can be repeated after a crash, and
+/// older releases ignore the marks.
 pub fn prepare_old_logs(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
     let stored = MetaProperties::read_versioned(disk, data_dir)?;
     if stored.is_none_or(|(_, version)| version >= DURABLE_OFFSETS_SINCE) {
@@ -57,7 +60,8 @@ pub fn prepare_old_logs(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Err
     Ok(())
 }
 
-/// Whether the log in `dir` has never had an entry in `durable-offsets`, because it is older.
+/// Whether the log in `dir` has never had an entry in `durable-offsets`, because the log predates
+/// that file.
 pub fn is_old_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     disk.exists(&dir.join(MARK))
 }
@@ -68,8 +72,8 @@ pub(crate) fn remove_mark(dir: &LogDir) -> Result<(), Error> {
     if dir.shared.durable.get(dir.partition_id)?.is_none() {
         return Ok(());
     }
-    // The file is synced even if this process has not changed it, because an earlier one may have
-    // written the entry and been killed before the sync.
+    // `durable-offsets` is synced even if this process has not changed it, because an earlier
+    // process may have written the entry and been killed before the sync.
     dir.shared.durable.open()?;
     dir.shared.durable.sync()?;
     remove(&*dir.disk, &dir.join(MARK))?;

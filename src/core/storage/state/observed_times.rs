@@ -10,6 +10,8 @@ use std::sync::OnceLock;
 /// The times at which this process observed a log's offsets, independent of record timestamps.
 #[derive(Debug, Default)]
 pub(crate) struct ObservedTimes {
+    /// When the process started. It is fixed once the wall clock is trusted, which means that a
+    /// majority of the nodes' clocks agree.
     started: OnceLock<TimestampMs>,
     /// A high watermark, and the clock's `elapsed_ms` by which the log had reached it.
     reached: Mutex<Option<(Offset, i64)>>,
@@ -28,8 +30,9 @@ impl ObservedTimes {
 
     /// An upper bound for the time at which a segment was last appended to. `stamp` is its largest
     /// timestamp, and `later` spans from its end to the high watermark. A `stamp` after `now` would
-    /// delay retention, so the segment's age then counts from when this method first saw it
-    /// committed. That age is elapsed time, which is right whichever clock is wrong.
+    /// delay retention. In that case the segment's age counts from when this method first saw the
+    /// segment below the high watermark. That age is measured with `elapsed_ms`, and so does not
+    /// depend on any node's wall clock.
     pub(crate) fn appended(
         &self,
         clock: &dyn Clock,

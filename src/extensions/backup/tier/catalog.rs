@@ -36,6 +36,7 @@ const ADVICE_MAX: usize = 5;
 /// A cluster without its records. Topic ids are spelled as in the bucket's names.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
+    /// When this state of the cluster was read.
     pub taken_ms: TimestampMs,
     /// Since when some group offsets or the schemas could not be read, so that the catalog has
     /// their last known values.
@@ -44,6 +45,7 @@ pub struct Catalog {
     pub topics: BTreeMap<String, CatalogTopic>,
     /// Deleted topics whose heads may still exist.
     pub deleted: BTreeSet<String>,
+    /// The contents of the schema registry.
     pub schemas: Vec<serde_json::Value>,
     pub(super) configs: Vec<ResourceConfigs>,
     /// The value of `purlin.kept.settings`: the cluster configs that an upgrade has set, and not
@@ -55,6 +57,7 @@ pub struct Catalog {
     pub(super) key_bytes: KeyBytes,
     pub(super) groups: Vec<Group>,
     pub(super) share_groups: Vec<ShareGroup>,
+    /// The users, their memberships in access groups, the ACLs and the quotas.
     pub(super) access: Access,
     /// The latest restore point. Old catalogs have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -63,7 +66,7 @@ pub struct Catalog {
     /// was stopping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_failure: Option<String>,
-    /// The snapshots that no restore point continues, oldest first.
+    /// The snapshots of earlier restore points that later points do not build on, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<FormerSnapshot>,
     /// The replaced restore points. Old catalogs lack this field and the next.
@@ -100,11 +103,14 @@ pub enum Difference {
     Contents,
 }
 
-/// A topic's snapshots that no point continues.
+/// A topic's snapshots from an earlier restore point, which later points do not build on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct FormerSnapshot {
+    /// The time of the restore point that replaced these snapshots. Their grace period starts then.
     pub(super) since_ms: TimestampMs,
+    /// The topic's id.
     pub(super) id: String,
+    /// The topic's entry in the replaced restore point.
     pub(super) topic: PointTopic,
     /// Whether the snapshot has records that the logs have lost.
     pub(super) is_last_copy: bool,
@@ -125,18 +131,20 @@ impl FormerSnapshot {
 /// A topic in the catalog. It has no offsets, so that an upload does not change the catalog.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CatalogTopic {
+    /// The topic's definition, such as its name and configs.
     pub facts: TopicFacts,
     /// The partitions that should have a head.
     pub uploaded: Vec<i32>,
-    /// For partitions whose tiering was turned off: the generation up to which heads are obsolete.
+    /// For partitions whose tiering was turned off: the generation (version number) up to which
+    /// their heads are obsolete.
     pub retired: BTreeMap<i32, u64>,
-    /// For a mirror's copy whose source is gone: when it last had all records.
+    /// For a mirrored topic whose source is gone: when it last had all of the source's records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synced_ms: Option<TimestampMs>,
 }
 
 impl Catalog {
-    /// Sets the users, memberships, ACLs and quotas.
+    /// Sets the users, their memberships in access groups, ACLs and quotas.
     pub fn set_access(&mut self, rules: &Rules) {
         self.access = Access::from_rules(rules);
     }
@@ -294,7 +302,8 @@ impl Catalog {
             .reduce(|joined, next| format!("{joined}; {next}"))
     }
 
-    /// The ids of the snapshots that it names, without those that only its history names.
+    /// The ids of the snapshots in the latest restore point and in `former`, but not of those that
+    /// only `history` names. A snapshot's id has the form of a cluster id.
     pub fn snapshots(&self) -> BTreeSet<ClusterId> {
         let former = self.former.iter().flat_map(|former| former.topic.snapshots());
         self.point.iter().flat_map(Point::snapshots).chain(former).collect_tree()
@@ -319,7 +328,8 @@ impl Catalog {
         parts::encode(&Stored { catalog: self, requires: self.requires().collect() })
     }
 
-    /// The names of the features in this catalog that a release must know in order to restore it.
+    /// The names of the features in this catalog that a Purlin release must know in order to
+    /// restore it.
     pub(super) fn requires(&self) -> impl Iterator<Item = &'static str> {
         (!self.access.memberships.is_empty()).then_some(MEMBERSHIPS).into_iter()
     }
@@ -356,7 +366,8 @@ fn directory(cluster: ClusterId) -> String {
     format!("{cluster}/catalog")
 }
 
-/// The name of a writer's version, as of `applied` metadata entries.
+/// The object name of a catalog version that the node `writer` stores after it has applied
+/// `applied` metadata entries. `sequence` orders versions with the same count.
 pub fn version(cluster: ClusterId, applied: u64, sequence: u64, writer: NodeId) -> String {
     format!("{}/{applied:020}-{sequence:020}-{writer}", directory(cluster))
 }

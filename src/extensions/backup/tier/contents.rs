@@ -3,7 +3,10 @@
 //! The *catalog* describes the cluster's topics, configs and groups, and has its *restore point*:
 //! the offsets of all groups and saved partitions as of one moment. A *head* is an object that
 //! names one partition's *manifest*, the list of its uploaded objects. An *extent* is the range of
-//! a partition that is restored.
+//! a partition that is restored. Its first part is *attached*, which means that the target uses the
+//! source's objects in place, and the rest is copied. An untiered topic can be saved in
+//! *snapshots*, which are uploaded copies of its records. `--at` restores the state of an earlier
+//! time.
 //!
 //! The catalog and the heads are written independently. A head is used unless the catalog says that
 //! its topic was deleted or its tiering turned off. So records never depend on the catalog being
@@ -36,6 +39,7 @@ use purlin_remote::{Entry, Home, Manifest, Objects, Store, UnfinishedTransaction
 use purlin_settings::{SingleLayer, topic};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// What the operator is told to do if an object that the restore needs is missing or corrupt.
 const LOST_OBJECT_ADVICE: &str = "if the source still runs, try again; otherwise bring the object back, \
     or choose the other topics with --topic";
 
@@ -51,6 +55,7 @@ pub(super) struct UploadedPartition {
 /// What the bucket has of one cluster's selected topics.
 #[derive(Debug)]
 pub(super) struct Contents<'a> {
+    /// The URL of the bucket.
     pub(super) url: &'a str,
     pub(super) store: &'a Store,
     pub(super) cluster: ClusterId,
@@ -59,6 +64,7 @@ pub(super) struct Contents<'a> {
     pub(super) extents: BTreeMap<PartitionId, Extent>,
     /// The time of the last write to the catalog or to any head.
     pub(super) last_write: TimestampMs,
+    /// The name, partition count and configs of each selected topic.
     pub(super) topics: BTreeMap<TopicId, TopicFacts>,
     /// The time of the restore point that the extents are based on.
     pub(super) point_ms: Option<TimestampMs>,
@@ -76,7 +82,8 @@ fn is_obsolete(catalog: &Catalog, partition_id: PartitionId, head: &Head) -> boo
     catalog.deleted.contains(&id) || retired >= Some(&head.pointer.manifest.generation)
 }
 
-/// `facts` with the partition count of `other`, if that is higher.
+/// Returns `facts` with the partition count of `other`, if that is higher. The configs that record
+/// how the topic has grown come along.
 fn with_max_partitions(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
     if other.partitions > facts.partitions {
         facts.partitions = other.partitions;
@@ -132,8 +139,9 @@ fn topics<'a>(
     newest_first.into_iter().collect_tree()
 }
 
-/// Reads the manifest of `head`. If a live source has replaced it, the newer head is used, unless
-/// `is_fixed`. `None` if the source deletes the partition meanwhile.
+/// Reads the manifest of `head`. If a running source cluster has replaced that manifest, the newer
+/// head is used, unless `is_fixed` requires this head. A lost manifest is rebuilt. Returns `None`
+/// if the source deletes the partition meanwhile.
 pub(super) async fn uploaded(
     objects: Objects<'_>,
     mut head: Head,
@@ -171,7 +179,8 @@ pub(super) async fn uploaded(
 }
 
 impl UploadedPartition {
-    /// The decided transactions whose markers are not uploaded.
+    /// The transactions whose outcome is known, but whose commit or abort markers are not uploaded.
+    /// Each comes with a timestamp for its marker.
     pub(super) fn markers(&self) -> Vec<(UnfinishedTransaction, TimestampMs)> {
         self.manifest
             .unfinished()
@@ -180,6 +189,7 @@ impl UploadedPartition {
             .collect()
     }
 
+    /// The manifest's entries for the blocks of records between the head's start and end.
     async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, purlin_remote::Error> {
         Ok(objects
             .within(self.manifest.entries(), self.head.start..self.head.pointer.end)
@@ -242,6 +252,8 @@ async fn replace_lost_heads(
 }
 
 impl<'a> Contents<'a> {
+    /// Reads the catalog, heads and manifests of `cluster`, and chooses the extents. `live` has the
+    /// offsets of the source if it still runs. `meter` collects progress and warnings.
     pub(super) async fn read(
         tier: &'a Tier,
         cluster: ClusterId,
@@ -335,6 +347,7 @@ impl<'a> Contents<'a> {
         Ok(Self { extents, missing, point_ms: restore.point_ms(), ..contents })
     }
 
+    /// A handle for reading one partition of the source cluster from the bucket.
     pub(super) fn source(&self, partition_id: PartitionId) -> Source<'_> {
         Source {
             store: self.store,
@@ -475,9 +488,9 @@ impl<'a> Contents<'a> {
     /// Describes a topic as a backup would, with the configs that the target should give it.
     fn topic(&self, id: TopicId, facts: &TopicFacts) -> Topic {
         let mut configs = facts.configs.clone();
-        // Configs that apply only to the source are dropped. That includes its permission to delete
-        // the objects of a cluster that it was restored from, which would let the target delete the
-        // source's.
+        // Configs that apply only to the source are dropped. One of them allows a cluster to delete
+        // the objects of the cluster that it was restored from. If the target inherited it, the
+        // target could delete the source's objects.
         let delete_attached = topic::REMOTE_DELETE_ATTACHED.name;
         for config in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, delete_attached]) {
             configs.remove(config);

@@ -3,6 +3,10 @@
 //! Unless the operator has accepted the loss, these topics keep the config that marks a running
 //! restore and blocks producers. So no application writes on top of missing records, and the same
 //! command with `--allow-missing` resumes the restore.
+//!
+//! A topic's records reach the bucket through tiered storage or, if it has no tier, as "snapshots".
+//! A "head" is the object that says what one tiered partition has uploaded. The type `Snapshot` is
+//! something else: the description of the whole cluster that is to be restored.
 
 use super::contents::Contents;
 use crate::format::{Snapshot, Topic};
@@ -10,9 +14,12 @@ use crate::missing::Missing;
 use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 
+/// The cause that is reported for a topic of which the bucket has no records.
 const UNSAVED: &str = "it has no tier and no snapshots";
+/// The cause that is reported if the catalog expects a head that the bucket lacks.
 const HEADLESS: &str = "partitions with uploads have no head in the bucket; if the source had just \
     been restored or recovered, restore its predecessor instead";
+/// The cause that is reported if the lost cluster was itself still restoring the topic.
 const UNFINISHED: &str = "the source was still restoring it";
 
 /// What the bucket lacks of the snapshot's topics.
@@ -33,6 +40,7 @@ pub(super) fn was_being_restored(contents: &Contents<'_>, topic: &Topic) -> bool
     marker.is_some_and(|marker| !marker.is_empty())
 }
 
+/// The reasons why `topic` cannot be restored whole. It is empty if nothing is missing.
 fn causes(contents: &Contents<'_>, topic: &Topic) -> Vec<String> {
     let saved =
         contents.catalog.as_ref().and_then(|catalog| catalog.topics.get(&topic.id.to_string()));

@@ -1,6 +1,7 @@
 //! Finds where a partition ended at the time that a restore with `--at` requests. Its end offset is
-//! only recorded at restore points, so this scans the timestamps of the batches that were written
-//! between the two nearest points. It does no I/O.
+//! only recorded at restore points (the states of the cluster that are saved periodically), so this
+//! scans the timestamps of the batches that were written between the two nearest points. It does no
+//! I/O.
 
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, TimestampMs};
@@ -12,16 +13,19 @@ const SKEW_MS_MAX: i64 = 30_000;
 /// Scans batches in order, for the first one that was written after `at`.
 #[derive(Debug)]
 pub(super) struct TimestampScan {
+    /// The time that the restore requests.
     at: TimestampMs,
     /// The timestamps, in milliseconds, that can be the time at which a batch was written.
     plausible: RangeInclusive<i64>,
     /// The first offset that has not been scanned.
     next: Offset,
+    /// The range from the first to the last scanned offset that compaction has removed.
     compacted: Option<Range<Offset>>,
+    /// Whether the scan has relied on a timestamp that a producer chose.
     trusts_producers: bool,
 }
 
-/// The first batch that is left out.
+/// The offset of the first batch that the restore leaves out, and the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ScanStop {
     /// The batch was written after the requested time.

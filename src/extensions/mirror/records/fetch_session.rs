@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 pub(crate) struct FetchTarget {
     pub(crate) topic: Str,
     pub(crate) topic_id: TopicId,
+    /// The partition's entry in the Fetch request.
     pub(crate) row: FetchPartition,
 }
 
@@ -20,11 +21,16 @@ pub(crate) struct FetchTarget {
 pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
+    /// The number of responses so far. Without a session, it selects the partition that a request
+    /// lists first.
     rotation: usize,
+    /// The partitions that the last request covers, including those that it omitted as unchanged.
     sent: BTreeMap<PartitionId, FetchTarget>,
 }
 
 impl FetchSession {
+    /// Builds the next request for the `wanted` partitions. Within a session, it lists only what
+    /// has changed since the last request.
     pub(crate) fn request(
         &mut self,
         wanted: BTreeMap<PartitionId, FetchTarget>,

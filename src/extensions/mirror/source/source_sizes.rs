@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The bytes that are read to find a topic's mean record size, if its local logs have fewer.
 const SAMPLE_BYTES: usize = 256 * 1024;
+/// The most topics that are measured concurrently.
 const TOPICS_AT_ONCE: usize = 8;
 
 /// The first version of ListOffsets that knows the local start (KIP-405).
@@ -30,6 +31,7 @@ const LOCAL_START_VERSION: i16 = 8;
 #[derive(Debug, Clone, Copy)]
 struct Extent {
     start: Offset,
+    /// The first offset on the brokers' disks. Earlier ones are only in the object store.
     local_start: Offset,
     end: Offset,
     /// The local size of the partition's largest replica.
@@ -37,6 +39,7 @@ struct Extent {
 }
 
 impl Extent {
+    /// The number of offsets that only the object store has.
     fn evicted(&self) -> u64 {
         self.local_start.since(self.start).unsigned_abs()
     }
@@ -92,8 +95,8 @@ pub(crate) async fn measure(
     futures::stream::iter(rows).map(measure).buffer_unordered(TOPICS_AT_ONCE).count().await;
 }
 
-/// The local log start of each partition. The result is empty for a Kafka without tiered storage,
-/// which would read the request as a lookup by timestamp.
+/// The local log start of each partition. The result is empty if the source's Kafka version
+/// predates tiered storage, because it would read the request as a lookup by timestamp.
 async fn local_starts(source: &Source, topics: &Topics) -> crate::error::Result<Offsets> {
     let connection = source.cluster.any_connection().await?;
     if connection.version_of::<ListOffsetsRequest>(i16::MAX) < Some(LOCAL_START_VERSION) {
@@ -102,6 +105,7 @@ async fn local_starts(source: &Source, topics: &Topics) -> crate::error::Result<
     source.offsets(topics, Bound::LocalStart).await
 }
 
+/// The offsets and bytes of the local logs, summed over the partitions.
 fn local(extents: &[Extent]) -> Sample {
     Sample {
         offsets: extents
@@ -112,7 +116,8 @@ fn local(extents: &[Extent]) -> Sample {
     }
 }
 
-/// The size by Purlin's own figures, if the source has them.
+/// The topic's exact size, if the source is a Purlin cluster that reports the size of its remote
+/// tier.
 async fn reported(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Option<u64> {
     let nodes = source.cluster.snapshot().brokers.into_keys();
     let reports =

@@ -26,13 +26,16 @@ const SHORT_PAUSE_MS: i64 = 12_000;
 const PROBE_STEP_MS: i64 = 1_000;
 /// The pause that is assumed for a slow producer whose writes a faster one may have hidden.
 const HIDDEN_PAUSE_MS: i64 = 4_600;
+/// How many of its latest pauses are remembered for a topic.
 const PAUSES_MAX: usize = 8;
 /// The number of pauses from which writes count as regular.
 const REGULAR_PAUSES_MIN: usize = 4;
-/// A promotion waits this long for a topic to become quiet. Beyond that, it refuses.
+/// A promotion waits this long for a topic to become quiet. If a topic needs longer, the promotion
+/// is refused.
 pub(crate) const WAIT_MS_MAX: i64 = 20_000;
 
-/// What is known of one topic's writes. The true pauses and silence may be longer than these.
+/// What is known of one topic's writes. The true pauses and silence may be longer than these
+/// estimates.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WriteActivity {
     /// The silences between writes, the latest first.
@@ -43,7 +46,7 @@ pub(crate) struct WriteActivity {
 
 impl WriteActivity {
     /// Derives the pauses from timestamp lookups, latest first. Each of the `probes` has the age
-    /// that was looked up, and the age of the first write since then.
+    /// (milliseconds before now) that was looked up, and the age of the first write since then.
     fn from_probes(probes: impl Iterator<Item = (i64, Option<i64>)>) -> Self {
         let mut activity = Self::default();
         let mut later = None;
@@ -63,6 +66,7 @@ impl WriteActivity {
         activity
     }
 
+    /// The longest pause that the producers usually make, or zero if none was seen.
     fn pause_ms(&self) -> i64 {
         let mut sorted = Vec::from(self.pauses_ms.clone());
         sorted.sort_dyn();
@@ -93,6 +97,7 @@ impl WriteActivity {
         }
     }
 
+    /// The entry of the promotion's report that says that `topic` still seems to have a producer.
     pub(crate) fn item(&self, topic: &str) -> Item {
         let [pause, silence, wait] =
             [self.pause_ms(), self.silence_ms, self.wait_ms()].map(|ms| (ms + 999) / 1000);
@@ -103,9 +108,12 @@ impl WriteActivity {
     }
 }
 
+/// What the director has seen of one topic's end offsets.
 #[derive(Debug)]
 struct TopicEndHistory {
+    /// The highest sum of the topic's end offsets so far.
     ends: i128,
+    /// When that sum last grew, or `None` if it has not grown since the first observation.
     moved_ms: Option<i64>,
     activity: WriteActivity,
 }

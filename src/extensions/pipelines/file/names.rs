@@ -2,8 +2,8 @@
 //! predecessors.
 //!
 //! `app.log.1` and `app.log-20260101` are predecessors of `app.log`. They are followed although
-//! `*.log` does not match them: a file may be created and rotated between two scans. The
-//! predecessors of a symbolic link lie beside its target.
+//! `*.log` does not match them: a file may be created and rotated between two scans of its
+//! directory. The predecessors of a symbolic link lie beside its target.
 
 use crate::error::Error;
 use crate::limits::connect as limits;
@@ -29,7 +29,7 @@ const COMPRESSED: [&str; 6] = ["gz", "zst", "bz2", "xz", "lz4", "zip"];
 /// the operating system when the file is opened.
 const LINKS_MAX: usize = 8;
 
-/// One entry of `paths`.
+/// One pattern of the source's `paths` setting.
 #[derive(Debug, Clone)]
 pub(super) struct Glob {
     pub(super) text: String,
@@ -66,13 +66,14 @@ pub(super) struct Entry {
     /// The name that the file's records report, and by which rotation is recognised. The
     /// predecessors of a link are named after the link, and a gzip file has its name without `.gz`.
     pub(super) path: PathBuf,
-    /// Where it is, if not at `path`.
+    /// Where the file really is, if not at `path`: the target of a link, or the gzip file.
     pub(super) target: Option<PathBuf>,
     /// Whether a pattern matches `path`.
     pub(super) is_match: bool,
 }
 
 impl Entry {
+    /// The path at which the file is opened.
     pub(super) fn location(&self) -> &Path {
         self.target.as_deref().unwrap_or(&self.path)
     }
@@ -220,15 +221,16 @@ pub(super) fn base_of(path: &Path) -> Option<PathBuf> {
     bases_of(path).next()
 }
 
-/// Whether the name of `path` is a rotated form of that of `live`.
+/// Whether the name of `path` is a rotated form of the name of `live`, the file that is still being
+/// written.
 pub(super) fn is_rotated_name(path: &Path, live: &Path) -> bool {
     bases_of(path).any(|base| base.file_name() == live.file_name())
         || original_name(path).is_some_and(|name| live.file_name() == Some(name.as_os_str()))
 }
 
-/// Whether an earlier release (1691147) would have read `path` as a rotated file, which matters in
-/// the first scan after an upgrade. That release knew only the longest suffix, and no letters in
-/// it.
+/// Whether the earlier Purlin release at commit 1691147 would have read `path` as a rotated file,
+/// which matters in the first scan after an upgrade. That release tried only the longest rotation
+/// suffix, and only if it had no letters.
 pub(super) fn was_followed(globs: &[Glob], path: &Path) -> bool {
     base_of(path).is_some_and(|base| {
         let [name, kept] = [path, &base].map(|path| path.file_name().unwrap_or_default());

@@ -1,7 +1,12 @@
-//! Where a new pipeline begins in its topics: `start` in `[source]`.
+//! Where a new pipeline begins in its topics: the setting `start` in the `[source]` section of its
+//! definition.
 //!
-//! The offsets are found once, and stored in the state topic before anything is read. A restart
-//! before the first commit would otherwise find a later end, and skip records.
+//! The offsets are found once, and stored in the state topic (the compacted topic that has all
+//! pipelines' state) before anything is read. A restart before the first commit would otherwise
+//! find a later end, and skip records.
+//!
+//! An `Attempt` is one run of the pipeline, from its start to the next outage. An instance is one
+//! process that runs the pipeline.
 
 use super::attempt::Attempt;
 use super::expired;
@@ -24,12 +29,13 @@ struct Stored {
     /// The value of `start`.
     setting: String,
     topic_id: String,
+    /// The start offset of each partition, in the order of the partitions.
     offsets: Vec<Offset>,
 }
 
-/// Returns the offset at which the pipeline begins in each partition that the topic had then, or
-/// `None` if it begins at the earliest offsets. `is_new` says that the pipeline has no offsets for
-/// the topic yet.
+/// Returns the offset at which the pipeline begins in each partition that the topic had at the
+/// pipeline's first start, or `None` if it begins at the earliest offsets. `is_new` says that the
+/// pipeline has no offsets for the topic yet.
 pub(super) async fn offsets(
     attempt: &Attempt<'_>,
     source: &TopicSource,
@@ -62,7 +68,8 @@ pub(super) async fn offsets(
     Ok(Some(stored.offsets))
 }
 
-/// Finds where a new pipeline without `start` begins in a topic that has lost its first records.
+/// Finds where a new pipeline without `start` begins in a topic whose first records were deleted.
+/// It returns `None` for the earliest offsets.
 async fn after_loss(
     attempt: &Attempt<'_>,
     source: &TopicSource,
@@ -74,12 +81,16 @@ async fn after_loss(
     if starts.values().all(|start| *start == Offset::ZERO) {
         return Ok(None);
     }
+    // If the topic has rows that were captured from database tables, the pipeline needs all of
+    // those rows. A `Reload` says where it must begin in order to get them.
     if !source.skips_deleted
         && let Some(reload) = expired::find_reload(cluster, pipeline, topic, &starts).await?
     {
         save(attempt, &Reload::key(topic), &reload).await?;
         return Ok(reload.offsets(&starts));
     }
+    // A `Backlog` stores the topic's current ends. The pipeline's steps need them to tell which
+    // repeated rows are safe to skip.
     if attempt.steps.needs_backlog() {
         let topic_id = cluster.require_topic(topic).await?.id.to_string();
         let lookup =
@@ -91,6 +102,7 @@ async fn after_loss(
     Ok(None)
 }
 
+/// Stores `value` in the state topic, as the pipeline's position named `key`.
 async fn save(
     attempt: &Attempt<'_>,
     key: &str,

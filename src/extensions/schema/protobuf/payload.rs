@@ -1,5 +1,9 @@
 //! Validates Protobuf messages, and prints them in the standard JSON mapping. Confluent's dialect
-//! uses the fields' JSON names, and the native one their names in the file.
+//! uses the fields' JSON names. Purlin's native dialect uses their names in the `.proto` file.
+//!
+//! A `Body` is a record's payload without its framing, with the path of indexes that selects its
+//! message type. A `WorkBudget` limits the time and memory for it. A "tree" is a decoded message in
+//! memory. A `Mismatch` says where and why a payload does not fit its schema.
 
 use super::walk::{TREE_BYTES_PER_BYTE_MAX, WalkSummary, walk};
 use super::{Protobuf, catch_panic};
@@ -49,6 +53,7 @@ impl Protobuf {
         })
     }
 
+    /// Checks the payload's wire format without decoding it, and estimates the size of its tree.
     fn walk(
         &self,
         descriptor: &MessageDescriptor,
@@ -66,7 +71,8 @@ impl Protobuf {
         })
     }
 
-    /// The message as JSON. Fields without presence appear also when they have their default.
+    /// The message as JSON. A field that does not track whether it was set (it has no "presence")
+    /// appears even if it has its default value.
     pub(crate) fn decode(
         &self,
         body: &Body<'_>,
@@ -85,6 +91,7 @@ impl Protobuf {
     }
 }
 
+/// Decodes the payload into a tree.
 fn read(descriptor: &MessageDescriptor, body: &Body<'_>) -> Result<DynamicMessage, Error> {
     DynamicMessage::decode(descriptor.clone(), body.payload).map_err(|error| {
         Error::Payload(format!("it is not a {}: {}", descriptor.full_name(), cause(&error)))
@@ -94,8 +101,8 @@ fn read(descriptor: &MessageDescriptor, body: &Body<'_>) -> Result<DynamicMessag
 /// The required fields of each message that has any, by its full name.
 pub(super) type RequiredFields = BTreeMap<String, Vec<FieldDescriptor>>;
 
-/// Collects the required fields in advance, so that a check takes time only for the payload's
-/// fields.
+/// Collects the required fields in advance, so that checking a payload need not go through every
+/// field that the schema declares.
 pub(super) fn required_fields(pool: &DescriptorPool) -> RequiredFields {
     let mut required = RequiredFields::new();
     for message in pool.all_messages() {

@@ -1,9 +1,10 @@
-//! The `parquet` sink's commit log: numbered files that each hold a position, which is the
-//! pipeline's offsets and the epoch of the instance that may write.
+//! The `parquet` sink's commit log, the *journal*: numbered files that each hold a position, which
+//! is the pipeline's offsets and the epoch of the instance that may write.
 //!
 //! The *folder* is the directory of the sink's Parquet files. The journal is either inside the
 //! folder or beside it (see `JournalLocations`). In the second case, an empty `v1.json` inside the
-//! folder, the *marker*, says so.
+//! folder, the *marker*, says so. An *instance* is one process that runs the pipeline. A *probe* is
+//! a test write that shows whether the store accepts conditional writes in a directory.
 
 use super::instance::dropped_error;
 use super::journal_location::JournalLocations;
@@ -16,7 +17,9 @@ use bytes::Bytes;
 use purlin_pipelines::{Advance, Error, Reply};
 use serde_json::{Value, json};
 
+/// One instance's handle to a journal, with the entry that it last read or wrote.
 pub(crate) struct Journal {
+    /// The journal's numbered files.
     versions: Versions,
     store: Store,
     /// The URL of the marker, if the journal is beside the folder.
@@ -24,7 +27,9 @@ pub(crate) struct Journal {
     instance: WriterInstance,
     /// A random id that distinguishes this journal from an earlier one in the same location.
     id: String,
+    /// The position in the newest known entry. Its epoch is 0 if there is no entry.
     position: Position,
+    /// Names the Parquet files that this instance writes.
     names: FileNames,
 }
 
@@ -115,8 +120,9 @@ impl Journal {
                 return Ok(journal);
             };
             if locations.probe(beside, store, instance).await.is_err() {
-                // If a probe inside the folder succeeds between two failed probes beside it, the
-                // location beside the folder is unusable, and the store has no outage.
+                // The failure may be an outage of the whole store. To rule that out, a probe inside
+                // the folder must succeed before a second failure beside it makes the journal go
+                // inside.
                 locations.probe(&locations.inside, store, instance).await?;
                 if let Err(error) = locations.probe(beside, store, instance).await {
                     purlin_base::warn!(
@@ -145,8 +151,8 @@ impl Journal {
         if self.store.exists(&marker).await? {
             return Ok(());
         }
-        // Clean-ups and copies can drop the empty marker. So a journal with offsets is not reset
-        // while the folder has files of this pipeline, or every row would be written again.
+        // Clean-ups and copies can drop the empty marker. A journal with offsets is therefore not
+        // reset while the folder has files of this pipeline. A reset would write every row again.
         let names = FileNames::new(pipeline, &self.id, 0, &self.instance);
         let is_pipeline_file = |file: &str| names.label(file).is_some();
         if !self.position.topics().is_empty()
@@ -167,7 +173,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Fails if the folder was deleted, which leaves a journal beside it.
+    /// Fails if the marker is gone, which means that the folder was deleted while the journal
+    /// beside it survived.
     async fn require_folder(&self) -> Result<(), Error> {
         match &self.marker {
             Some(marker) if !self.store.exists(marker).await? => Err(dropped_error(marker)),
@@ -204,8 +211,8 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Drops the offsets, and fences running instances. The sink's state, which is stored with the
-    /// offsets, stays, since it names committed files.
+    /// Drops the offsets, and fences running instances. The sink's own state is stored with the
+    /// offsets, but it is kept, because it names committed files.
     pub(crate) async fn forget(store: &Store, url: &str, pipeline: &str) -> Result<(), Error> {
         let instance = WriterInstance::default();
         let mut journal = Self::load(store, url, pipeline, &instance).await?;
@@ -232,6 +239,8 @@ impl Journal {
         self.versions.directory()
     }
 
+    /// Appends an entry that moves the offsets by `advances` and stores the sink's `state`. Then it
+    /// deletes old entries.
     pub(crate) async fn commit(&mut self, advances: &[Advance], state: Value) -> Result<(), Error> {
         self.require_folder().await?;
         let proposal =

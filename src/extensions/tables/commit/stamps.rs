@@ -5,7 +5,8 @@
 //! counts the commits that have files, and the folder has an empty file, its *stamp*, with that
 //! count in its name.
 //!
-//! Invariant: a commit's stamp is created before the staged copy of any of its files is removed.
+//! Invariant: a commit's stamp is created before the staged copy of any of its files is removed. A
+//! file is staged (kept in a temporary directory) until it is committed and copied into the folder.
 
 use super::Position;
 use crate::store::Store;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use purlin_base::ordered::SortDyn as _;
 use purlin_pipelines::Error;
 
+/// Reads and writes the stamps of one journal.
 pub(crate) struct CommitStamps {
     store: Store,
     /// The directory of the stamps, which is inside the folder.
@@ -28,7 +30,7 @@ impl CommitStamps {
         Self { store: store.clone(), directory: directory.to_owned(), prefix }
     }
 
-    /// The number of commits that have had files.
+    /// The number of commits that have had files, according to the journal entry `position`.
     pub(crate) fn count(position: &Position) -> u64 {
         position.state()["count"].as_u64().unwrap_or(0)
     }
@@ -38,7 +40,7 @@ impl CommitStamps {
     }
 
     /// The counts of the stamps in the folder, in ascending order. There can be several, because a
-    /// fenced instance can leave an old stamp.
+    /// process of the pipeline that was replaced by a newer one can still write an old stamp.
     pub(crate) async fn list(&self) -> Result<Vec<u64>, Error> {
         let names = self.store.names(&self.directory).await?;
         let count = |name: &String| name.strip_prefix(&self.prefix)?.parse().ok();

@@ -1,5 +1,5 @@
 //! The task of a *queue* (a loaded share-partition) that writes its state to the *store* (the share
-//! coordinator), and that ends its locks and waits on time.
+//! coordinator), and that wakes up when a record's acquisition lock or delivery delay ends.
 //!
 //! One call is in flight at a time. It carries all changes since the last one, so that the members
 //! of a busy partition share their writes. Each request that waits for the call has a *ticket*,
@@ -16,12 +16,16 @@ use tokio::time::{sleep, timeout};
 
 /// What one write sends to the store.
 struct Changes {
+    /// The changes to the delivery state of records.
     stored: Stored,
+    /// The count of unfinished offsets that retention, compaction or DeleteRecords has removed.
     expired: ExpiredCount,
+    /// The pages to store of the job index, which has the keys and due times of waiting records.
     pages: Vec<Page>,
     page_metadata: PageMetadata,
 }
 
+/// What the task does next.
 enum Step {
     /// A write of `changes`. Without changes, the call only checks that the queue's fencing token
     /// is still valid.
@@ -29,6 +33,7 @@ enum Step {
         changes: Option<Box<Changes>>,
         tickets: Vec<Ticket>,
     },
+    /// Nothing is to be written. The task sleeps this long, or until it is woken.
     Sleep(Duration),
 }
 
@@ -81,6 +86,7 @@ impl Queue {
         }
     }
 
+    /// Decides what to do next. `quiet_for` is the time since the last call to the store began.
     fn next_step(&self, quiet_for: Duration) -> Result<Step, Error> {
         let mut inner = self.lock_refreshed()?;
         // Expired records are counted in the write that finishes them, and so exactly once.
@@ -113,6 +119,8 @@ impl Queue {
         Ok(Step::Sleep(due_in.min(check_in)))
     }
 
+    /// Applies the result of a call that started at `began`. It closes the queue if the store has
+    /// fenced it or no longer has its state.
     fn end_call(&self, is_write: bool, result: &Result<(), Error>, began: Instant) {
         if let Err(error @ (Error::Fenced | Error::NoState)) = result {
             return self.close(error.clone());

@@ -24,7 +24,7 @@ use std::io;
 /// The largest decompressed size of a batch.
 const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The bytes that are compressed between two checks of the batch's CPU time.
+/// The bytes that are compressed between two checks of the CPU time that the batch has used.
 const STEP_BYTES: usize = 128 * 1024;
 
 /// The work that a topic's configs require for one batch.
@@ -32,7 +32,9 @@ const STEP_BYTES: usize = 128 * 1024;
 pub(crate) struct Job {
     /// The codec to convert to, with its level.
     target: Option<(Compression, i32)>,
+    /// `max.decompressed.message.bytes`, if the records must be checked against it.
     record_bytes_max: Option<usize>,
+    /// `max.message.bytes`.
     batch_bytes_max: usize,
 }
 
@@ -94,6 +96,8 @@ impl Job {
             .await
     }
 
+    /// Decompresses the batch into at most `bytes_max`, checks its records' sizes, and compresses
+    /// it again if the codec must change.
     fn run(self, batch: Bytes, bytes_max: usize) -> Result<Bytes, ProduceFailure> {
         // A batch with a wrong checksum or above the size limit is returned unchanged, for the log
         // to reject. Recompression would hide either fault.
@@ -146,7 +150,7 @@ fn compress(target: Compression, level: i32, records: &[u8]) -> io::Result<Vec<u
             let mut zstd = zstd::Encoder::new(Vec::new(), level)?;
             zstd.set_pledged_src_size(Some(records.len() as u64))?;
             // The window is limited to 1 MiB, because the tables of the highest levels take about
-            // 17 times as much memory.
+            // 17 times the window's size in memory.
             zstd.window_log(20)?;
             feed(&mut zstd, records)?;
             zstd.finish()

@@ -29,11 +29,14 @@ use tokio::time::{Instant, timeout_at};
 const ACL_GROUPS_CONFIG: &str = "purlin.acl.groups.enable";
 const GRACE_CONFIG: &str = "purlin.remote.delete.grace.ms";
 const URL_CONFIG: &str = "purlin.remote.url";
+/// The topic config that stops further uploads of a tiered topic.
 const COPY_DISABLE_CONFIG: &str = "remote.log.copy.disable";
+/// The topic config that has copies of an untiered topic saved in the bucket.
 const SNAPSHOT_CONFIG: &str = "purlin.remote.snapshot.enable";
 
 /// How long the records of all topics may take to count. After that their number is unknown.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most topics whose records are counted at once.
 const CONCURRENT_TOPICS: usize = 8;
 
 /// What to tell the user before a change.
@@ -50,7 +53,9 @@ pub struct Assessment {
 /// Whether and how destroyed records can be brought back.
 #[derive(Debug, Serialize)]
 pub struct Undo {
+    /// The explanation for the user.
     pub text: String,
+    /// The command that restores the records from the bucket, if that is possible.
     pub command: Option<String>,
     /// Whether `text` says that the bucket lacks some of the records.
     #[serde(skip)]
@@ -182,6 +187,7 @@ impl<'a> Assessor<'a> {
         url.is_some() && grace_ms.is_some_and(|current| wanted < current)
     }
 
+    /// Says whether and how the records that `topics` would lose can be restored.
     async fn undo(self, topics: &[TopicConfigs]) -> Undo {
         let without_command =
             |text: &str| Undo { text: text.to_owned(), command: None, is_partial: false };
@@ -222,6 +228,8 @@ impl<'a> Assessor<'a> {
         Undo { text, command: Some(command), is_partial }
     }
 
+    /// Reads the bucket's settings from a live broker. Returns `None` if that is not allowed, or
+    /// fails.
     async fn bucket(self) -> Option<BucketSettings> {
         self.may_describe_cluster.then_some(())?;
         let brokers = self.admin.describe_cluster().await.ok()?.brokers;
@@ -248,7 +256,8 @@ fn risk_to_groups(change: &ConfigChange) -> Option<Risk> {
     })
 }
 
-/// The message with which the cluster refuses a deletion, if one of `topics` is protected.
+/// The message with which the cluster refuses a deletion, if a config protects one of `topics` from
+/// deletion.
 fn refusal(topics: &[TopicConfigs]) -> Option<String> {
     let protected = topics.iter().find(|topic| topic.is_protected())?;
     Some(protection_refusal(&protected.name))

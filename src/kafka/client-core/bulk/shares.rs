@@ -1,5 +1,7 @@
 //! Reads and restores the progress of share groups, for backups and mirrors. In each partition, the
 //! progress is the start offset and the ranges above it that need no further delivery.
+//!
+//! `Bulk` is a client session that sends batched requests and retries them.
 
 use super::groups::Outcomes;
 use super::{Bulk, check};
@@ -32,7 +34,8 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Drops the progress at or beyond `end`, which would skip the first records after a restore.
+    /// Drops the progress at or beyond `end`, the end of the restored log. If it were kept, the
+    /// group would skip the first records that are written after the restore.
     pub fn fit(&mut self, end: Offset) {
         self.start = self.start.min(end);
         self.finished.retain(|[first, _]| *first < end);
@@ -135,8 +138,8 @@ impl Bulk {
         Ok(assemble(name, rows.into_iter().map(|((topic, _), row)| (topic, row))))
     }
 
-    /// Replaces the group's progress in one partition. It takes only one, because the finished
-    /// ranges of a single partition can fill a request.
+    /// Replaces the group's progress in one partition. A call handles only one partition, because
+    /// the finished ranges of a single partition can fill a request.
     pub async fn restore_share(&self, group: &str, saved: &SharePartition) -> Result<(), Error> {
         let topic_partition = (saved.topic.as_str(), saved.partition);
         let alter = async || {

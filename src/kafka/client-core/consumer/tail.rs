@@ -1,7 +1,7 @@
 //! Finds the offset at which the last N records of a partition begin, for `StartAt::Tail`.
 //!
-//! Markers, aborted transactions and compaction leave offsets without a record, so the records are
-//! counted, in windows from the end backwards.
+//! Transaction markers, aborted transactions and compaction leave offsets without a record, so the
+//! records are counted, in windows from the end backwards.
 
 use super::{Consumer, ConsumerOptions, Lookup};
 use crate::Error;
@@ -31,6 +31,7 @@ pub struct Search {
 /// What reading a window found.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Count {
+    /// How many records the window has.
     records: i64,
     /// The offset of the window's first wanted record, which follows `Search::surplus` others.
     first: Option<Offset>,
@@ -43,7 +44,8 @@ impl Search {
         Self { log_start, window: start..log_range.end, wanted, surplus: 0 }
     }
 
-    /// The result, if no counting is needed: no record is wanted, or all that remain are.
+    /// The offset that is searched for, if it is known without counting. That is so if no record is
+    /// wanted, or if all remaining records are wanted.
     pub fn known(&self) -> Option<Offset> {
         if self.wanted <= 0 {
             return Some(self.window.end);

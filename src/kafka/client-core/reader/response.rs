@@ -12,7 +12,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 /// Sends a fetch, and waits for its response unless the cluster replaces the broker meanwhile.
-/// `topics` is as for [`Cluster::unless_gone`]. An old broker gets names whatever `naming` says.
+/// `topics` lists the request's topics for [`Cluster::unless_gone`]. `naming` says whether the
+/// request identifies topics by name or by id, but a broker that is too old for ids always gets
+/// names.
 pub async fn send<'a>(
     cluster: &Cluster,
     connection: &Connection,

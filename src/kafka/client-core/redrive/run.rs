@@ -1,6 +1,10 @@
 //! Performs one run of a redrive, which sends a share group's dead letters back to their source
 //! partitions (the targets), one dead-letter partition at a time. The `Ledger` stores which letters
 //! are *done* and need no redrive, and the *intent*, which describes the batch about to be written.
+//!
+//! A *letter* is a record in the dead-letter topic. It stands for a source record that the group
+//! gave up on. An `Attempt` is the state machine that writes one batch exactly once, and names each
+//! next `Step`.
 
 use super::batch::{self, Refusal};
 use super::ledger::{Ledger, PartitionProgress};
@@ -30,15 +34,21 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 
 /// The state of a run, with the progress of the dead-letter partition that it is working on.
 struct Run<'a> {
+    /// The group, its dead-letter topic, and the topics that it consumes.
     dead_letters: &'a DeadLetters,
     options: Options,
     ledger: Ledger,
+    /// The outcome so far. Its `rest` is where the next run should start, if the deadline has
+    /// passed.
     report: Report,
     /// The run's first letter. It is sent even after the deadline, so that every run makes
     /// progress.
     first: Option<Position>,
+    /// Finds the source record that each letter stands for.
     sources: Sources,
+    /// The dead-letter partition that is being worked on.
     partition: i32,
+    /// The offsets in that partition that need no redrive.
     done: Done,
 }
 
@@ -60,6 +70,7 @@ fn exceeds((record, compression): &StoredRecord, limit: usize) -> bool {
     }
 }
 
+/// Performs the run. `progress` is called with the report so far after each chunk of letters.
 pub(super) async fn run(
     dead_letters: &DeadLetters,
     options: Options,
@@ -119,6 +130,8 @@ pub(super) async fn run(
 }
 
 impl Run<'_> {
+    /// Sends the `pending` letters of one partition in chunks, until none is left or the deadline
+    /// passes.
     async fn send_all(
         &mut self,
         mut pending: Pending,
@@ -187,7 +200,8 @@ impl Run<'_> {
         Ok(letters)
     }
 
-    /// Carries out steps until the attempt ends, or needs its letters validated.
+    /// Carries out steps until the attempt ends, or needs the caller to check which of its letters
+    /// can still be sent.
     async fn advance(
         &mut self,
         attempt: &mut Attempt,
@@ -265,8 +279,9 @@ impl Run<'_> {
                 }
                 continue;
             }
-            // The group does not seem to consume this letter's topic. ACLs can hide a topic from
-            // the group's offsets, so a missing permission fails the run instead.
+            // The group does not seem to consume this letter's topic. The cause may be that ACLs
+            // hide the topic from the group's offsets. If the topic cannot be described either, the
+            // run therefore fails, instead of counting the letter as `foreign`.
             if !self.report.foreign.contains_key(&letter.source.0)
                 && let Err(error) = self.dead_letters.cluster.require_topic(&letter.source.0).await
                 && error.code() == Some(ErrorCode::TopicAuthorizationFailed)
@@ -281,6 +296,7 @@ impl Run<'_> {
         Ok(chunk)
     }
 
+    /// Sends the records of `letters` to `target` in batches, and counts each letter's outcome.
     async fn send(&mut self, target: &TopicPartition, letters: Vec<Letter>) -> Result<(), Stopped> {
         let resolved = self.sources.resolve(target, &letters).await?;
         let mut valid = Vec::new();
@@ -339,6 +355,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Writes one batch under a new intent. Returns the broker's refusal, if there is one.
     async fn write(
         &mut self,
         target: &TopicPartition,

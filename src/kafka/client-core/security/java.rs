@@ -4,8 +4,10 @@ use super::{Inner, checks_name, jaas, pem};
 use purlin_security::login::{Credentials, Mechanism, TokenSource};
 use std::fmt::Write as _;
 
+/// The Java package of Kafka's login modules.
 const PACKAGE: &str = "org.apache.kafka.common.security";
 
+/// Properties, as keys and unescaped values.
 type Lines = Vec<(&'static str, String)>;
 
 /// Renders a properties file: first `others`, the client's settings that are not about security,
@@ -38,6 +40,7 @@ fn blocks(pem: &[u8], label: &str) -> String {
     blocks.collect()
 }
 
+/// Adds the properties for the trust store, the key store and the check of host names.
 fn tls(security: &Inner, lines: &mut Lines) -> Result<(), String> {
     let settings = &security.settings;
     if let Some((pem, source)) = pem(settings, "ca")? {
@@ -67,6 +70,7 @@ fn tls(security: &Inner, lines: &mut Lines) -> Result<(), String> {
     Ok(())
 }
 
+/// Adds the properties for the SASL mechanism and its JAAS login.
 fn sasl(security: &Inner, credentials: &Credentials, lines: &mut Lines) -> Result<(), String> {
     let settings = &security.settings;
     let mut options: Vec<(String, String)> = Vec::new();

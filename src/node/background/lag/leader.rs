@@ -1,6 +1,9 @@
 //! The calls by which a group coordinator gets offsets and timestamps from partition leaders, to
 //! measure its groups' lag. One call asks for the offset range of each log (its extent). The other
 //! asks for the next record after each committed offset, whose timestamp gives the lag in time.
+//!
+//! A marker is a transaction's commit or abort marker. A `CommittedAt` is a partition with a
+//! committed offset in it.
 
 use super::Extents;
 use bytes::Bytes;
@@ -30,7 +33,9 @@ const CALL_OFFSETS_MAX: usize = 10_000;
 const CALL_MAX: Duration = Duration::from_millis(1_200);
 /// How long a leader reads next records for one call. Those not found by then are left out.
 const READING_MAX: Duration = Duration::from_millis(1_000);
+/// The most next records that a leader looks for concurrently in one call.
 const READS_AT_ONCE: usize = 8;
+/// The size of one read from the log. A larger batch is decoded on a blocking thread.
 const READ_BYTES: usize = 16 * 1024;
 /// The most reads that find only markers and aborted records. After that, the last skipped batch
 /// counts as the next record.
@@ -38,6 +43,8 @@ const SKIPPED_READS_MAX: usize = 64;
 /// A batch that decompresses to more than this is represented by its first record's timestamp.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
+/// A call to a leader. The response has one entry for each item, which is `None` if the leader
+/// cannot tell.
 #[derive(Serialize, Deserialize)]
 enum Call {
     Extents(Vec<PartitionId>, Reply<Vec<Option<Extent>>>),
@@ -61,6 +68,7 @@ pub(super) struct Extent {
     pub(super) end: Offset,
     /// Compaction may have removed records below this.
     pub(super) compacted: Offset,
+    /// The size of the local log, or of the part in tiered storage if that is larger.
     pub(super) bytes: u64,
 }
 
@@ -90,6 +98,7 @@ impl Extent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Next {
     Record(Offset, TimestampMs),
+    /// No such record exists below the high watermark.
     Nothing,
 }
 
@@ -149,6 +158,8 @@ pub(super) async fn next_records(
     join_all(grouped.into_iter().map(query_leader)).await.into_iter().flatten().collect()
 }
 
+/// Sends a call to `leader`, or serves it directly if that is this node. Returns `None` on any
+/// failure.
 async fn query<T: DeserializeOwned>(
     node: &Handles,
     leader: NodeId,

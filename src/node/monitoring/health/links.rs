@@ -6,6 +6,8 @@ use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 use purlin_base::types::NodeId;
 
+/// Reports the nodes that this one reaches only through a third node (a relay) or not at all, and
+/// those that cannot connect to it.
 pub(super) fn findings(
     monitor: &Monitor,
     broker: &Broker,
@@ -22,8 +24,9 @@ pub(super) fn findings(
     for (node, via) in monitor.detours() {
         broken.push(format!("{} (relayed through node {via})", name(node)));
     }
-    // An unreachable node is listed only if the controller still counts it as alive. Otherwise it
-    // is reported as down elsewhere, and not as a broken link.
+    // An unreachable node is listed only if the controller still counts it as alive. A dead node
+    // has a finding of its own. If this node may be fenced, its metadata may be too old to tell, so
+    // it lists none.
     let is_current = !metadata.may_be_fenced();
     for node in links.unreachable.iter().filter(|node| is_current && image.is_alive(**node)) {
         broken.push(format!("{} (no relay)", name(*node)));

@@ -1,4 +1,5 @@
-//! The node's one health assessment, behind `/readyz`, metrics and the report that tools request.
+//! Assesses the node's health, for `/readyz`, for metrics and for the report that tools request. A
+//! *finding* is one health problem, with a code and a message.
 
 pub(crate) mod activity;
 mod audit;
@@ -42,15 +43,24 @@ const PARTITION_SCAN_MS_MAX: u64 = 1_000;
 #[derive(Debug)]
 pub(crate) struct Health {
     pub(crate) readiness: Arc<Readiness>,
+    /// The handles of the node's metadata, partitions and coordinators.
     pub(crate) handles: Arc<Handles>,
+    /// Knows which network links to other nodes are broken.
     pub(crate) links: Arc<crate::network::links::Monitor>,
+    /// The wall clock, which knows whether the other nodes agree with it.
     pub(crate) clock: Arc<CheckedClock>,
+    /// Compares the replicas of partitions, to find one that has silently diverged.
     pub(crate) auditor: Arc<Auditor>,
+    /// The last measurement of consumer groups' lag.
     pub(crate) lags: Arc<Lags>,
+    /// The service that delivers records to share groups.
     pub(crate) delivery: Arc<Delivery>,
+    /// The HTTP port for clients.
     pub(crate) http: Arc<Gateway>,
     pub(crate) memory: Arc<MemoryMonitor>,
+    /// The node's recent traffic, for the report.
     pub(crate) traffic: activity::History,
+    /// The schema registry, mirrors, tiered storage and the catalog for restores.
     pub(crate) extensions: Extensions,
 }
 
@@ -98,6 +108,8 @@ impl Health {
             return (findings, stalled);
         }
         let scan = async {
+            // Only one scan runs at a time. The blocking thread keeps the guard, so scans that hang
+            // on a partition lock do not pile up after their timeouts.
             let scan_guard = Arc::clone(&vitals.conditions.scan).lock_owned().await;
             let health = Arc::clone(self);
             let scan = move || {

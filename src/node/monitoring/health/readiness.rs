@@ -1,4 +1,5 @@
-//! The findings about the node as a whole, which decide whether it is ready.
+//! The findings about the node as a whole, which decide whether it is ready. A *finding* is one
+//! health problem, with a code and a message.
 
 use crate::membership::broker::Broker;
 use crate::replicas::outage::QuorumMonitor;
@@ -17,15 +18,20 @@ pub(crate) fn not_serving(message: &str) -> Finding {
     codes::NOT_SERVING.finding(message)
 }
 
-/// What readiness depends on. Reading it takes no partition lock, so probes respond while a disk
-/// hangs.
+/// What readiness depends on. Reading it takes no partition lock, so HTTP health probes respond
+/// while a disk hangs.
 #[derive(Debug)]
 pub(crate) struct Readiness {
+    /// Whether the node is starting or serving, and the condition of its disk and metadata.
     pub(crate) vitals: Arc<Vitals>,
     pub(crate) metadata: purlin_metadata::Handle,
+    /// The task that opens and closes this node's partitions as the metadata says.
     pub(crate) reconciler: Arc<Reconciler>,
+    /// This node's registration and session with the controller.
     pub(crate) broker: Arc<Broker>,
+    /// Knows whether this node has a metadata quorum.
     pub(crate) quorum: Arc<QuorumMonitor>,
+    /// The metrics of the Kafka listeners, which count the open connections.
     pub(crate) kafka: Arc<Metrics>,
 }
 
@@ -68,6 +74,8 @@ impl Readiness {
                 "it cannot read its write-ahead log, so no replica opens; the node's log names the file",
             );
         }
+        // A node is "locked out" if the quorum responds to it, but other nodes cannot connect to
+        // it.
         let status = self.broker.status().borrow().clone();
         if let Some(reason) = self.metadata.status().failure {
             let message = format!("the metadata quorum member failed: {reason}; restart the node");
@@ -103,6 +111,7 @@ impl Readiness {
                 format!("{} returned with older metadata and must catch up", nodes.join(", "));
             add(codes::PEER_ROLLED_BACK, &message);
         }
+        // This is the share of the process's file descriptors that client connections may use.
         let descriptors = Shares::current().clients();
         let image = self.metadata.image();
         let statics = self.reconciler.statics();
@@ -159,7 +168,8 @@ impl Readiness {
              this lasts, check their disks and the network, and start any that are down"
             );
         }
-        // The message names the voters, because `node list` needs the controller.
+        // The message names the voters, because the operator cannot look them up: `purlin node
+        // list` needs a controller.
         let voters: Vec<_> =
             self.metadata.status().voters.iter().map(|id| format!("node {id}")).collect();
         let voters =

@@ -24,7 +24,7 @@ const PINGS_PER_S_MAX: u64 = 160;
 /// Milliseconds that one ping may take, connecting included.
 const PING_MS_MAX: u64 = 4_000;
 
-/// This node's links.
+/// Knows which of this node's links to other nodes work, and which are relayed.
 #[derive(Debug)]
 pub(crate) struct Monitor(Mutex<Routes>);
 
@@ -40,6 +40,7 @@ impl Monitor {
         self.0.lock()
     }
 
+    /// Handles a ping from `sender`, and returns the encoded response (the pong).
     pub(crate) fn respond(&self, sender: NodeId, ping: &Payload) -> Result<Payload, Declined> {
         Ok(Payload::encode(&self.routes().respond(sender, &ping.decode()?)))
     }
@@ -78,14 +79,17 @@ impl Monitor {
     }
 }
 
+/// The state of the task that sends the pings.
 struct Pinger {
     monitor: Arc<Monitor>,
+    /// This node's connections to other nodes.
     pool: Pool,
     peers: BTreeMap<NodeId, Peer>,
     /// The pings in flight: at most one for each route.
     open: Vec<PingRoute>,
 }
 
+/// Another node, as the metadata last described it.
 #[derive(Default)]
 struct Peer {
     address: String,
@@ -95,7 +99,7 @@ struct Peer {
 }
 
 impl Pinger {
-    /// Follows the cluster's membership.
+    /// Updates the peers from the metadata, as nodes join, restart, move or are removed.
     fn follow(&mut self, image: &Image) {
         let state = image.state();
         let mut routes = self.monitor.routes();
@@ -116,6 +120,8 @@ impl Pinger {
         self.reroute();
     }
 
+    /// Returns a ping for each route that has none in flight: the direct route to every peer, and
+    /// the relayed one if there is any.
     fn ping(&mut self) -> Vec<BoxFuture<'static, (PingRoute, Option<Pong>)>> {
         let ping: Ping = self.monitor.routes().tick();
         self.reroute();

@@ -3,7 +3,9 @@
 //!
 //! A node asks its peers about the nodes that it cannot reach. A peer's response has an *offer* for
 //! each of them that it could relay traffic to. It offers only nodes that have just responded to
-//! it, so routes to a dead node vanish instead of growing.
+//! it, so routes to a dead node vanish, instead of growing longer as nodes relay for each other. A
+//! *tick* is one ping interval, and a *pong* is the response to a ping. A link is the direct
+//! connection between two nodes.
 
 use crate::limits::links::{BROKEN_PINGS, SUSPECT_PINGS, UNREACHABLE_PINGS};
 use purlin_base::types::NodeId;
@@ -14,7 +16,8 @@ use std::collections::BTreeMap;
 
 /// Pings without a response after which a relay is given up although it is still offered.
 const RELAY_TRIAL_PINGS: u32 = 16;
-/// The direct responses in a row from a peer before this node offers to relay traffic to it.
+/// How many direct responses in a row a peer must give before this node offers to relay traffic to
+/// it.
 const STEADY_PINGS: u32 = 4;
 /// Responses in a row before traffic returns to a link that was broken.
 const RETURN_PINGS: u32 = 20;
@@ -26,18 +29,21 @@ pub(super) struct Ping {
     missed: Vec<NodeId>,
 }
 
+/// The response to a `Ping`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Pong {
-    /// The missed nodes that the responder reaches, and through how many relays.
+    /// Those of the ping's `missed` nodes that the responder reaches, and through how many relays.
     offers: Vec<(NodeId, u8)>,
     /// The nodes that the responder reaches through a relay.
     relayed: Vec<NodeId>,
+    /// Whether the responder's own pings to the sender get responses.
     reaches_sender: bool,
 }
 
 /// What one node knows of the route to each other node.
 #[derive(Debug)]
 pub(super) struct Routes {
+    /// This node's id.
     own: NodeId,
     peers: BTreeMap<NodeId, Peer>,
 }
@@ -57,6 +63,7 @@ struct Peer {
     unreachable_reports: u32,
 }
 
+/// The peer through which traffic to another node goes.
 #[derive(Debug, Clone, Copy)]
 struct Relay {
     via: NodeId,
@@ -69,6 +76,7 @@ struct Relay {
 }
 
 impl Peer {
+    /// The relay, if a response has come through it recently.
     fn working_relay(&self) -> Option<Relay> {
         self.relay.filter(|relay| relay.is_confirmed && relay.silent_ticks < UNREACHABLE_PINGS)
     }
@@ -84,6 +92,7 @@ impl Peer {
         }
     }
 
+    /// Records a response from the peer, whether it was direct or relayed.
     fn note(&mut self, pong: &Pong) {
         self.unreachable_ticks = 0;
         self.relayed.clone_from(&pong.relayed);
@@ -204,6 +213,7 @@ impl Routes {
                 links.unreachable.push(*node);
                 continue;
             }
+            // This node is "locked out" by a peer that responds to it, but cannot connect to it.
             if peer.unreachable_reports >= STEADY_PINGS {
                 links.locked_out.push(*node);
             }

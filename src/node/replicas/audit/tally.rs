@@ -1,5 +1,6 @@
 //! Decides from the digests of an audit which of a partition's replicas differ from the majority.
-//! This module does no I/O.
+//! In an audit, each replica hashes its log range by range, and a replica's digest of a range is
+//! its *vote*. This module does no I/O.
 
 use purlin_base::types::{NodeId, Offset};
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ pub(super) struct Tally {
     /// The number of the partition's replicas, including those absent from the audit. A majority is
     /// more than half of this number.
     voters: usize,
+    /// The replicas that were not in the majority in some range where replicas differed.
     outvoted: BTreeSet<NodeId>,
     /// Whether the replicas differed in some range without a majority.
     is_split: bool,
@@ -21,16 +23,18 @@ pub(super) struct Tally {
 /// The result of a [`Tally`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum TallyResult {
+    /// The replicas agreed on every range.
     Equal,
     /// These replicas differ within the range, and a majority agrees everywhere.
     Minority(BTreeSet<NodeId>, Range<Offset>),
+    /// The replicas differ within the range, and no majority of them agrees everywhere.
     NoMajority(Range<Offset>),
 }
 
 impl TallyResult {
     /// Adjusts the result for a partition whose leader was elected at the risk of losing records.
-    /// The majority may consist of that leader and the followers that copied from it, so it
-    /// outvotes nobody.
+    /// The majority may consist of that leader and the followers that copied from it, while the
+    /// minority has the lost records. Such a result therefore counts as having no majority.
     pub(super) fn unconfirmed(self) -> Self {
         match self {
             Self::Minority(_, range) => Self::NoMajority(range),

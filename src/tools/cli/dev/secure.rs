@@ -12,6 +12,7 @@ use purlin_security::trust::store::{CA_FILE, PRIVATE, replace};
 use purlin_terminal::failure::Failure;
 use std::path::Path;
 
+/// The administrator's user name.
 pub(super) const USER: &str = "admin";
 
 pub(super) fn new_password() -> String {

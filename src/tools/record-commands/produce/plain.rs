@@ -76,8 +76,8 @@ async fn send_chunks(
             // records have been stored.
             if record_limits.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
                 // If the topic's limits cannot be read, the record is sent unchecked, and the next
-                // large record tries again. An outage thus ends the command only by the producer's
-                // timeout.
+                // large record tries again. A short outage therefore does not fail the command
+                // here. Only the producer's timeout does.
                 record_limits =
                     RecordLimits::of(admin, &args.topic, None, &args.options()).await.ok();
             }
@@ -95,6 +95,8 @@ async fn send_chunks(
     }
 }
 
+/// Prints the totals, or returns the first failure with advice on how to go on. `send_result` says
+/// whether an interrupt ended the input.
 fn report_outcome(
     args: &ProduceArgs,
     producer: &Producer,

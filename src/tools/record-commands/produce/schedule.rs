@@ -23,6 +23,8 @@ pub(super) struct Schedule {
     at: Option<i64>,
 }
 
+/// Parses the value of `--at` into milliseconds since 1970. It refuses a number that seems to be in
+/// another unit.
 fn time(text: &str) -> Result<i64, String> {
     match text.trim().parse().ok().and_then(unit_mistaken_for_ms) {
         Some((unit, intended_ms)) => {

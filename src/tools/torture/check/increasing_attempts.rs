@@ -20,7 +20,8 @@ impl<T: Ord + Copy> IncreasingAttempts<T> {
     }
 
     /// Whether entry `observed_in` showed `value` before any greater value was attempted. If so,
-    /// its write had already taken effect, and cannot explain a later regression.
+    /// the write of `value` had already taken effect by then. It cannot have been delayed, and so
+    /// cannot explain why a later read went back to `value`.
     pub(super) fn was_observed_before_greater(&self, value: T, observed_in: Option<u64>) -> bool {
         let next_greater = self.0.partition_point(|(attempted, _)| *attempted <= value);
         let next_greater = self.0.get(next_greater).map(|(_, op)| *op);

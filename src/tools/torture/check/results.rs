@@ -1,5 +1,7 @@
 //! The anomalies that the checks look for in a torture run's history, and the results that they add
-//! their findings to. An entry is one event of the history, and a key is a partition.
+//! their findings to. An entry is one event of the history, and a key is a partition. A register is
+//! a single value that clients write and read back. The names `G0`, `G1a` and `G1c` are Adya's, and
+//! `Int` means within one operation.
 
 use std::collections::BTreeMap;
 
@@ -163,7 +165,7 @@ impl CheckResults {
         self.counts.keys().all(|anomaly| !anomaly.is_fault())
     }
 
-    /// The number of findings that fail the run.
+    /// The number of findings that fail the run. These are not the injected faults.
     #[must_use]
     pub fn faults(&self) -> usize {
         let faults = self.counts.iter().filter(|(anomaly, _)| anomaly.is_fault());

@@ -52,7 +52,8 @@ impl BucketFaults {
         let node = rng.chance(30).then(|| remove_random(&mut test_cluster.numbers(), rng));
         let percent = if rng.chance(65) { 100 } else { 30 };
         let is_download = matches!(action, Action::Truncate | Action::FlipBit);
-        // Failing one kind of object stops an upload after a particular step.
+        // An upload writes data, then an index, and then a head, the object that points to that
+        // index. Failing only one of these kinds stops the upload at a particular step.
         let part = match rng.chance(40) && !is_download {
             true => remove_random(&mut vec![".data", ".index", "/heads/"], rng),
             false => "",
@@ -69,6 +70,7 @@ impl BucketFaults {
                 && request.key.contains(part)
                 && (!is_download || request.method == "GET")
                 && rng.chance(percent);
+            // A `REACHED` mark in the history lets the report show that the fault hit a request.
             if is_hit && methods.is_empty() {
                 recorder.fault(REACHED, format!("bucket request met {name}"), true);
             }

@@ -4,7 +4,9 @@
 //! checks find any that were not committed. Other clients know only the isolated node at first, and
 //! have to find the majority.
 //!
-//! A key is the number by which the torture run's history identifies a partition.
+//! A key is the number by which the torture run's history identifies a partition. A `Process` is a
+//! client's number in the history. The `World` is what all clients of the run share, including the
+//! recorder of the history.
 
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
 use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
@@ -41,14 +43,16 @@ const POLL_MAX: Duration = Duration::from_millis(200);
 pub(crate) struct ClientGoal {
     /// The keys to write and read.
     keys: Vec<Key>,
+    /// The isolation level at which the keys are read.
     isolation: Isolation,
 }
 
 impl ClientGoal {
     pub(crate) async fn new(world: &World, isolated: &[NodeId]) -> Self {
         let keys = writable_keys(world, isolated).await.unwrap_or_else(|_| world.keys());
-        // Two isolated nodes take some transaction coordinators below their minimum ISR. Their open
-        // transactions then block committed reads on the majority too.
+        // With two nodes isolated, some partitions of the transaction log fall below their minimum
+        // ISR. Their open transactions cannot end, and so block committed reads on the majority
+        // too.
         let may_block = isolated.len() > 1 && world.load.has_txn;
         let isolation =
             if may_block { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
@@ -159,6 +163,7 @@ impl PinnedClient {
                  read new records of keys {unread:?}; it knows brokers {brokers:?}",
                 self.address
             );
+            // A `STRANDED` mark in the history reports a client that did not reach the majority.
             world.recorder.fault(STRANDED, what, true);
         }
     }
@@ -176,14 +181,18 @@ pub(crate) async fn join_late(world: &World, address: &Address, goal: &ClientGoa
     }
 }
 
+/// Records in the history that `process` now reads `keys`.
 fn assign(world: &World, process: Process, keys: Vec<Key>) {
     world.recorder.record_completed(process, Action::Assign(Assign { keys, from_start: false }));
 }
 
+/// Records in the history the start or the end of a read. `seen` has the offsets and values that it
+/// returned, by key.
 fn note_poll(world: &World, process: Process, kind: Kind, seen: Seen, error: Option<String>) {
     world.recorder.record_entry(process, kind, Action::Steps(vec![Step::Poll(seen)]), error);
 }
 
+/// Polls the consumer once, and records the read in the history if there is a `process`.
 async fn poll(world: &World, process: Option<Process>, consumer: &mut Consumer) -> Seen {
     if let Some(process) = process {
         note_poll(world, process, Kind::Invoke, Seen::new(), None);
@@ -212,11 +221,11 @@ pub(crate) struct Probe {
     positions: BTreeMap<Key, LogOffset>,
     /// The offset after the newest acknowledged record, by key.
     ends: BTreeMap<Key, LogOffset>,
-    /// How much of the history [`Self::ends`] reflects.
+    /// How many entries of the history [`Self::ends`] reflects.
     entries: usize,
     /// The keys for which a wrong OFFSET_OUT_OF_RANGE has already been reported.
     reset: BTreeSet<Key>,
-    /// Fetches that the node served after the majority had moved on.
+    /// How many fetches the node served after the majority had moved on.
     pub(crate) served: u64,
 }
 
@@ -238,6 +247,7 @@ impl Probe {
         probe
     }
 
+    /// Raises `ends` by the acknowledged sends in the history's new entries.
     fn learn_ends(&mut self, ops: &[Op]) {
         let acknowledged = ops.iter().skip(self.entries).filter(|op| op.kind == Kind::Ok);
         for (key, _, offset) in acknowledged.flat_map(Op::steps).filter_map(Step::sent) {
@@ -257,6 +267,7 @@ impl Probe {
         }
     }
 
+    /// Fetches each key from the node twice: at the probe's position, and at the majority's end.
     async fn round(&mut self, world: &World) -> Result<(), Error> {
         let options = purlin_client_core::connection::ConnectionOptions {
             client_id: "torture-minority".to_owned(),

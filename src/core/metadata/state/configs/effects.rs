@@ -1,6 +1,9 @@
 //! What a change of configs does to partitions, in the same command.
 //!
 //! Invariant: ISRs, ELRs and leaders fit the new configs as soon as the entry is applied.
+//!
+//! The ELR is a partition's eligible leader replicas (KIP-966): replicas outside the ISR that still
+//! have every committed record. A `Delta` collects what the command has changed.
 
 use super::super::delta::Delta;
 use super::super::election::{BrokerStatuses, insync_min};
@@ -12,17 +15,18 @@ use super::resource::ConfigMap;
 use crate::state::model::{Partition, State, Topic};
 use purlin_base::types::NodeId;
 
-/// Holds the elections that follow from configs that changed since `before`.
+/// Updates leaders, ISRs and ELRs to fit the configs that have changed since `before`.
 ///
 /// - `unclean.leader.election.enable` may give a leader to partitions without one.
-/// - `min.insync.replicas` decides about the ELR. A lower one empties it where enough are in sync.
-///   After a higher one, a leader that still uses the old value must not shrink its ISR, so every
-///   partition gets a new partition epoch.
+/// - `min.insync.replicas` decides about the ELR. A lower value empties the ELR where the ISR is
+///   now large enough. After a higher value, a leader that still uses the old one must not shrink
+///   its ISR. Every partition gets a new partition epoch, so that such a proposal is refused.
 /// - Once `write.caching` is off, an unclean stop no longer removes a replica from the ELR. A
-///   replica that is down may have acknowledged records that it never synced, so where another one
-///   leads it leaves the ELR now. (Where nobody leads the change is refused: [`check_caching`].)
-///   Running replicas sync at once.
-/// - `purlin.drain` moves leaderships away, and so does a [`Condition`].
+///   replica that is down may have acknowledged records that it never synced, so it leaves the ELR
+///   now if the partition has a leader. (Where nobody leads the change is refused:
+///   [`check_caching`].) Running replicas sync at once.
+/// - `purlin.drain` moves leaderships away from a node, and so does a [`Condition`], which is a
+///   problem with the node's storage.
 pub(super) fn apply_to_partitions<'a>(
     before: &State,
     state: &mut State,
@@ -103,6 +107,8 @@ pub(super) fn check_caching(
     Ok(())
 }
 
+/// Updates the partitions of one topic, if the configs that decide about its ISRs and elections
+/// have changed.
 fn topic_changed(before: &State, state: &mut State, topic: &Topic, delta: &mut Delta) {
     let old = shared_config(before, &topic.name);
     if old == shared_config(state, &topic.name) {

@@ -20,7 +20,8 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(super) moves: Vec<Move>,
-    /// Sizes were missing or other reassignments were in flight, so a later plan may find more.
+    /// Whether partition sizes were missing or other reassignments were in flight, so that a later
+    /// plan may find more moves.
     pub(super) provisional: bool,
 }
 
@@ -43,7 +44,8 @@ fn partitions(state: &State) -> impl Iterator<Item = (usize, &Topic, PartitionIn
     })
 }
 
-/// What the usable nodes' disks can take.
+/// The share of the data that each usable node should hold, and the bytes that its disk can still
+/// take.
 fn capacity(state: &State, sizes: &Sizes) -> Capacity {
     let nodes = state.usable_nodes();
     let usage = Usage::of(state, sizes);
@@ -97,7 +99,7 @@ impl Plan {
         };
         if self.moves.iter().any(|planned_move| is_undone(planned_move).is_some()) {
             // All elections are dropped, because they balance the leaders only as a whole. If only
-            // some were held, the next plan would reverse them.
+            // some of them were carried out, the next plan would reverse those.
             self.moves.retain(|planned_move| planned_move.added().next().is_some());
         }
         self

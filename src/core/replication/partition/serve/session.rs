@@ -3,7 +3,9 @@
 //!
 //! Sessions are pipelined: several requests wait at once. A follower *lists* a partition by
 //! including its position in a request, which acknowledges the records that have arrived. A `Part`
-//! is one partition's share of a response. Its records are *cold* if they must be read from disk.
+//! is one partition's share of a response. Its records are *cold* if they must be read from disk. A
+//! position is *counted* once the leader has used it to advance the high watermark. A change is
+//! *deferred* if it may wait to travel with later records.
 
 use super::ready::DuePartition;
 use super::{Index, ReadyQueue, Update};
@@ -31,6 +33,7 @@ const PARTS_AHEAD_MAX: usize = 256;
 /// One partition of a session.
 #[derive(Debug)]
 struct SessionPartition {
+    /// The position that the follower last listed.
     requested: FetchPartition,
     partition: Arc<Partition>,
     /// The high watermark and log start that were last sent to the follower.
@@ -46,10 +49,12 @@ struct SessionPartition {
     /// Whether this follower could be elected, so that commits depended on its log, when the
     /// session last read the partition.
     is_needed: bool,
+    /// While it lives, the partition reports its changes to the session's `ready` queue.
     _guard: WatchGuard,
 }
 
 impl SessionPartition {
+    /// Takes the position that the follower has listed again, and moves the cursor up to it.
     fn acknowledge(&mut self, requested: FetchPartition) {
         let cursor = self.cursor.unwrap_or(self.requested.end);
         self.responded &= requested.end <= cursor;
@@ -107,6 +112,7 @@ impl SessionPartition {
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) key: PartitionId,
+    /// The partition's index in the session, or `None` if it was refused.
     index: Option<Index>,
     /// The partition to read from. It is set only if the records are cold.
     pub(super) partition: Option<Arc<Partition>>,
@@ -130,15 +136,19 @@ fn is_cold(outcome: &Result<PartitionResponse, ReplicaError>) -> bool {
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) id: i32,
+    /// The follower's node.
     pub(super) replica: NodeId,
     pub(super) broker_epoch: BrokerEpoch,
     /// The session epoch that the next request must have.
     pub(super) next_epoch: i32,
-    /// The session epochs of the waiting requests. The first gets the changes. A request that was
-    /// dropped from this queue gets an empty response at once.
+    /// The session epochs of the waiting requests. The oldest request gets the next records. A
+    /// request that was dropped from this queue gets an empty response at once.
     waiting: VecDeque<i32>,
+    /// Whether the session has ended, so that it serves no more requests.
     pub(super) closed: bool,
+    /// When a request last used the session. The least recently used session is evicted first.
     pub(super) used_ms: i64,
+    /// The partitions that have something to send to the follower.
     pub(super) ready: Arc<ReadyQueue>,
     partitions: Slab<SessionPartition>,
     /// Each partition's index in `partitions`. It is used only for those that a request names.
@@ -148,6 +158,7 @@ pub(super) struct Session {
     due: Vec<DuePartition>,
     /// The partitions that the follower listed and that were refused.
     refused_parts: Vec<Part>,
+    /// The counter of `next_turn`.
     turns: usize,
     /// The size of the last response that had records.
     sent_bytes: usize,
@@ -180,7 +191,8 @@ impl Session {
         self.turns
     }
 
-    /// Whether the last response with records was small, so that the next commits are little work.
+    /// Whether the last response with records was small, which suggests that the follower's next
+    /// acknowledgement commits only a few writes.
     pub(super) fn was_response_small(&self) -> bool {
         self.sent_bytes <= SMALL_GROUP_BYTES_MAX
     }
@@ -203,6 +215,7 @@ impl Session {
         self.waiting.push_back(epoch);
     }
 
+    /// The place in the queue of the waiting request with this session epoch.
     pub(super) fn index_of(&self, epoch: i32) -> Option<usize> {
         self.waiting.iter().position(|waiting| *waiting == epoch)
     }
@@ -242,14 +255,14 @@ impl Session {
             }
             return;
         }
-        // The partition is new to the session, so the older requests are ended. The follower would
-        // ignore this partition's records in a response to one of them.
+        // The partition is new to the session, and the follower would ignore its records in a
+        // response to an older request. The older requests are therefore ended.
         self.waiting.clear();
         let partition = match table.by_id(key.topic_id, key.partition) {
             None => Err(ReplicaError::UnknownPartition),
-            // The follower must resend a position below one that the leader has seen. A session's
-            // first request may be a delayed old one, whose low position would look like a loss of
-            // records.
+            // A session's first request may be a delayed old one, whose low position would look
+            // like a loss of records. If the leader has already seen a higher position, it
+            // therefore asks the follower to send its position again.
             Some(partition)
                 if is_first
                     && partition.followers().has_seen_beyond(self.replica, requested.end) =>
@@ -306,6 +319,8 @@ impl Session {
         parts
     }
 
+    /// Adds to `parts` what the partitions in `due` have to send, and queues again those that have
+    /// more.
     fn plan_due_parts(&mut self, now_ms: i64, bytes_max: usize, parts: &mut Vec<Part>) {
         let mut due = std::mem::take(&mut self.due);
         let mut behind = Vec::new();
@@ -337,8 +352,8 @@ impl Session {
         if budget.total < bytes_max {
             self.sent_bytes = bytes_max - budget.total;
         }
-        // The cursors stay put if this response waits for the disk, because later responses would
-        // overtake it.
+        // The cursors stay put if this response waits for the disk. If they moved, a later response
+        // could carry the following records and overtake this one.
         if !parts.iter().any(Part::is_cold) {
             postponed.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
         }
@@ -464,7 +479,9 @@ struct ReplicaFetchBudget {
     total: usize,
     /// The bytes that are left for partitions in which the follower lags.
     behind: usize,
+    /// Whether the response already has data of a partition in which the follower is in sync.
     has_in_sync_batch: bool,
+    /// Whether it already has data of a partition in which the follower lags.
     has_lagging_batch: bool,
 }
 
@@ -475,8 +492,8 @@ impl ReplicaFetchBudget {
     }
 
     /// Whether the next batch may exceed the budget. In-sync and lagging partitions each get one
-    /// such batch. Otherwise a lagging partition with a large batch would starve while others are
-    /// written to.
+    /// such batch. If they shared one, a lagging partition with a large batch would starve while
+    /// others are written to.
     fn allows_oversized_batch(&self, is_behind: bool) -> bool {
         if is_behind { !self.has_lagging_batch } else { !self.has_in_sync_batch }
     }

@@ -10,12 +10,14 @@ use purlin_client_core::admin::{self, ConfigChange, NewTopic};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 
+/// The request's `topic` field, which must be a valid topic name.
 fn name(fields: Fields<'_>) -> Result<&str, Error> {
     let name = fields.required("topic")?;
     TopicName::new(name).map_err(|error| Error::BadRequest(error.to_string()))?;
     Ok(name)
 }
 
+/// The config changes in the request's `configs` field.
 fn configs(fields: Fields<'_>) -> Result<Vec<ConfigChange>, Error> {
     fields.pairs("configs")?.into_iter().map(|(key, value)| config_change(key, value)).collect()
 }

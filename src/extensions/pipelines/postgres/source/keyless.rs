@@ -1,6 +1,6 @@
 //! The order in which the PostgreSQL source *copies* (takes a snapshot of) a table without a key,
-//! so that an interrupted copy can resume. Before it resumes, the replication stream publishes the
-//! changes to the rows that the topic already has.
+//! so that an interrupted copy can resume. Before the copy resumes, the replication stream
+//! publishes those changes that affect rows which the topic already has.
 //!
 //! Rows are sorted by a digest of all their values, which the source can also compute for a row in
 //! the stream. Equal rows are interchangeable, so a count records how many duplicates of the last
@@ -68,6 +68,7 @@ impl CopyCursor {
         is_counted || digest < self.digest.as_str()
     }
 
+    /// Records that the table was truncated, which removes the counted duplicates too.
     pub(super) fn truncate(&mut self) {
         self.copies = 0;
     }
@@ -75,7 +76,9 @@ impl CopyCursor {
 
 /// Counts the duplicates among a copy's rows, to skip those that an interrupted copy has sent.
 pub(super) struct DuplicateCounter {
+    /// Where the interrupted copy stopped. Only the first row is compared with it.
     resumed: Option<CopyCursor>,
+    /// The row that was counted last.
     last: Vec<ColumnData>,
     /// How often the last row has occurred so far.
     seen: u64,

@@ -21,7 +21,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};
 
+/// The tag of a record that the filter rejects. Each result in a response starts with a tag byte.
 const MISS: u8 = 0;
+/// The tag of a record that the filter accepts.
 const MATCH: u8 = 1;
 /// The tag of a record on which the filter failed. The cause follows.
 const FAILED: u8 = 2;
@@ -50,6 +52,8 @@ pub fn serve() -> io::Result<()> {
     Ok(())
 }
 
+/// Runs the filter on the records of a request, until `RESPOND_AFTER` has passed, and returns the
+/// response. Only the first failure in it carries the text of its cause.
 fn evaluate_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8> {
     let mut request = Fields::new(request);
     let mut response = Vec::new();
@@ -81,6 +85,7 @@ fn evaluate_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec
     response
 }
 
+/// Whether the filter yields anything but null or false. `subject` is the record as jq sees it.
 pub(super) fn evaluate(filter: &Compiled, subject: &Subject) -> Result<bool, String> {
     for result in program::evaluate(filter, subject.record(), &[], subject) {
         if !matches!(result?, Val::Null | Val::Bool(false)) {
@@ -90,6 +95,8 @@ pub(super) fn evaluate(filter: &Compiled, subject: &Subject) -> Result<bool, Str
     Ok(false)
 }
 
+/// Appends a record to a request. `numbers` locates the JSON strings in its key and value that are
+/// declared to stand for numbers.
 pub(super) fn encode(record: &ConsumerRecord, numbers: &Numbers, request: &mut Vec<u8>) {
     frame::put(request, record.key.as_deref());
     frame::put_offsets(request, &numbers.key);
@@ -140,6 +147,8 @@ fn parsed(field: Option<Bytes>) -> Val {
 /// A warning, and the index of its record in the request.
 type Warning = (usize, String);
 
+/// Parses a response into an outcome for each record, and its warning. Returns `None` if it is
+/// malformed.
 pub(super) fn decode(mut response: Fields) -> Option<(VecDeque<FilterOutcome>, Option<Warning>)> {
     let mut outcomes = VecDeque::new();
     let mut warning = None;

@@ -11,7 +11,9 @@ pub struct Options {
     pub header_line: Option<u64>,
     /// Replaces the header's names. Without `header_line`, the file then has no header.
     pub columns: Vec<String>,
+    /// The names of the columns that are left out of the records.
     pub skipped_columns: Vec<String>,
+    /// The name of the column whose cell becomes the record's key.
     pub key_column: Option<String>,
     /// The encoding of a file without a byte order mark. By default, UTF-8.
     pub encoding: Option<&'static Encoding>,
@@ -22,6 +24,7 @@ pub struct Options {
     pub has_backslashes: bool,
     /// Whether a quote is a character like any other, as in the text formats of databases.
     pub has_no_quoting: bool,
+    /// How the text of a cell is read, such as which texts stand for null.
     pub format: CellFormat,
     /// Whether a schema's encoder applies `format` later, field by field. The reader then leaves
     /// the text of numbers and times unchanged.
@@ -58,7 +61,8 @@ pub fn parse_encoding(text: &str) -> Result<&'static Encoding, &'static str> {
         "macroman" | "mac_roman" => "macintosh",
         label => label,
     };
-    // A file is read from the middle too, which an encoding with shift states does not allow.
+    // Reading may resume in the middle of a file. ISO-2022-JP is refused, because its bytes cannot
+    // be decoded without the escape sequences before them.
     let found = Encoding::for_label_no_replacement(label.as_bytes());
     found
         .filter(|encoding| *encoding != encoding_rs::ISO_2022_JP)

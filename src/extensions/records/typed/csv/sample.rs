@@ -3,7 +3,8 @@
 use super::rows::{Quoting, Rows};
 use super::{Options, line_ends};
 
-/// The most rows in a sample. If the first row is not a header, a later one is suggested instead.
+/// The most rows in a sample. If the first row is not a header, a later row of the sample is
+/// suggested to the user as the header.
 const SAMPLE_ROWS: usize = 20;
 
 /// The first rows, as one delimiter splits them.
@@ -18,6 +19,7 @@ pub(super) struct Sample {
 }
 
 pub(super) struct Row {
+    /// The line of the file on which the row starts, counted from 1.
     pub(super) line: u64,
     /// The row's bytes in the file's text are `start..end`.
     pub(super) start: usize,

@@ -1,5 +1,8 @@
 //! Applies a share group member's acknowledgements to a share-partition's state. Either all that
 //! one request has for the partition apply, or none. The *store* is the share coordinator.
+//!
+//! A *run* is a range of consecutive records with the same state. An `Owner` is the holder of a
+//! lock, which reserves acquired records for one member for a limited time.
 
 use super::runs::{Cause, Durability, Lock, Owner, State, Undo};
 use super::{SharePartition, overlap};
@@ -11,8 +14,11 @@ use std::ops::Range;
 pub(crate) enum AckKind {
     /// The offsets have no record.
     Gap,
+    /// The records were processed.
     Accept,
+    /// The records should be delivered again.
     Release,
+    /// The records cannot be processed, and should not be delivered again.
     Reject,
     /// Restarts the lock (KIP-1222).
     Renew,
@@ -57,12 +63,14 @@ impl SharePartition {
                 AckKind::Renew => {
                     let until_ms = now_ms.saturating_add(policy.lock_ms);
                     run.state = State::Acquired(Lock { until_ms, ..lock });
-                    // A stored lock is written again before the response, so that a later leader,
-                    // which restarts the lock when it loads it, cannot have done so before the
-                    // renewal.
+                    // A new leader restarts a stored lock when it loads it. If it had done so
+                    // before this renewal, the lock would end earlier than the member expects. So
+                    // the response waits for a write to the store, which fails if a new leader has
+                    // taken over.
                     needs_write |= run.stores_lock();
                     return;
                 }
+                // A `Mutant` is a deliberate bug that only tests can switch on.
                 AckKind::Accept if Mutant::ShareAcceptNotStored.is_active() => {
                     (run.state, run.durability) = (State::Finished, Durability::Stored);
 
@@ -82,6 +90,7 @@ impl SharePartition {
         needs_write
     }
 
+    /// Fails unless `owner` may send this acknowledgement. `start` is the group's start offset.
     fn check(&self, owner: Owner, start: Offset, (offsets, kind): &Ack) -> Result<(), AckError> {
         if *kind == AckKind::Renew && !self.policy.may_renew {
             return Err(AckError::RenewDisabled);

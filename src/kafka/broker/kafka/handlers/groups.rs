@@ -1,5 +1,5 @@
-//! What the handlers of group APIs share: admission, calls to the coordinator, and a bound on the
-//! size of responses.
+//! What the handlers of group APIs share: admission (refusing new group state when memory is
+//! short), calls to the coordinator, and a bound on the size of responses.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -85,7 +85,8 @@ pub(super) async fn send_request<T>(
     extract: impl FnOnce(Response) -> Option<T>,
 ) -> Result<T, ErrorCode> {
     if read_only::is_without_quorum(broker) {
-        // The group may have moved on with a coordinator in the majority.
+        // This node is cut off from the metadata quorum, whose side may already have another
+        // coordinator for the group.
         return Err(ErrorCode::NotCoordinator);
     }
     let addition = match &request {
@@ -100,6 +101,8 @@ pub(super) async fn send_request<T>(
     addition
         .map_or(Ok(()), |addition| admit(broker, call, group, addition))
         .map_err(|error| error.code)?;
+    // A heartbeat may subscribe by regular expression. The `viewer` limits the matches to the
+    // topics that the ACLs let the caller see.
     let matches_patterns = matches!(request, Request::ConsumerGroupHeartbeat(_));
     let viewer = matches_patterns.then(|| call.access.viewer()).flatten();
     let result = tokio::select! {
@@ -148,6 +151,7 @@ pub(super) async fn request_each<T: Wire>(
 /// Bounds the size of a response about several groups, since a small request may name many.
 #[derive(Debug)]
 pub(super) struct ResponseBudget {
+    /// The bytes that the response may still take.
     left: usize,
 }
 
@@ -183,7 +187,8 @@ pub(super) async fn yield_periodically(handled_count: usize) {
     }
 }
 
-/// Describes groups in turn, within the size of one response.
+/// Describes groups in turn, within the size limit of one response. `refused` builds the response
+/// entry of a group that fails or no longer fits.
 pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>>>(
     broker: &Broker,
     call: &Call,

@@ -48,8 +48,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    // Time spent waiting for memory counts, so that the waits of many queued requests do not add
-    // up.
+    // The timeout runs from the request's arrival, and so includes any wait for memory. If it began
+    // here, each of a connection's queued requests would add a full wait.
     let timeout = SUSPICION_WAIT.saturating_sub(call.received_at.elapsed());
     crate::kafka::read_only::wait_for_outage_decision(broker, call).await;
     let context = &broker.context;
@@ -91,6 +91,8 @@ pub(in crate::kafka) async fn handle(
         cluster_authorized_operations,
         ..Default::default()
     };
+    // A client that sends this tagged field, a Purlin extension, gets it back if the node has no
+    // quorum.
     if mode.as_ref().is_some_and(ReadOnlyMode::is_without_quorum)
         && request.unknown_tagged_fields.get(NO_QUORUM_TAG).is_some()
     {
@@ -131,7 +133,9 @@ fn brokers(view: View<'_>, mode: Option<&ReadOnlyMode<'_>>) -> Vec<MetadataRespo
 struct Lookup<'a> {
     broker: &'a Arc<Broker>,
     call: &'a Call,
+    /// The metadata, as this node reports it on the client's listener.
     view: View<'a>,
+    /// It is `Some` while the request is served in read-only mode.
     mode: Option<&'a ReadOnlyMode<'a>>,
     /// Counts this connection's requests in read-only mode, so that successive responses name
     /// different replicas as stand-in leaders.
@@ -189,6 +193,8 @@ impl Lookup<'_> {
         }
     }
 
+    /// Builds the row of one requested topic. If the topic should be created, its name is added to
+    /// `missing`.
     fn lookup_topic(
         &self,
         topic: &MetadataRequestTopic,
@@ -288,6 +294,7 @@ fn partition(
     }
 }
 
+/// The row of a requested topic that gets an error instead of partitions.
 fn failed(topic: &MetadataRequestTopic, error_code: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic {
         error_code,

@@ -10,10 +10,10 @@ use purlin_base::types::mutant::Mutant;
 
 /// Computes a member's next assignment after a heartbeat or a join.
 ///
-/// `owned` is what the member reports to own. `None` means unchanged, so it has revoked nothing.
-/// `is_held` says whether another member may own a partition. Returns `None` if a newer release
-/// stored a member state that this release does not know, unless the member reports that it owns
-/// nothing.
+/// `owned` is what the member reports to own. `None` means that this is unchanged since its last
+/// report, so it has revoked nothing. `is_held` says whether another member may own a partition.
+/// Returns `None` if a newer Purlin release stored a member state that this release does not know,
+/// unless the member reports that it owns nothing.
 pub(super) fn reconcile(
     current: &CurrentAssignment,
     target_epoch: i32,
@@ -39,6 +39,7 @@ pub(super) fn reconcile(
     } else {
         let mut state = State::Stable;
         for partition in target.difference(&current.assigned) {
+            // A `Mutant` is a deliberate bug that only tests can switch on.
             if is_held(partition) && !Mutant::HeldPartitionGiven.is_active() {
                 state = State::Waiting;
             } else {
@@ -49,6 +50,7 @@ pub(super) fn reconcile(
     };
     let previous_epoch =
         if epoch == current.epoch { current.previous_epoch } else { current.epoch };
+    // `held_since` has, for each partition, the oldest member epoch that may commit its offsets.
     let since = |partition: &PartitionId| {
         let kept =
             current.held_since.get(partition).filter(|_| current.assigned.contains(partition));

@@ -1,4 +1,5 @@
-//! The membership records of share groups in `__consumer_offsets`, in Kafka's formats.
+//! The records that describe share groups and their members in `__consumer_offsets`, in Kafka's
+//! formats.
 //!
 //! A member with `has_receipts` is one that a node runs on behalf of its HTTP callers. Each record
 //! that it hands out comes with a receipt, the token with which a caller acknowledges it.
@@ -11,19 +12,25 @@ use bytes::Bytes;
 use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
 
+// The key versions, which identify the type of a record. Each matches a `ShareRecord` variant.
 const MEMBER: i16 = 10;
 const GROUP: i16 = 11;
 const TARGET: i16 = 12;
 const TARGET_MEMBER: i16 = 13;
 const CURRENT_MEMBER: i16 = 14;
 
-/// A record of one group. Without a value it is a tombstone.
+/// A record of one group. Without a value it is a tombstone. A `Str` is a member id.
 #[derive(Debug)]
 pub(crate) enum ShareRecord {
+    /// The group epoch, and a hash of the subscribed topics.
     Group(Option<ShareGroupValue>),
+    /// The epoch of the target assignment, which is the one that the assignor last computed.
     Target(Option<TargetValue>),
+    /// A member's subscription and client details.
     Member(Str, Option<ShareMemberValue>),
+    /// A member's part of the target assignment.
     TargetMember(Str, Option<TargetMemberValue>),
+    /// A member's epoch, and the partitions that it currently has.
     CurrentMember(Str, Option<ShareCurrentValue>),
 }
 

@@ -2,7 +2,9 @@
 //!
 //! A member "with receipts" is one that a node runs on behalf of its HTTP callers, who acknowledge
 //! records by tokens called receipts. `backlogs` are the partitions whose assigned members do not
-//! keep up, and which other members are therefore given too.
+//! keep up, and which other members ("helpers") are therefore given too. A `Step` is one turn of
+//! the coordinator: it has the time and the topics, and collects the records that are appended
+//! together. A member's "target" is the assignment that the assignor wants it to have.
 
 use super::assignor::{Assignment, TopicSubscribers, assign};
 use super::state::{ShareGroup, by_topic, member_bytes, to_stored};
@@ -38,7 +40,9 @@ pub(crate) const ASSIGNMENT_REPEAT_MS: i64 = 30_000;
 /// short, so that the member soon learns when it is given a partition with a backlog.
 const HELPER_HEARTBEAT_MS: i32 = 1_000;
 
+/// The member epoch with which a heartbeat asks to join the group.
 const EPOCH_JOIN: i32 = 0;
+/// The member epoch with which a heartbeat asks to leave the group.
 const EPOCH_LEAVE: i32 = -1;
 
 impl ShareGroups<'_> {
@@ -96,6 +100,8 @@ impl ShareGroups<'_> {
         Ok(ShareResponse::Heartbeat { response, topics })
     }
 
+    /// Refuses to change a member's metadata from `old` to `new` if that would exceed a limit on
+    /// the number or the size of members.
     fn check_share_capacity(
         &self,
         group: &ShareGroup,
@@ -283,6 +289,7 @@ impl ShareGroup {
             None if epoch != EPOCH_JOIN => {
                 Err((ErrorCode::UnknownMemberId, format!("{id} is not a member of the group")))
             }
+            // `holds` is set while admin requests change the group's offsets.
             None if self.holds.is_some_and(|(_, until_ms)| now_ms < until_ms) => {
                 let message = "the group's offsets are being changed; try again";
                 Err((ErrorCode::CoordinatorLoadInProgress, message.to_owned()))

@@ -8,8 +8,9 @@
 //!  (by Helm)              Replace, AwaitPods
 //! ```
 //!
-//! A pod that is ready is never deleted. Helm cannot set `OnDelete` itself, because server-side apply
-//! would keep the default `rollingUpdate`, which the API server refuses beside it.
+//! A pod that is ready is never deleted. Helm cannot set `OnDelete` itself, because server-side
+//! apply would keep the default `rollingUpdate`, and the API server refuses that field together
+//! with `OnDelete`.
 
 use super::super::kubernetes::{Pod, StatefulSet};
 use std::collections::BTreeMap;
@@ -22,13 +23,15 @@ const UNREADY_MIN: Duration = Duration::from_secs(20);
 /// StatefulSet.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// What the worker does next.
 #[derive(Debug)]
 pub(super) enum Step<'a> {
     /// Helm or the StatefulSet controller has yet to act.
     AwaitKubernetes,
     /// Wait for these pods, which exist but are not ready.
     AwaitPods(Vec<&'a str>),
-    /// Switch to `OnDelete`, since a pod below the partition would restart with its old revision.
+    /// Switch to `OnDelete`, because under the hold a deleted pod would restart with its old
+    /// revision. Kubernetes updates only pods whose ordinal is at least `partition`.
     TakeOver,
     /// Delete these pods, since the update may repair them.
     Replace(Vec<&'a Pod>),

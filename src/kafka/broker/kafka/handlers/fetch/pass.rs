@@ -1,8 +1,9 @@
 //! Keeps the per-partition results (*rows*) of one Fetch request across its waits for records.
 //!
 //! A row is *idle* if it has no records, backlog, error or redirect, and so stays the same until
-//! its partition changes. Only idle rows survive a wait, so a waiting fetch holds no records. The
-//! other partitions are read again when the fetch wakes.
+//! its partition changes. A *backlog* is readable records that the row does not return, and a
+//! *redirect* sends the client to another replica. Only idle rows survive a wait, so a waiting
+//! fetch holds no records. The other partitions are read again when the fetch wakes.
 
 use ahash::HashMap;
 
@@ -14,6 +15,7 @@ use purlin_base::env::budget::Lease;
 
 /// The rows that one fetch has read so far, and the memory of their records.
 pub(super) struct FetchPass<'a> {
+    /// The partitions that the fetch wants, and the watch that reports their changes.
     plan: &'a mut FetchPlan,
     /// One row for each of `plan.wanted`; `None` until it is read.
     rows: Vec<Option<Row>>,
@@ -54,8 +56,8 @@ impl<'a> FetchPass<'a> {
         self.lease = reader.read(limits, &self.plan.wanted, &mut self.rows).await;
     }
 
-    /// In read-only mode (without a metadata quorum), sends the client to another replica for the
-    /// partitions at whose end it has waited for a while.
+    /// In read-only mode (without a metadata quorum), sends the client to another replica for each
+    /// partition in which it has read to the end and then waited for a while.
     pub(super) fn refer_idle_partitions(&mut self, reader: &Reader<'_>) {
         reader.refer_idle_partitions(&self.plan.wanted, &mut self.rows);
     }
@@ -97,6 +99,7 @@ impl<'a> FetchPass<'a> {
         all_watched
     }
 
+    /// Waits until a watched partition changes.
     pub(super) async fn changed(&self) {
         self.plan.watch.changed().await;
     }
