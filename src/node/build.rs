@@ -18,7 +18,8 @@ fn main() {
         "PURLIN_COMMIT is no commit id"
     );
     let suffix = if commit.is_empty() { String::new() } else { format!(" ({commit})") };
-    // `cargo run` passes these on to the node, which rejects unknown `PURLIN_` variables.
+    // These names lack the prefix `PURLIN_`, because `cargo run` passes them on to the node, which
+    // rejects unknown variables with that prefix.
     println!("cargo::rustc-env=BUILD_COMMIT={commit}");
     println!("cargo::rustc-env=BUILD_VERSION={}{suffix}", env!("CARGO_PKG_VERSION"));
 }

@@ -29,7 +29,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 /// What every connection between nodes begins with, from both sides.
 pub const MAGIC: [u8; 4] = *b"PRLN";
 
-/// The layout of the first bytes.
+/// The version of the byte layout that the module's header shows.
 const LAYOUT: u8 = 1;
 
 /// The protocol versions that this release speaks, oldest and newest. A node's
@@ -45,9 +45,10 @@ const PREAMBLE_BYTES: usize = 8;
 pub enum Class {
     /// The Raft group's calls.
     Raft,
-    /// Registration, heartbeats, forwarded proposals, admission.
+    /// Registration, heartbeats, metadata changes that are forwarded to the controller, and the
+    /// admission of joining nodes.
     Control,
-    /// Records and flush reports.
+    /// Replicated records, and reports of how far replicas have flushed them.
     Bulk,
     /// A check of which node is there. The connection closes after the response.
     Probe,
@@ -124,7 +125,7 @@ pub enum Reason {
     OtherNode,
     /// There is no protocol version in common.
     Version,
-    /// Another process with the caller's node id lives.
+    /// Another process with the caller's node id is running.
     Duplicate,
     /// The caller was removed from the cluster.
     Removed,

@@ -64,6 +64,7 @@ pub(super) struct Transport<Io, In, Out> {
     /// Makes the node's connections receive huge frames one at a time, to bound its memory.
     frame_semaphore: FrameSemaphore,
     writer: FrameWriter,
+    /// The most bytes of a frame in either direction.
     length_max: usize,
     ping_timer: Pin<Box<Sleep>>,
     /// Ping intervals since a byte was received.
@@ -117,7 +118,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         cx.waker().wake_by_ref();
     }
 
-    /// Declines a call of a newer release. Other calls on the connection are unaffected.
+    /// Responds to a call that only a newer release knows, by declining it. Other calls on the
+    /// connection are unaffected.
     fn decline_unknown(&mut self, request: &Frame, cx: &mut Context<'_>) {
         if self.is_full() {
             return self.close_with("the peer sends unknown calls and reads no responses", cx);
@@ -130,6 +132,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         cx.waker().wake_by_ref();
     }
 
+    /// Writes and flushes the queued frames. It is also ready once the connection has ended.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.close_signal.reason().is_some() {
             return Poll::Ready(());
@@ -292,8 +295,8 @@ where
         let length = frame.length();
         if length > this.length_max {
             // Requests are measured before they get here, so this is a handler's oversized
-            // response. The caller must neither wait for it nor conclude that the call had no
-            // effect.
+            // response. The connection is closed, because dropping the response would leave the
+            // caller waiting, and declining the call would suggest that it had no effect.
             purlin_base::error!(length, this.length_max, "a response exceeds the frame limit");
             this.close_signal.set(format!("a response of {length} bytes exceeds the frame limit"));
             return Ok(());

@@ -19,7 +19,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// In a bucket, a chunk is closed at this size. It waits in memory, and is sent in one request.
+/// In a bucket, a chunk is closed at this size, because it is buffered in memory and sent in one
+/// request.
 const BUCKET_CHUNK_BYTES: u64 = 16 * 1024 * 1024;
 /// Bytes that are read from a chunk in a bucket at a time.
 const BUCKET_READ_BYTES: usize = 8 * 1024 * 1024;
@@ -48,7 +49,9 @@ enum Sink {
 pub(super) struct ChunkWriter {
     sink: Sink,
     path: PathBuf,
+    /// The manifest's entry for the chunk, which describes what was appended so far.
     chunk: Chunk,
+    /// When the chunk was created.
     opened: Instant,
 }
 
@@ -154,9 +157,11 @@ pub(super) struct ChunkReader<'a> {
     path: PathBuf,
     chunk: &'a Chunk,
     buffer: BytesMut,
-    /// Bytes read from the file, and their checksum.
+    /// The number of bytes that were read from the file so far.
     position: u64,
+    /// The checksum of those bytes.
     crc32c: u32,
+    /// The offset after the last batch that was returned.
     next: Offset,
 }
 

@@ -4,9 +4,9 @@
 //! A catalog is the description of a cluster that tiered storage keeps in its bucket. A target is
 //! the cluster into which a restore or a mirror writes.
 //!
-//! Each of them matches every [`Kind`] without a wildcard, so a new kind does not compile until all
-//! of them handle it. Which topic configs they copy is not decided here, but by the definition of
-//! each config in the `settings` crate.
+//! The code for backups, catalogs, restores and mirrors matches every [`Kind`] without a wildcard,
+//! so a new kind does not compile until all four handle it. Which topic configs they copy is not
+//! decided here, but by the definition of each config in the `settings` crate.
 
 /// Declares the enum and its list from the same rows, so that the list cannot lack a kind.
 macro_rules! kinds {

@@ -110,6 +110,8 @@ pub(super) fn apply_options(
 }
 
 impl<'a> RestoreJob<'a> {
+    /// Warns of the plan's problems, of a snapshot of only some topics, and of topics that get
+    /// fewer replicas than they had.
     pub(super) fn warn(&self, plan: &Plan<'_>) {
         let meter = self.session.meter;
         plan.warnings.iter().for_each(|warning| meter.warn(warning.clone()));
@@ -157,6 +159,8 @@ impl<'a> RestoreJob<'a> {
         })
     }
 
+    /// Restores each kind of state in order, with the records from `origin`, and then releases the
+    /// topics.
     async fn run(&self, origin: &impl Origin, plan: &Plan<'a>) -> Result<Vec<LoadStats>, Error> {
         let session = self.session;
         let mut topics = Vec::new();
@@ -185,6 +189,7 @@ impl<'a> RestoreJob<'a> {
         Ok(loaded)
     }
 
+    /// Creates the marked topics, and loads each partition from where it ends in the target.
     async fn load_topics(
         &self,
         origin: &impl Origin,
@@ -195,7 +200,8 @@ impl<'a> RestoreJob<'a> {
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
         let ends = self.ends(&topics).await?;
 
-        // A renamed topic gets no idempotency keys, because a key's id depends on its topic's name.
+        // A renamed topic gets none of the saved idempotency keys of HTTP writes, because a key's
+        // id depends on its topic's name.
         let keeps_keys = self.options.rename.is_none();
 
         let summary = self.snapshot.summary();
@@ -211,6 +217,7 @@ impl<'a> RestoreJob<'a> {
         }))
         .await?;
 
+        // A topic's former ends say where its partitions ended whenever partitions were added.
         session.restore_former_ends(&topics).await?;
         // The lineage marks a topic as the continuation of the saved one. A renamed topic gets
         // none, because the original may live on.
@@ -250,8 +257,8 @@ impl<'a> RestoreJob<'a> {
         Ok(session.retrying(Some(&[]), target_topics).await??.loading)
     }
 
-    /// Commits the saved offsets in `topics`. Topics that are released already may have newer
-    /// offsets, and are left alone.
+    /// Commits the groups' saved offsets for `topics`, which are still marked. Topics that an
+    /// earlier run has released may have newer offsets, and are left alone.
     async fn commit_groups(&self, topics: &[&Topic]) -> Result<(), Error> {
         let session = self.session;
         let count = self.snapshot.groups.len() + self.snapshot.share_groups.len();

@@ -29,7 +29,7 @@ const ALIASES: [(&str, &str); 2] = [
     ("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY"),
 ];
 
-/// Shorter values are not removed from errors, where they would match ordinary words.
+/// Secrets shorter than this are not redacted from errors, where they would match ordinary words.
 const SECRET_BYTES_MIN: usize = 8;
 
 /// The operator's choices, besides the variables.
@@ -64,10 +64,12 @@ pub fn aws_credentials(
 pub(super) struct Settings {
     provider: Provider,
     values: BTreeMap<String, String>,
-    /// The file of each value that can be read again, which excludes values from pipes.
+    /// For each variable that was read from a regular file, the path from which it can be read
+    /// again.
     files: BTreeMap<String, String>,
 }
 
+/// Parses a variable's name as a config key of `object_store`.
 fn key_of<K: FromStr>(name: &str) -> Option<K> {
     name.to_ascii_lowercase().parse().ok()
 }
@@ -167,6 +169,7 @@ impl Settings {
         }
     }
 
+    /// Makes uploads to S3 carry SHA-256 checksums, unless an algorithm is already set.
     pub(super) fn send_checksums(&mut self) {
         self.values
             .entry("AWS_CHECKSUM_ALGORITHM".to_owned())
@@ -190,6 +193,7 @@ impl Settings {
         sets.iter().any(|set| set.iter().all(has))
     }
 
+    /// The values that must be redacted from error messages.
     pub(super) fn secrets(&self) -> Vec<String> {
         let is_secret = |name: &str| {
             !name.ends_with("_FILE")
@@ -200,7 +204,8 @@ impl Settings {
         secrets.filter(|value| value.len() >= SECRET_BYTES_MIN).cloned().collect()
     }
 
-    /// Fails if the store would have to ask a metadata service, and may not.
+    /// Fails if no credentials are set, unless `instance_credentials` allows the store to ask the
+    /// cloud's metadata service for them.
     pub(super) fn check(&self, instance_credentials: bool) -> Result<(), String> {
         let (has_credentials, expected_variables) = match self.provider {
             Provider::S3 => {

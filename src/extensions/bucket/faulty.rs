@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Quoted by every injected error, as a store quotes a rejected request.
+/// A fake credential that every injected error contains, as a real store's error may quote the
+/// request. Tests can then check that it is redacted.
 pub(crate) const SECRET: &str = "the-secret-key";
 
 /// What happens to one client. Requests count from 0.
@@ -73,16 +74,20 @@ struct Client {
     objects: Arc<InMemory>,
     fault: Fault,
     script: Option<Arc<dyn Script>>,
+    /// The number of requests so far.
     requests: Arc<AtomicUsize>,
     /// Held during a pause, so that the pause stops the client's other tasks too.
     gate: Arc<tokio::sync::Mutex<()>>,
 }
 
+/// The error with which a request is made to fail.
 fn injected() -> object_store::Error {
     object_store::Error::Generic { store: "test", source: format!("503 for {SECRET}").into() }
 }
 
 impl Client {
+    /// Applies the script and the fault before a request, and so delays it, fails it or lets it
+    /// pass.
     async fn admit(&self) -> Result<()> {
         if let Some(script) = &self.script {
             tokio::time::sleep(script.admit().ok_or_else(injected)?).await;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 pub(crate) struct RequestTransport {
     /// Whether the client used TLS.
     pub(crate) is_tls: bool,
+    /// Whether another node of the cluster sent the request on to this one.
     pub(crate) is_forwarded: bool,
 }
 
@@ -67,6 +68,7 @@ impl Call {
         &self.head
     }
 
+    /// Parses the query string. `known` lists the parameters that the route accepts.
     pub fn params(&self, known: &[&'static str]) -> Result<Params, Error> {
         Params::parse(self.head.uri.query().unwrap_or_default(), known)
     }
@@ -112,14 +114,17 @@ impl Call {
         &self.caller
     }
 
+    /// The caller's session with the cluster, through which a handler sends Kafka requests.
     pub async fn session(&self) -> Result<Arc<Session>, Error> {
         self.caller.session().await
     }
 
+    /// The state that all requests to this node's HTTP port share.
     pub fn port(&self) -> &Arc<Port> {
         self.caller.port()
     }
 
+    /// The node that serves the port. This is not the `Host` header.
     pub fn host(&self) -> &dyn Host {
         self.port().host()
     }

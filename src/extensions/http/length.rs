@@ -18,6 +18,8 @@ fn length_required() -> Error {
 
 /// Fails if a body without a length follows the head.
 pub(crate) async fn reject_body_without_length(call: &Call) -> Result<(), Error> {
+    // The server attaches `NoLength` to a request that declares no length. Its *stray bytes* are
+    // those that arrived after its head.
     let Some(request) = call.head().extensions.get::<NoLength>() else { return Ok(()) };
     if !request.has_stray_bytes() {
         Box::pin(tokio::time::sleep(UNDECLARED_BODY_WAIT)).await;

@@ -1,5 +1,10 @@
 //! Builds the status of mirrors, which copy topics from a source cluster, for commands, the
 //! console, health and metrics.
+//!
+//! A `Task` is the context for work on one mirror. A `Link` is the stored state of one mirrored
+//! topic, and a partition's *fork* is the offset at which its copying ended. The *director* is the
+//! node, the controller, that runs a mirror's cluster-wide jobs. *Readiness* lists what a failover
+//! would lack, and a *waiver* is such a gap that the operator accepts.
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
@@ -19,9 +24,11 @@ use std::sync::Arc;
 
 /// The lag from which a partition is reported as a health finding.
 const LAGGING_MS: i64 = 60_000;
-/// How long a partition reports that the source deleted offsets before they were copied.
+/// How long a partition's status goes on saying that the source deleted offsets before they were
+/// copied.
 const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
 
+/// Names a partition as `topic-index`.
 pub(super) fn label(image: &Image, id: PartitionId) -> String {
     let index = id.partition;
     format!("{}-{index}", image.topic_by_id(id.topic_id).map_or("?", |topic| topic.name.as_str()))
@@ -258,10 +265,15 @@ pub(crate) async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
 pub(crate) struct Overview {
     /// The lag, by mirror and topic.
     pub lags: BTreeMap<[String; 2], Lag>,
+    /// The bytes of records that this node has fetched from the source, by mirror.
     pub bytes: Vec<([String; 1], u64)>,
+    /// The partitions whose copying is stopped.
     pub stopped: Vec<String>,
+    /// The partitions whose copying fails, and that lag by at least `FAILING_MS`.
     pub failing: Vec<String>,
+    /// The partitions that have no problem, but lag by at least `LAGGING_MS`.
     pub lagging: Vec<String>,
+    /// All other problems, such as skipped offsets or a director's job that fails.
     pub incomplete: Vec<String>,
     /// The partitions that were written at the source after this cluster took them over.
     pub written: Vec<String>,

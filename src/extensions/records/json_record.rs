@@ -35,10 +35,13 @@ pub struct Schemas {
     pub value: Option<WireFormat>,
 }
 
+/// A key or value as it is written.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Content<'a> {
+    /// The bytes as a string, in base64 if they are not UTF-8.
     Text(Cow<'a, str>),
+    /// The JSON that a schema or format has decoded.
     Decoded(&'a RawValue),
 }
 
@@ -96,6 +99,7 @@ fn optional_text(bytes: Option<&Bytes>) -> (Option<Cow<'_, str>>, Option<&'stati
     }
 }
 
+/// Returns a key or value as it is written, and the name of its encoding if it needs one.
 fn content(
     bytes: Option<&Bytes>,
     schema: Option<WireFormat>,
@@ -163,8 +167,8 @@ pub struct ParsedRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<Header>,
-    /// The key or value, if any, that names the schema which decoded it, although the caller has no
-    /// encoder for it. That part stays JSON text.
+    /// The part (key or value) whose input names a schema id, but which the caller will not encode
+    /// with a schema. That part stays JSON text.
     pub unencoded: Option<Part>,
 }
 
@@ -195,12 +199,14 @@ const HEADERS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// their key order and digits, and a long line takes no more memory than its length.
 type Fields<'a> = BTreeMap<&'static str, &'a str>;
 
+/// A record header as the input gives it.
 #[derive(Deserialize)]
 struct ReadHeader {
     key: Option<String>,
     key_encoding: Option<String>,
     value: Option<String>,
     value_encoding: Option<String>,
+    /// Any other fields, which are reported as errors.
     #[serde(flatten)]
     unknown: BTreeMap<String, IgnoredAny>,
 }
@@ -252,6 +258,7 @@ pub fn read_within(
     })
 }
 
+/// Splits a line into the JSON texts of its fields, and checks their names.
 fn fields(line: &[u8]) -> Result<Fields<'_>, String> {
     const ONE_PER_LINE: &str = "records are read one per line, as consume -o jsonl prints them";
     let line = line.trim_ascii();
@@ -300,6 +307,7 @@ fn next_value(text: &str) -> Option<(&str, &str)> {
     text.split_at_checked(values.byte_offset())
 }
 
+/// The error message for an unknown field, with a suggestion.
 fn unknown(field: &str) -> String {
     let field = excerpt(field);
     let suggestion = match field.to_lowercase().as_str() {
@@ -315,6 +323,7 @@ fn unknown(field: &str) -> String {
     format!("unknown field '{field}'; {hint}")
 }
 
+/// The start of `text`, made safe for quoting in an error.
 fn excerpt(text: &str) -> String {
     printable(&text.chars().take(40).collect::<String>())
 }

@@ -19,14 +19,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Collects the batches of one block.
 #[derive(Debug)]
 pub struct BlockBuilder {
+    /// The block's entry in the manifest: its location, offsets and timestamps.
     entry: Entry,
+    /// The block's bytes so far, in the pieces in which they were added.
     chunks: Vec<Bytes>,
+    /// Each leader epoch in the block, with the offset of its first batch there.
     epochs: Vec<(LeaderEpoch, Offset)>,
     /// Each producer that has a transactional batch in the block, with its epoch if its transaction
     /// is still open, or `None` if its last such batch is a marker.
     transactions: BTreeMap<ProducerId, Option<ProducerEpoch>>,
+    /// The offset after the last transactional batch, or zero if there is none.
     transactions_end: Offset,
+    /// The span from the block's first batch with an idempotency key to its last.
     keys: Option<KeySpan>,
+    /// The number of records so far.
     records: i64,
 }
 
@@ -36,7 +42,10 @@ pub struct Summary {
     pub entry: Entry,
     /// Whether some of its offsets have no record.
     pub has_gaps: bool,
+    /// Each leader epoch in the block, with the offset of its first batch there.
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Each producer with a transactional batch in the block, and its transaction if that is still
+    /// open at the block's end.
     pub(super) transactions: BTreeMap<ProducerId, Option<UnfinishedTransaction>>,
     /// The offset after the last transactional batch, or zero if there is none.
     pub(super) transactions_end: Offset,
@@ -108,6 +117,7 @@ impl BlockBuilder {
         self.add(batches);
     }
 
+    /// Appends bytes to the block, and updates its length and checksum.
     fn add(&mut self, chunk: Bytes) {
         self.entry.crc = crc32c::crc32c_append(self.entry.crc, &chunk);
         self.entry.length += u32::try_from(chunk.len()).expect("invariant: a batch fits a request");
@@ -117,6 +127,7 @@ impl BlockBuilder {
     /// Returns the block's summary and bytes. If the block has no timestamps, retention counts its
     /// age from `now`.
     pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
+        // Sealing encodes the list with a checksum.
         self.add(format::seal(&aborted));
         let Self { mut entry, chunks, epochs, transactions, transactions_end, keys, records } =
             self;

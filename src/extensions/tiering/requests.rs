@@ -1,4 +1,8 @@
 //! Implements `TieredStorage`, through which the broker's request handlers use tiered storage.
+//!
+//! To *attach* is to take over the remote records that another cluster wrote for a partition. To
+//! *resolve* is to decide what the cluster does if the bucket holds later commits than its metadata
+//! knows of.
 
 use super::{Error, Tiering, fence};
 use futures::future::BoxFuture;
@@ -45,6 +49,8 @@ impl TieredStorage for Tiering {
     }
 
     fn pending_bytes(&self) -> BTreeMap<TopicPartition, u64> {
+        // The status lists the tiered partitions that this node leads. Their lag is the bytes that
+        // still await upload.
         let led = self.status().partitions.into_iter();
         led.map(|partition| (partition.name, partition.lag_bytes)).collect_tree()
     }

@@ -11,8 +11,8 @@ pub mod read_only;
 /// CPU time for validating or recompressing one batch.
 pub const BATCH_CPU_MS_MAX: u64 = 2_000;
 
-/// Bytes of one request frame of any API but Produce: those carry names and numbers, not records,
-/// and unpack to several times their size.
+/// The most bytes of one request frame of any API but Produce. Such requests carry names and
+/// numbers, not records, and take several times their size once they are decoded.
 pub const CONTROL_REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Bytes of memory that one byte of a request without records is counted as, because decoded
@@ -45,7 +45,8 @@ pub const PRODUCE_WAIT_MS_MAX: i32 = 300_000;
 /// `max.request.partition.size.limit`).
 pub const DESCRIBE_PARTITIONS_MAX: i32 = 2_000;
 
-/// Milliseconds that the first group of a cluster waits for the offsets topic.
+/// Milliseconds that a request for a cluster's first consumer group waits for the offsets topic to
+/// be created.
 pub const GROUP_TOPIC_WAIT_MS: u64 = 5_000;
 
 const _: () = assert!(REQUEST_BYTES_MAX <= CONNECTION_REQUEST_BYTES_IN_FLIGHT_MAX);

@@ -1,4 +1,6 @@
 //! This node's part in rebalancing: it reports its disk and replica sizes, and removes moved replicas.
+//!
+//! The *reconciler* owns this node's replicas, and keeps them in step with the metadata.
 
 mod disk;
 mod report;
@@ -38,16 +40,19 @@ impl LocalNode for ReconcilerHandle {
         Some(self.0.upgrade()?.table.get(partition)?.offsets().ok()?.high_watermark)
     }
 
+    /// Serves one step of a planned leader change, and says whether the successor is ready.
     fn hand_over(&self, request: HandoverRequest, transfer: &Transfer) -> Option<Readiness> {
         readiness(&self.0.upgrade()?.table, request, transfer)
     }
 
+    /// Records that another node is stopping on purpose.
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>) {
         if let Some(reconciler) = self.0.upgrade() {
             reconciler.note_stop(node, epoch, image);
         }
     }
 
+    /// The node's static configs, including changes from reloads.
     fn statics(&self) -> Arc<StaticConfigs> {
         self.0.upgrade().map(|node| node.statics()).unwrap_or_default()
     }

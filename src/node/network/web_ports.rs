@@ -19,12 +19,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The names and the setting of one of these ports.
 pub(crate) struct WebPort {
     /// Its name in sessions, logs and metrics.
     name: &'static str,
     /// Its name in warnings for people.
     title: &'static str,
+    /// The name of the command-line flag that sets its address.
     flag: &'static str,
+    /// The broker setting that holds its address.
     setting: Key<Option<String>, ReadOnly>,
 }
 
@@ -94,7 +97,8 @@ fn bad_setting(key: &str, value: &str, reason: impl ToString) -> config::Error {
     }
 }
 
-/// Adopts renewed certificates. Never ends.
+/// Periodically reloads the port's TLS certificate, so that a renewed one is used. It never
+/// returns.
 pub(crate) async fn refresh(acceptor: Option<Arc<Acceptor>>) {
     let Some(acceptor) = acceptor else { return std::future::pending().await };
     loop {
@@ -110,6 +114,8 @@ fn guard(
     listeners: &Listeners,
     trust: Option<&Trust>,
 ) -> Result<Guard, Error> {
+    // The port's TLS and logins are derived from the Kafka listeners, and from `trust`, which only
+    // a secure node has.
     let kafka_listeners: Vec<&ListenerConfig> = listeners.configs().collect();
     let client_auth_of =
         |listener: &ListenerConfig| listener.security.tls.as_ref().map(|tls| tls.files.client_auth);

@@ -10,7 +10,8 @@ use purlin_settings::config::HostPort;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Asks the seeds in turn for a while, because they may still be starting.
+/// Asks the seeds in turn for the CA, and returns it as a keyring. It retries for up to
+/// `JOIN_MS_MAX`, because the seeds may still be starting.
 pub(super) async fn enrol(seeds: &[HostPort], pass: &JoinCredential) -> Result<Keyring, Error> {
     let begun = Instant::now();
     let mut tried = BTreeMap::new();
@@ -45,7 +46,7 @@ pub(super) async fn try_once(
     Ok(None)
 }
 
-/// The outer error is final. After the inner one, asking again may help.
+/// Asks one seed for the CA. The outer error is final. After the inner one, asking again may help.
 async fn send_request(
     seed: &str,
     pass: &JoinCredential,

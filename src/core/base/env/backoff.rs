@@ -39,7 +39,8 @@ impl Backoff {
             .build()
             .nth(failures.saturating_sub(1).min(DOUBLINGS_MAX) as usize)
             .expect("invariant: the waits do not end");
-        // backon doubles in `f32`, and a timer would round its error up to a millisecond.
+        // The result is rounded, because the `backon` crate doubles in `f32`, and a timer would
+        // turn a tiny excess into a whole extra millisecond.
         Duration::from_millis((wait.as_secs_f64() * 1e3).round() as u64)
     }
 
@@ -49,6 +50,7 @@ impl Backoff {
         self.after(self.attempts)
     }
 
+    /// Counts a failure, and sleeps for the wait after it.
     pub async fn wait(&mut self) {
         tokio::time::sleep(self.step()).await;
     }

@@ -88,7 +88,8 @@ pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
             use std::os::unix::net::{SocketAddr, UnixDatagram};
             UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?).map(OwnedFd::from)
         }
-        // `TMPDIR` would not do, because it differs between users.
+        // The lock file is in `/tmp` and not in `TMPDIR`, because all users must find the same
+        // file.
         _ => lock_shared_file(&Path::new("/tmp").join(name)),
     };
     match held.as_ref().map_err(io::Error::kind) {
@@ -102,7 +103,7 @@ pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
 fn lock_shared_file(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match rustix::fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH) {
-        // It belongs to another user, who may hold it.
+        // The file belongs to another user, who may hold the lock, so the lock counts as held.
         Err(rustix::io::Errno::ACCESS) => return Err(io::ErrorKind::WouldBlock.into()),
         opened => opened?,
     };

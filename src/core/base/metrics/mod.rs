@@ -25,6 +25,7 @@ use std::time::Duration;
 const CERTIFICATES_MAX: usize = 64;
 
 thread_local! {
+    // The recorder that `install` set for this thread.
     static CURRENT: RefCell<Option<Arc<Recorder>>> = const { RefCell::new(None) };
 }
 
@@ -38,6 +39,7 @@ pub fn current() -> Option<Arc<Recorder>> {
     CURRENT.with_borrow(Clone::clone)
 }
 
+/// Applies `update` to this thread's recorder, if it has one.
 fn record(update: impl FnOnce(&Recorder)) {
     // This fails only while the thread is exiting.
     let _ = CURRENT.try_with(|current| current.borrow().as_deref().map(update));

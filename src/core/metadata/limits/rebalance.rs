@@ -1,11 +1,12 @@
 //! The limits and delays of rebalancing, in which the controller moves replicas to even out the
 //! nodes.
 
-/// Milliseconds that the set of usable nodes must stay the same before it is planned for. Nodes
-/// that join together then share one rebalance.
+/// Milliseconds that the set of usable nodes must stay the same before a rebalance is planned for
+/// it. Nodes that join together then share one rebalance.
 pub(crate) const SETTLE_MS: u64 = 5_000;
 
-/// Milliseconds after which a changed set of nodes is planned for, even if it keeps changing.
+/// Milliseconds after which a rebalance is planned for a changed set of nodes, even if the set
+/// keeps changing.
 pub(crate) const SETTLE_MS_MAX: u64 = 15_000;
 
 /// Milliseconds between two steps of the controller's rebalancing task.
@@ -17,8 +18,9 @@ pub(crate) const COPIES_PER_NODE_MAX: usize = 16;
 /// The most replica moves that are in flight, and the most that one step starts.
 pub(crate) const MOVES_MAX: usize = 1_000;
 
-/// The most times that the planner repeats its sequence of phases. With racks or pinned partitions,
-/// the moves of one phase can make further moves possible in another.
+/// The most times that the planner repeats its sequence of phases. With racks, or with partitions
+/// that are pinned (must not move), the moves of one phase can make further moves possible in
+/// another.
 pub(crate) const ROUNDS_MAX: usize = 8;
 
 /// The most partitions that the rebalance status lists as examples of each reason that blocks a

@@ -20,7 +20,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A start after a clean stop skips one term for each interval of this length since the stop.
+/// After a clean stop, `fresh_term` skips one Raft term for each interval of this length that has
+/// passed since the stop.
 const SKIPPED_TERM_MS: u64 = 500;
 /// The most terms that are skipped at that rate, which is reached after six days. Beyond it, up to
 /// as many more are skipped, growing with the square root of the time.
@@ -35,7 +36,8 @@ pub(super) struct CleanStop {
     term: u64,
     last: Option<LogId>,
     at: TimestampMs,
-    /// The term at the time `at`. Later runs that met no leader may have raised `term`.
+    /// The term at `at`, the time of the clean stop. Later runs that met no leader may have raised
+    /// `term`, but keep this value.
     term_at_stop: u64,
 }
 
@@ -65,7 +67,8 @@ impl CleanStop {
         }
     }
 
-    /// Whether this record describes the files with which a member starts.
+    /// Whether this record describes the files with which a member starts. `trust` is `Lost` if the
+    /// member may have lost votes or entries.
     pub(super) fn matches_files(self, trust: Trust, vote: Vote, last: Option<LogId>) -> bool {
         trust != Trust::Lost
             && self.term == vote.leader_id.term

@@ -18,7 +18,7 @@ pub(super) const KEY: u8 = b'e';
 /// name.
 const ANY_NAME: &str = "";
 
-/// Beyond this many entries, the lowest are merged into [`ANY_NAME`].
+/// Beyond this many entries, those with the lowest epoch are merged into [`ANY_NAME`].
 const NAMES_MAX: usize = 512;
 
 /// For each name of a deleted topic, the lowest leader epoch above those that it used.
@@ -39,6 +39,7 @@ impl FirstEpochs {
         all.values_mut().for_each(|epoch| epoch.0 = epoch.0.saturating_add(gap));
     }
 
+    /// Makes the next topic called `name` start at the epoch `unused` or above.
     fn raise(&mut self, name: &str, unused: LeaderEpoch) {
         if unused <= self.of(name) {
             return;
@@ -77,6 +78,7 @@ impl FirstEpochs {
 
 /// Records a deleted topic's epochs, so that the next topic of its name starts above them.
 pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
+    // While this rule of an older release applies, every new topic starts at epoch 0.
     if !state.old_rules().has(OldRule::EpochsRestart) {
         state.first_epochs.raise(topic.name.as_str(), topic.unused_epoch());
     }

@@ -5,8 +5,8 @@
 //! every other node is back and every reassignment has ended. Waiting helps if only the first has
 //! the impact.
 //!
-//! Only what the stop changes counts, so a node that is down costs nothing. Other nodes that are
-//! stopping or in maintenance count as gone, because they may stop at any time.
+//! Only what the stop changes counts, so stopping a node that is already down costs nothing. Other
+//! nodes that are stopping or in maintenance count as gone, because they may stop at any time.
 
 mod response;
 
@@ -46,11 +46,11 @@ pub enum Absence {
     Silent,
     /// It is handing its partitions over.
     Stopping,
-    /// It runs, but may be stopped at any time.
+    /// It runs, but is marked as in maintenance, and so may be stopped at any time.
     Maintenance,
     /// It runs, but is fenced or not in the ISR.
     CatchingUp,
-    /// A move is still copying a replica to it.
+    /// A reassignment is still copying a replica to it.
     Receiving,
 }
 
@@ -135,6 +135,7 @@ impl NodeAvailability {
         *known = known.or(absence);
     }
 
+    /// Why `node` cannot be counted on, or `None` if it can. An unknown node counts as down.
     fn absence(&self, node: NodeId) -> Option<Absence> {
         self.0.get(&node).copied().unwrap_or(Some(Absence::Down))
     }
@@ -143,11 +144,14 @@ impl NodeAvailability {
 /// Adds up the cost of one stop, topic by topic.
 #[derive(Debug)]
 pub struct StopCostBuilder<'a> {
+    /// The nodes that would stop.
     nodes: &'a [NodeId],
     availability: NodeAvailability,
-    /// The costs by impact and by whether waiting helps, each with the value of `topics_seen` at
-    /// its last partition, so that it counts each topic once.
+    /// The costs, keyed by impact and by whether waiting helps. The number beside a cost is the
+    /// value of `topics_seen` when a partition was last added to it, which keeps it from counting a
+    /// topic twice.
     costs_by_impact: BTreeMap<(StopImpact, bool), (Cost, usize)>,
+    /// How many topics were added so far, which is also the number of the current one.
     topics_seen: usize,
 }
 
@@ -158,7 +162,7 @@ impl<'a> StopCostBuilder<'a> {
         Self { nodes, availability, costs_by_impact: BTreeMap::new(), topics_seen: 0 }
     }
 
-    /// The cost, with the topics of `state`.
+    /// Adds all topics of `state`, and returns the cost of the stop.
     #[must_use]
     pub fn cost_in(mut self, state: &State, voters: &[NodeId]) -> StopCost {
         for topic in state.topics() {
@@ -184,7 +188,7 @@ impl<'a> StopCostBuilder<'a> {
         }
     }
 
-    /// The cost, with the topics that were added.
+    /// Returns the cost of the stop for the topics that were added and for the quorum of `voters`.
     #[must_use]
     pub fn cost(mut self, voters: &[NodeId]) -> StopCost {
         let staying: Vec<NodeId> =
@@ -246,6 +250,8 @@ impl<'a> StopCostBuilder<'a> {
         }
     }
 
+    /// The entry of `costs_by_impact`, which is created if necessary. If waiting helps, the
+    /// `absent` nodes are added to those that it waits for.
     fn entry(
         &mut self,
         harm: StopImpact,

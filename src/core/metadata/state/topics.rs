@@ -75,14 +75,19 @@ pub(super) fn create(
     results
 }
 
+/// The values that a CreateTopics command supplies for all of its topics.
 #[derive(Debug, Clone, Copy)]
 struct Defaults {
     partitions: i32,
     replication_factor: i16,
+    /// Whether the default replication factor was set explicitly, not derived from the cluster's
+    /// size.
     is_factor_configured: bool,
+    /// The creation time that the topics get.
     now: TimestampMs,
 }
 
+/// Creates one topic in `state`. `load` counts the replicas on each node during the command.
 fn create_one(
     state: &mut State,
     load: &mut ReplicaCounts,
@@ -96,6 +101,7 @@ fn create_one(
             format!("the cluster has {TOPICS_MAX} topics, and may not have more"),
         ));
     }
+    // This is the replication factor to which the topic grows as nodes join, if any.
     let replenish_to = replenish::take_target(state, &mut new, defaults.is_factor_configured)?;
     let configs = check_configs(state, &name, &new.configs)?;
     let partitions = if new.assignments.is_empty() {
@@ -109,6 +115,7 @@ fn create_one(
         return Err(Refusal::new(RefusalKind::InvalidRequest, "the topic id is not a new one"));
     }
     load.add(state, &new.name, &partitions)?;
+    // Leader epochs start above those of a deleted topic with the same name.
     let first_epoch = state.first_epochs.of(name.as_str());
     let topic = Topic {
         name: name.clone(),
@@ -124,6 +131,7 @@ fn create_one(
     rebalance::note_first_topic(state);
     insert(state, topic.clone());
     if !new.assignments.is_empty() {
+        // Pinning keeps a rebalance from moving the replicas that the request placed.
         rebalance::pin_new(state, topic.id, 0);
     }
     if !configs.is_empty() {
@@ -268,6 +276,7 @@ pub(super) fn check_bounds(state: &State, more_partitions: usize) -> Result<(), 
     check_cluster_bound(state, more_partitions)
 }
 
+/// Refuses `more_partitions` if the cluster would then exceed its partition limit.
 pub(super) fn check_cluster_bound(state: &State, more_partitions: usize) -> Result<(), Refusal> {
     if state.partition_count().saturating_add(more_partitions) > PARTITIONS_MAX {
         let message = format!(
@@ -290,6 +299,7 @@ pub(super) fn delete(
         command.topics.into_iter().map(|selector| delete_one(state, selector, delta)).collect();
     let ids: Vec<_> =
         results.iter().filter(|result| result.outcome.is_ok()).map(|result| result.id).collect();
+    // The ids are remembered for nodes that miss the deletion.
     super::deletions::note(state, &ids);
     results
 }
@@ -322,6 +332,8 @@ fn delete_one(state: &mut State, selector: TopicSelector, delta: &mut Delta) -> 
     if let Some(refusal) = state.deletion_refusal(&topic.name) {
         return DeletedTopic { name: Some(topic.name.into()), id: topic.id, outcome: Err(refusal) };
     }
+    // These record what outlives the topic: that it may have objects in the bucket, that a mirror
+    // copied it, and its leader epochs.
     super::bucket::note_deleted(state, &topic);
     super::mirror::note_deleted(state, &topic);
     super::first_epochs::note_deleted(state, &topic);

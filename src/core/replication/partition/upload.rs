@@ -18,16 +18,18 @@ pub struct LocalLog {
     /// Records below this may be uploaded: they are below the last stable offset, and any delay
     /// that `remote.copy.lag.*` sets for them is over.
     pub copy_upto: Offset,
-    /// The local start that local retention asks for.
+    /// Local retention asks to delete the local copies of the records below this offset.
     pub evict_upto: Offset,
-    /// The log start that retention asks for, once the remote tier is empty.
+    /// The log start offset that the topic's total retention asks for. It applies once the remote
+    /// tier has no records left.
     pub expire_upto: Offset,
     /// Bytes that are not uploaded.
     pub pending_bytes: u64,
+    /// The log's configured segment size.
     pub segment_bytes: u64,
 }
 
-/// A leader's log within one leader epoch. Every call fails once that is over.
+/// A leader's log within one leader epoch. Every call fails once that epoch has ended.
 #[derive(Debug)]
 pub struct Uploads<'a> {
     partition: &'a Partition,

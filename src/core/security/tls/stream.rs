@@ -29,6 +29,7 @@ const NOT_TLS_ALERT: [u8; 7] = [0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x46];
 /// How long a connection stays open after a failed handshake, so that the peer can read the alert.
 const LINGER: Duration = Duration::from_millis(500);
 
+/// An established TLS connection.
 type Session = Box<TlsStream<Socket>>;
 
 /// Whether a connection that begins with this byte opens a TLS handshake.
@@ -56,6 +57,7 @@ pub enum ReadHalf {
 #[derive(Debug)]
 pub enum WriteHalf {
     Plain(Arc<OwnedWriteHalf>),
+    /// The underlying socket, which is kept so that it can be closed, and the half that encrypts.
     Tls(Arc<OwnedWriteHalf>, tokio::io::WriteHalf<Session>),
     Pipe(PipeWriter),
 }

@@ -64,8 +64,8 @@ impl From<rustls::Error> for Error {
     }
 }
 
-/// The sender of a request to the admin port. Every request except probes carries it as an HTTP
-/// extension.
+/// The sender of a request to the admin port. Every request carries it as an HTTP extension, except
+/// the health probes that need no login.
 #[derive(Debug, Clone)]
 pub struct AdminCaller {
     pub address: SocketAddr,

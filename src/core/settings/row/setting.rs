@@ -10,7 +10,9 @@ pub(crate) type Str = &'static str;
 
 /// Largest value of a 64-bit config: Kafka's "never".
 pub(crate) const NEVER: &str = "9223372036854775807";
+/// Accepts numbers of at least 0.
 pub(crate) const FROM_0: ValidValues = ValidValues::AtLeast(0);
+/// Accepts numbers of at least 1.
 pub(crate) const FROM_1: ValidValues = ValidValues::AtLeast(1);
 
 /// A broker setting, or a config of a topic or group.
@@ -27,13 +29,14 @@ pub struct Setting {
     pub dynamic: UpdateMode,
     /// The description that DescribeConfigs and the manual show.
     pub doc: Str,
-    /// When DescribeConfigs and the manual show it.
+    /// When DescribeConfigs and the manual show the setting.
     pub listed: Visibility,
     pub owner: Owner,
     /// The feature that the metadata version must have before the setting can be stored, if the
     /// previous release lacks the setting.
     pub since: Option<Feature>,
-    /// For a setting that decides what is deleted, which value applies while the nodes disagree.
+    /// For a setting that decides which data is deleted, the rule that picks one value while the
+    /// nodes' own values differ.
     pub safer: Option<SafeValueRule>,
     /// Whether it is accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
@@ -71,6 +74,7 @@ pub struct Setting {
 /// What applies where nobody has set a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnsetValue {
+    /// The default that the row states applies.
     Default,
     /// This value applies, which is lower than Kafka's default that the row states.
     Lower(usize),
@@ -110,7 +114,7 @@ pub enum Owner {
     /// Only a topic or the whole cluster sets it, because elections and acknowledgements must agree
     /// on it (KIP-966).
     TopicOrCluster,
-    /// Only this command sets it.
+    /// Only the command that the text names sets it.
     Command(&'static str),
 }
 
@@ -120,13 +124,15 @@ pub enum SafeValueRule {
     /// The largest value applies. A value that is not a non-negative number means no limit, and the
     /// field `unlimited` is the number that stands for that, such as -1.
     Largest { unlimited: i64 },
-    /// The entries of a list that all nodes have.
+    /// For a setting that is a list, only the entries that all nodes have apply.
     Shared,
     /// The value that most nodes have, because no value is safe from deleting records. `tie`
     /// applies if there is no majority.
     Majority { tie: &'static str },
 }
 
+/// Creates a row with Kafka's part of the definition. The builder methods of `Setting` add the
+/// other properties.
 pub(crate) const fn define(
     name: Str,
     kind: ConfigKind,
@@ -213,7 +219,8 @@ impl Setting {
         Self { since: Some(feature), ..self }
     }
 
-    /// Marks a broker setting that decides what is deleted. Its topic config then does too.
+    /// Marks a broker setting that decides which data is deleted. The mark also applies to the
+    /// topic config that takes its default from this setting.
     pub(crate) const fn deletes(self, safer: SafeValueRule) -> Self {
         Self { safer: Some(safer), ..self }
     }

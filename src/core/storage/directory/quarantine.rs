@@ -168,7 +168,7 @@ pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Q
     Ok(files)
 }
 
-/// Bytes of a segment file.
+/// A segment, and a range of byte positions in its log file.
 pub(crate) type SegmentRange<'a> = (&'a SegmentFiles, Range<u64>);
 
 /// A file to copy from.
@@ -188,15 +188,18 @@ impl CopySource for Arc<dyn DiskFile> {
     }
 }
 
+/// The quarantine directory of one node.
 #[derive(Debug)]
 pub(crate) struct Quarantine {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     dir: PathBuf,
     pub(crate) bytes_max: u64,
-    /// This lock is held during I/O. Its value is true once the directory has been listed.
+    /// Serialises changes to the directory, and is held during their I/O. Its value is true once
+    /// the directory has been listed.
     writer: Mutex<bool>,
-    /// This lock is never held during I/O, so that health can be assessed while the disk hangs.
+    /// The files that are known to be in the quarantine. This lock is never held during I/O, so
+    /// that health can be assessed while the disk hangs.
     listing: Mutex<Vec<QuarantinedFile>>,
 }
 
@@ -216,6 +219,7 @@ impl Quarantine {
         self.listing.lock().clone()
     }
 
+    /// Replaces the list that `files` returns.
     fn publish(&self, files: Vec<QuarantinedFile>) {
         *self.listing.lock() = files;
     }
@@ -244,6 +248,7 @@ impl Quarantine {
         self.disk.sync_dir(&self.dir.join(&file.log))
     }
 
+    /// Returns the known files, after reading them from the directory unless `is_listed`.
     fn load_files(&self, is_listed: &mut bool) -> io::Result<Vec<QuarantinedFile>> {
         if !*is_listed && self.disk.exists(&self.dir)? {
             let mut files = Vec::new();
@@ -270,6 +275,7 @@ impl Quarantine {
         file.path.ends_with(name).then_some(file)
     }
 
+    /// Describes a file and builds its path, without touching the disk. Its size is left at 0.
     fn entry(
         &self,
         log: &str,
@@ -283,7 +289,8 @@ impl Quarantine {
         QuarantinedFile { log: log.to_owned(), from, upto, time, reason, bytes: 0, path }
     }
 
-    /// Copies bytes here, durably. A full disk does not stop the caller.
+    /// Copies the byte ranges `pieces` into one new file, durably. If the disk is full, it logs an
+    /// error and still returns `Ok`.
     pub(crate) fn store(
         &self,
         log: &str,
@@ -390,7 +397,8 @@ impl Quarantine {
 }
 
 impl LogDir {
-    /// Copies bytes to the quarantine, durably. A full disk does not stop the caller.
+    /// Copies bytes of this log to the quarantine, durably. If the disk is full, it logs an error
+    /// and still returns `Ok`.
     pub(crate) fn quarantine(
         &self,
         offsets: Range<Offset>,

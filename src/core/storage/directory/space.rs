@@ -17,8 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 /// Bytes that may be appended before the free space is checked again.
 const DISK_RECHECK_BYTES: u64 = 16 * 1024 * 1024;
-/// With at least this much usable space, small appends to closed files need no reservation. It
-/// covers the batches that are queued in memory, and a block for each log.
+/// With at least this much usable space, a small append needs no reservation if its segment file is
+/// not open. This amount is enough for the batches that are queued in memory, and a block for each
+/// log.
 const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 
 /// One reservation takes at most the free space divided by this, because other logs may reserve too
@@ -146,8 +147,9 @@ impl DiskSpaceGuard {
         self.usable_bytes.load(Ordering::Relaxed) >= UNRESERVED_SPACE_BYTES_MIN
     }
 
-    /// Whether there is so much free space that `bytes` can be reserved. The space is then checked
-    /// before the next append, because the disk counts them as used.
+    /// Whether there is so much free space that `bytes` can be preallocated. If so, they are
+    /// counted as unused, and the next append checks the free space again, because preallocation
+    /// reduces it.
     pub(crate) fn can_preallocate(&self, bytes: u64) -> bool {
         // The margin keeps the unused blocks of many logs from making the disk count as full.
         let spare =

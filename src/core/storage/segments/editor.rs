@@ -22,11 +22,17 @@ use std::sync::Arc;
 pub(crate) struct Editor<'a> {
     pub(crate) dir: &'a mut LogDir,
     pub(crate) segments: &'a mut Segments,
+    /// The ranges of the log that are known to be corrupt.
     pub(crate) corruption: &'a mut CorruptionLedger,
+    /// The segments that compaction has replaced, if their files are not deleted yet.
     pub(crate) replaced: &'a mut Option<ReplacedSegments>,
+    /// What has changed since the last flush began.
     pub(crate) unsynced: &'a mut UnsyncedChanges,
+    /// The log's recent batches, which are kept in memory.
     pub(crate) tail: &'a Tail,
+    /// Counts the log's truncations, repairs and replaced segments, so that readers notice them.
     pub(crate) rewrites: &'a RewriteCounter,
+    /// The log's state in the write-ahead log that it shares with other logs, if it uses one.
     pub(crate) wal_member: &'a Option<Arc<WalMember>>,
     pub(crate) checkpoints: &'a mut Checkpoints,
 }

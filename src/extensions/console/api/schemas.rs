@@ -16,6 +16,7 @@ async fn detail<T>(call: impl Future<Output = Result<T, schemas::Error>>) -> Opt
     tokio::time::timeout(NODE_WAIT, call).await.ok()?.ok()
 }
 
+/// One subject in the list, with its latest version if the caller may read that.
 async fn row(call: &Call<'_>, registry: &Registry, name: &str, is_deleted: bool) -> Value {
     let latest =
         match !is_deleted && call.permissions.allows(Operation::Read, Resource::subject(name)) {
@@ -31,6 +32,7 @@ async fn row(call: &Call<'_>, registry: &Registry, name: &str, is_deleted: bool)
     })
 }
 
+/// Responds with one page of the subjects that the caller may describe.
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "deleted", "skip", "limit"])?;
     let registry = &call.session().await?.registry;
@@ -56,6 +58,8 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     to_json(&json!({ "subjects": page.map(|_| rows.next()), "enabled": is_enabled, "url": url }))
 }
 
+/// Responds with a subject's versions and the schema of one. With the parameter `compare`, it adds
+/// the differences from that other version.
 pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["name", "version", "compare"])?;
     let name =

@@ -29,8 +29,10 @@ use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::{Cluster, Error as ClientError};
 use std::sync::Arc;
 
+/// The most bytes of a share group's name.
 const GROUP_BYTES_MAX: usize = 1024;
 
+/// The name of the share group in the request's path, once it is validated.
 pub(crate) fn group_of(call: &Call) -> Result<&str, Error> {
     let group = call.name(0);
     if group.trim().is_empty() || group.len() > GROUP_BYTES_MAX {

@@ -13,14 +13,17 @@ use purlin_metadata::state::mirror::{Intake, NoteKind};
 pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> {
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
+    // A closed intake means that the whole mirror has already been promoted.
     if mirror.intake == Intake::Closed {
         return Ok(());
     }
     let description = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
+    // The gaps are stored as notes, which map each gap's name to its cause.
     let old = notes(task, NoteKind::FailoverGaps);
     let readiness = description.readiness.unwrap_or_default().without_values();
     let mut new = old.clone();
     let chosen = NamePatterns::new(patterns);
+    // A topic is open once its cut-over is complete, so that clients can write to it.
     for row in
         description.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
     {

@@ -30,16 +30,18 @@ const STATE_VERSION: u32 = 1;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct State {
     version: u32,
+    /// The name of the pipeline that owns the output.
     pipeline: String,
+    /// The output file's inode, by which it is found again after a rotation.
     inode: u64,
-    /// The end of the committed lines.
+    /// The end of the committed lines: a byte offset, with a checksum that identifies the file's
+    /// content.
     #[serde(flatten)]
     end: Mark,
     /// The next offset, by `TOPIC_ID/PARTITION`.
     offsets: BTreeMap<String, i64>,
-    /// For each offset, under the same key, what was known of the partition's log when it was
-    /// stored, such as the leader epoch. A release before 0.1.3 drops these when it moves the
-    /// offsets.
+    /// For each offset, under the same key, what was known of the partition's log when the offset
+    /// was stored, such as the leader epoch. A release before 0.1.3 drops this map when it commits.
     #[serde(default)]
     bases: BTreeMap<String, Basis>,
 }
@@ -156,6 +158,7 @@ impl FileSink {
         }
     }
 
+    /// Reads the hidden file, if it exists. Fails if it is corrupt, too new or of another pipeline.
     fn load(&self, pipeline: &str) -> Result<Option<State>, Error> {
         let path = self.sidecar_path("offsets");
         let json = match fs::read(&path) {
@@ -176,6 +179,7 @@ impl FileSink {
         )))
     }
 
+    /// Replaces the hidden file atomically and durably.
     fn store(&self, state: &State) -> Result<(), Error> {
         let next = self.sidecar_path("next");
         let path = self.sidecar_path("offsets");
@@ -270,6 +274,7 @@ struct Output {
 }
 
 impl Output {
+    /// Appends and syncs `lines`, and then stores `advances`, the new offsets of the partitions.
     fn append(&mut self, lines: &[u8], advances: &[Advance]) -> Result<(), Error> {
         let path = self.sink.path.clone();
         let fail = |error| failure("write", &path, &error);

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 /// One attempt to run the pipeline. It lasts from a start of source and sink to the next outage.
 pub(super) struct Attempt<'a> {
+    /// The pipeline, its options and the instance (the running process), which outlast the attempt.
     pub(super) runner: &'a Runner,
     pub(super) cluster: &'a Arc<Cluster>,
     /// The processing that each record passes between the source and the sink.
@@ -32,7 +33,8 @@ impl Attempt<'_> {
         self.runner.context.report.update(|status| status.state = State::Running);
     }
 
-    /// Looks up a source topic. A missing one is an outage, unless the run is to exit at the end.
+    /// Looks up a source topic. A missing topic is an outage, and so is retried, unless the run is
+    /// to exit once it has reached the end of its source.
     pub(super) async fn require_topic(&self, name: &str) -> Result<Arc<TopicInfo>, Error> {
         match self.cluster.require_topic(name).await {
             // The pipeline that writes the topic may be about to create it.

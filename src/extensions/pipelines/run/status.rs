@@ -1,4 +1,7 @@
 //! Stores an instance's status in the state topic. A failure here never stops the pipeline.
+//!
+//! An *instance* is one process that runs a pipeline. It is *fenced* when another instance takes
+//! over its writing. The *state topic* is the internal topic in which pipelines store their state.
 
 use super::task::{Task, best_effort};
 use crate::connector::Context;
@@ -22,10 +25,13 @@ pub(super) struct Reporter {
     task: Task,
 }
 
+/// What the `Reporter` shares with its background task.
 struct Shared {
     cluster: Arc<Cluster>,
     context: Context,
+    /// Writes to the state topic. It is started at its first use.
     producer: OnceCell<Producer>,
+    /// The result of `inherit`, once that has succeeded.
     competing_writers: OnceCell<CompetingWriters>,
 }
 
@@ -100,6 +106,7 @@ impl Shared {
         }
     }
 
+    /// Writes the current status to the state topic, after inheriting from the stored ones once.
     async fn store(&self) -> Result<(), Error> {
         self.competing_writers.get_or_try_init(|| self.inherit()).await?;
         let status = self.context.report.status();

@@ -11,10 +11,12 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::{SchemaDescriptor, Type as Node, TypePtr};
 use std::sync::Arc;
 
-/// The most leaf columns of a table. A cell stores its column's index in two bytes.
+/// The most leaf (primitive) columns of a table. The limit exists because a cell, which is one
+/// buffered value of a row, stores its column's index in two bytes.
 const LEAVES_MAX: usize = u16::MAX as usize;
 
-/// How many leaf columns get metrics. More would make manifests large. Java has the same default.
+/// How many leaf columns get metrics (counts and bounds) in Iceberg's manifests. More would make
+/// the manifests large. Iceberg's Java library has the same default.
 const METRICS_LEAVES_MAX: usize = 100;
 
 /// The largest dictionary of a column. A column with more distinct values relies on zstd, which is
@@ -27,8 +29,11 @@ const DICTIONARY_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct Layout {
     schema: Schema,
     leaves: Vec<Leaf>,
+    /// The schema in Iceberg's JSON form.
     schema_json: String,
+    /// The schema in Parquet's form.
     descriptor: SchemaDescriptor,
+    /// The Parquet writer's settings, with the default codec.
     properties: Arc<WriterProperties>,
 }
 
@@ -37,8 +42,9 @@ pub(crate) struct Layout {
 pub(crate) struct Leaf {
     pub(crate) id: i32,
     pub(crate) kind: Type,
+    /// The physical type in which Parquet stores the values.
     pub(crate) storage: Storage,
-    /// The definition level of a cell that has a value.
+    /// Parquet's definition level for a value of this column that is not null.
     pub(super) max_definition: u8,
     /// Whether it is within a list or a map.
     pub(crate) is_repeated: bool,
@@ -55,7 +61,8 @@ pub(crate) enum Storage {
     Float,
     Double,
     Fixed(usize),
-    /// In a buffer, four bytes with the length precede each value.
+    /// A byte array of any length. In an in-memory buffer of values, four bytes with the length
+    /// precede each one.
     Variable,
 }
 

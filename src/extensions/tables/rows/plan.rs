@@ -14,15 +14,17 @@ use ahash::HashMap;
 use purlin_schema::Shape;
 use std::ops::Range;
 
+/// How the values of one record schema are converted to the table's columns.
 pub(super) struct Plan {
     /// The columns that the value fills.
     pub(super) members: Members,
     /// The columns that the sink fills itself, such as `_rest`.
     pub(super) reserved: Vec<(ReservedColumn, Node)>,
+    /// Whether the value is spread over the columns, or goes into a single one.
     pub(super) root: Root,
     pub(super) label: Option<String>,
-    /// Whether another engine has dropped the column `_rest`, which collects the members that have
-    /// no column. Such members are then left out.
+    /// Whether another program that writes to the table has dropped the column `_rest`, which
+    /// collects the members that have no column. Such members are then left out.
     pub(super) drops_rest: bool,
 }
 
@@ -42,7 +44,7 @@ pub(super) enum Root {
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) required: bool,
-    /// The layout's primitive columns within this field.
+    /// The indexes of the primitive columns within this field, among all those of the table.
     pub(super) leaves: Range<usize>,
     /// The name of the Avro union's branch under which JSON may wrap the value, if the field's
     /// shape is [`Shape::Labelled`].
@@ -61,8 +63,9 @@ pub(super) enum NodeKind {
 #[derive(Default)]
 pub(super) struct Members {
     pub(super) nodes: Vec<Node>,
+    /// The index in `nodes` for each field name, including the names that a field had earlier.
     positions: HashMap<String, usize>,
-    /// The members whose columns another engine has dropped.
+    /// The members whose columns another program has dropped from the table.
     pub(super) dropped: Vec<String>,
 }
 
@@ -77,6 +80,7 @@ impl Members {
         }
     }
 
+    /// Whether a field was renamed, and is still found under an earlier name too.
     pub(super) fn has_former_names(&self) -> bool {
         self.positions.len() > self.nodes.len()
     }
@@ -146,6 +150,7 @@ fn is_acceptable_type(stored: &Type, standard: &Type) -> bool {
     }
 }
 
+/// The name of the Avro union's branch under which JSON may wrap a value of this shape.
 fn label_of(shape: Option<&Shape>) -> Option<String> {
     if let Shape::Labelled(label, _) = shape? { Some(label.clone()) } else { None }
 }

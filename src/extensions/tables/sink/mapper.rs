@@ -32,6 +32,7 @@ pub(super) type Source = Option<Arc<WriterSchema>>;
 
 /// The schema, partition spec and key with which rows and files are written.
 pub(super) struct Format {
+    /// The schema, with the primitive columns in which files store it.
     pub(super) layout: Arc<Layout>,
     pub(super) spec: PartitionSpec,
     pub(super) key: Option<Key>,
@@ -64,14 +65,17 @@ pub(super) fn label_of(schema: &Schema) -> String {
     format!("{:012x}", hash.as_ref()[..6].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
 }
 
+/// Holds the table's current format, and converts the records of one sink to rows in that format.
 pub(super) struct Mapper {
     options: Options,
     registry: Option<Registry>,
+    /// The latest schema of the setting `subject` when the sink opened, if that is set.
     subject: Source,
     /// Whether jq replaces the values, which then need not have their source's columns.
     transforms: bool,
     /// The format of the rows so far. It is `None` until the table exists, or a batch was accepted.
     accepted: Option<Arc<Format>>,
+    /// The changed format that the current batch needs, until that batch is accepted or discarded.
     draft: Option<Arc<Format>>,
     last_column_id: i32,
     /// The columns that each record schema calls for.
@@ -117,7 +121,8 @@ impl Mapper {
     }
 
     /// Returns `result`, unless it is a rejection and `subject` has a newer version, which the
-    /// records may fit. Then it returns an outage, so that the sink reopens and reads that version.
+    /// records may fit. In that case it returns `Error::Outage`, a temporary error, so that the
+    /// sink reopens and reads that version.
     pub(super) async fn recheck_rejection<T>(
         &self,
         result: Result<T, WriteError>,
@@ -132,7 +137,9 @@ impl Mapper {
         result
     }
 
-    /// Continues from a stored schema. Without `spec`, the settings give the partitions.
+    /// Continues from the schema that an existing table has stored. Without `spec`, the settings
+    /// give the partitions. `last_column_id` is the highest column id that the table has ever
+    /// assigned.
     pub(super) fn adopt(
         &mut self,
         schema: &Schema,
@@ -154,6 +161,7 @@ impl Mapper {
             Some(spec) => spec.clone(),
             None => PartitionSpec::new(&self.options.partitions(), schema)?,
         };
+        // `follows_key` means that the key comes from the records' schemas, not from the settings.
         if !self.options.follows_key() {
             return Format::new(schema, spec, &self.options.key);
         }
@@ -196,6 +204,7 @@ impl Mapper {
         }
         let truncations = self.check_alterations(records).await?;
         let mut reload = SourceReload::latest(records, truncations, status);
+        // A table that other pipelines also write to is shared, and keeps its schema in a reload.
         if let Some(SourceReload { index, .. }) = reload.take_if(|_| status.is_shared) {
             self.require_same_key(&self.wanted[&records[index].value_schema])
                 .map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
@@ -219,9 +228,10 @@ impl Mapper {
         self.draft_for(&sources, reload).await
     }
 
-    /// Fails if the source's key has changed. A table that other pipelines also write to keeps its
-    /// old key, under which all later events would be rejected.
+    /// Fails if the source table's key has changed. A table that other pipelines also write to
+    /// keeps its old key, under which all later events would be rejected.
     fn require_same_key(&self, wanted: &WantedColumns) -> Result<(), String> {
+        // `is_described` means that the columns come from a description of the source table.
         let follows = self.options.follows_key() && wanted.is_described();
         let Some(format) = self.format().filter(|_| follows) else { return Ok(()) };
         let stored = format.key_columns();
@@ -365,6 +375,8 @@ impl Mapper {
         Ok(())
     }
 
+    /// The columns that a record schema calls for. The outer error is a failure to fetch the
+    /// schema, and the inner one means that no columns can be derived from it.
     async fn columns_of(
         &self,
         source: &Source,

@@ -6,7 +6,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::str::FromStr;
 
+/// The id from which Iceberg numbers partition fields.
 const FIRST_FIELD_ID: i32 = 1000;
+/// The bytes that are percent-encoded in the name of a partition's directory.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// A row's value for each field of a spec.
@@ -26,9 +28,12 @@ pub(crate) struct PartitionSpec {
     pub(crate) fields: Vec<PartitionField>,
 }
 
+/// One field of a spec: a transform that is applied to a column, which is called its *source*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionField {
+    /// The id of the source column in the table's schema.
     pub(crate) source_id: i32,
+    /// The id of the partition field itself.
     pub(crate) field_id: i32,
     pub(crate) name: String,
     pub(crate) transform: Transform,
@@ -179,6 +184,7 @@ impl PartitionField {
     }
 }
 
+/// Formats a partition value for the name of its directory.
 fn text_of(transform: Transform, kind: &Type, value: &Scalar) -> String {
     match (transform, value) {
         (Transform::Hour, Scalar::Int(hours)) => {

@@ -18,6 +18,7 @@ const WAITING_RECORD_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct WaitingMemory {
     records_max: i64,
+    /// The records that all share-partitions of the node are charged for now.
     records: AtomicI64,
 }
 
@@ -29,6 +30,7 @@ impl WaitingMemory {
         })
     }
 
+    /// The memory that is charged now.
     pub(super) fn bytes(&self) -> usize {
         self.records.load(Ordering::Relaxed) as usize * WAITING_RECORD_BYTES
     }
@@ -39,6 +41,7 @@ impl WaitingMemory {
         self.records.load(Ordering::Relaxed) < self.records_max / 4
     }
 
+    /// Opens an empty account for one share-partition.
     pub(super) fn account(self: &Arc<Self>) -> MemoryAccount {
         MemoryAccount { memory: Arc::clone(self), records: 0 }
     }
@@ -52,6 +55,7 @@ pub(super) struct MemoryAccount {
 }
 
 impl MemoryAccount {
+    /// Sets the number of records that this share-partition is charged for.
     pub(super) fn set(&mut self, records: i64) {
         if records != self.records {
             self.memory.records.fetch_add(records - self.records, Ordering::Relaxed);

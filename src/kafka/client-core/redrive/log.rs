@@ -1,5 +1,5 @@
-//! Reads a range or single offsets of one partition, for the redrive of a share group's dead
-//! letters.
+//! Reads a range or single offsets of one partition, for a redrive. A *redrive* sends a share
+//! group's dead letters (records that it gave up on) back to be processed again.
 
 use crate::admin::TopicPartition;
 use crate::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
@@ -18,6 +18,7 @@ pub(super) struct Log {
     cluster: Arc<Cluster>,
     topic_partition: TopicPartition,
     isolation: Isolation,
+    /// The partition's start and end offsets when it was opened.
     offsets: Range<Offset>,
 }
 

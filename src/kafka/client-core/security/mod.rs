@@ -41,12 +41,14 @@ use zeroize::Zeroizing;
 #[non_exhaustive]
 pub struct Security(Arc<Inner>);
 
+/// The parsed settings, with the TLS config and the credentials that were built from them.
 #[derive(Default)]
 struct Inner {
     protocol: Protocol,
     settings: Settings,
     tls: Option<Arc<ClientConfig>>,
     credentials: Option<Credentials>,
+    /// If set, it opens every connection, in place of TCP.
     dialer: Option<Box<dyn Dialer>>,
 }
 
@@ -128,7 +130,8 @@ impl Security {
         self.0.settings.iter()
     }
 
-    /// The settings as lines of a Java client's properties file, secrets included.
+    /// The settings as lines of a Java client's properties file, secrets included. `others` are the
+    /// client's settings that do not concern security.
     pub fn to_java(&self, others: &[(String, String)]) -> Result<String, String> {
         java::render(&self.0, others)
     }

@@ -16,8 +16,9 @@ pub(crate) const MARKER_COMMIT_MS: u64 = 5_000;
 /// Deadline of a transaction call to another node, in milliseconds.
 pub(crate) const PEER_CALL_MS: u64 = 8_000;
 
-/// Calls of one kind (verification or markers) in flight to one node. They share a connection with
-/// heartbeats, and must leave room for those within the connection's limit on calls in flight.
+/// The most calls of one kind in flight to one node. The kinds are writing markers, and verifying
+/// that a partition is part of a transaction. The calls share a connection with heartbeats, and
+/// must leave room for those within the connection's limit on calls in flight.
 pub(crate) const PEER_CALLS_MAX: usize = 96;
 
 const _: () = assert!(2 * PEER_CALLS_MAX + 32 <= purlin_rpc::limits::RPC_CALLS_PER_CONNECTION_MAX);

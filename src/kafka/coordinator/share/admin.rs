@@ -42,9 +42,9 @@ impl From<StateError> for Refusal {
 pub struct Reset {
     pub topic: TopicId,
     pub partition: PartitionIndex,
-    /// If negative, the next fetch applies `share.auto.offset.reset`.
+    /// The new start offset. If it is negative, the next fetch applies `share.auto.offset.reset`.
     pub start: Offset,
-    /// Inclusive ranges of offsets that count as finished, and so are not delivered.
+    /// Inclusive ranges of offsets that count as finished, and so are not delivered to the group.
     pub finished: Vec<(Offset, Offset)>,
     /// Whether offsets that are already finished stay finished.
     pub keeps_finished: bool,
@@ -139,6 +139,7 @@ impl Shares {
         Ok(response)
     }
 
+    /// Creates the internal topic for delivery state, if it does not exist yet.
     async fn ensure_topic(&self) -> Result<(), StateError> {
         self.runtime.ensure_topic().await.map_err(|error| {
             purlin_base::info!(%error, "the share state topic was not created yet");
@@ -153,8 +154,9 @@ impl Shares {
         }
     }
 
-    /// The group's progress in every partition of its topics, each with its lag where known. Unless
-    /// `with_finished` is set, only the total length of the finished ranges is exact.
+    /// The group's progress in every partition of its topics, each with its lag where known. With
+    /// `with_finished`, it lists the exact ranges of finished offsets, which are not delivered
+    /// again. Otherwise only their total length is exact.
     pub async fn progress(
         self: &Arc<Self>,
         group: &str,
@@ -188,6 +190,8 @@ impl Shares {
         Ok(self.with_lag(all).await)
     }
 
+    /// Pairs each row with its lag, for which it asks the partitions' leaders for their offset
+    /// bounds.
     async fn with_lag(&self, rows: Vec<Progress>) -> Vec<(Progress, Option<i64>)> {
         let image = self.runtime.local.metadata.image();
         let mut by_leader: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
@@ -293,6 +297,7 @@ impl Shares {
         }
     }
 
+    /// Ends the hold on a group, so that members can join it again.
     async fn release(&self, group: &Str) {
         // Errors are ignored, because a hold also ends after a timeout, or when the group's
         // coordinator changes.

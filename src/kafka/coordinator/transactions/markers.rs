@@ -30,9 +30,14 @@ const MARKER_BACKOFF_MS_MAX: u64 = 500;
 /// Writes markers on this node and on others.
 #[derive(Debug)]
 pub(super) struct Markers {
+    /// The group coordinator, through which markers for the offsets topic are appended. Its `local`
+    /// gives access to this node's metadata and partitions.
     pub(super) groups: Arc<Runtime<Groups>>,
+    /// Calls other nodes. Without it, only this node's partitions can be written.
     pub(super) network: Option<Arc<Network>>,
     pub(super) config: Config,
+    /// Numbers the calls that carry markers, so that a receiver can reject one that was retried
+    /// since.
     pub(super) attempts: Attempts,
 }
 
@@ -43,6 +48,7 @@ impl Driver<TxnShard> for Markers {
 
     fn perform(&self, completion: Completion, epoch: LeaderEpoch) -> BoxFuture<'_, Request> {
         let Completion { id, producer, commit, bumps_epoch, mut partitions } = completion;
+        // A `Mutant` is a deliberate bug that tests turn on, to prove that they would detect it.
         let marker = Marker {
             producer_id: producer.id,
             producer_epoch: producer.epoch,
@@ -70,8 +76,9 @@ impl Markers {
             let image = self.groups.local.metadata.image();
             let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
             for name in std::mem::take(&mut partitions) {
-                // A partition that the metadata lacks needs no marker. This image is newer than the
-                // coordinator's election, so the topic must have been deleted.
+                // A partition that the metadata lacks needs no marker. This metadata is newer than
+                // the coordinator's election, so it cannot have missed the topic's creation. The
+                // topic must therefore have been deleted.
                 match image.partition(&name).map(|state| state.leader) {
                     Some(Some(leader)) => by_leader.entry(leader).or_default().push(name),
                     Some(None) => partitions.push(name),
@@ -151,6 +158,7 @@ impl Markers {
     ) -> ErrorCode {
         use partition::Error as E;
         let local = &self.groups.local;
+        // This waits if the node is just about to become the partition's leader.
         local.hold(&[Role::by_name(name.topic.as_str(), name.partition)]).await;
         let image = local.metadata.image();
         let topic = image.topic_by_name(name.topic.as_str());

@@ -15,6 +15,7 @@ use purlin_security::trust::{AdminCaller, AdminLogin};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// The listener name that logins on this port are given.
 const LISTENER: &str = "admin";
 
 /// The monitoring routes. They skip the `Host` check, because monitoring may call a node by any
@@ -23,7 +24,10 @@ const MONITORING: [&str; 3] = ["/metrics", "/healthz", "/can-stop"];
 
 /// The state of [`authenticate`].
 pub(super) struct Logins {
+    /// The state of the admin port. Its `sources` give access to the rest of the node, and are
+    /// unset while the node starts.
     probes: Arc<Probes>,
+    /// Whether callers must log in.
     is_required: bool,
     /// The host that the port is bound to.
     host: String,
@@ -33,8 +37,11 @@ pub(super) struct Logins {
 enum Rejection {
     Unauthenticated,
     Forbidden,
+    /// The `Host` header is not a known name of this cluster.
     Foreign(ForeignHost),
+    /// Too many logins from the caller's address have failed.
     Throttled,
+    /// The request cannot be checked now. The text says why.
     Unavailable(&'static str),
 }
 
@@ -105,6 +112,8 @@ impl Logins {
         })
     }
 
+    /// Verifies `value`, the `Authorization` header, and for a monitoring route also the user's
+    /// ACLs.
     async fn check(
         &self,
         ip: IpAddr,
@@ -113,7 +122,8 @@ impl Logins {
     ) -> Result<AdminLogin, Rejection> {
         // Browsers always try without credentials first, so that is not a failed login.
         let value = value.ok_or(Rejection::Unauthenticated)?;
-        // Until a restarted node has replayed its log, it may know a deleted user.
+        // Logins are refused until a restarted node has replayed its metadata log, because it could
+        // otherwise accept a user who was deleted.
         let sources = self
             .probes
             .sources

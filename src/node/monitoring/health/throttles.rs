@@ -11,7 +11,8 @@ use purlin_settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
 use purlin_settings::topic::MOVE_THROTTLES;
 use std::collections::BTreeMap;
 
-/// One finding for each rate. Takes the fetchers' locks, which are held during appends.
+/// Returns one finding for each throttle rate that limits a recovering replica. It takes the
+/// fetchers' locks, which are held during appends, and so may block.
 pub(super) fn findings(
     reconciler: &Reconciler,
     metadata: &purlin_metadata::Handle,
@@ -40,6 +41,7 @@ fn is_recovering(partition: &Partition, node: NodeId) -> bool {
     !partition.isr.contains(&node) && partition.lacks_original_replica()
 }
 
+/// The finding for the partitions `names`, with advice that depends on where `rate` was set.
 fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> {
     let unset = format!("raise it, or run `purlin cluster config unset {RATE}");
     let (subject, advice) = match rate.origin {

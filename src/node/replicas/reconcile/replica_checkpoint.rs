@@ -27,9 +27,11 @@ pub(super) struct ReplicaCheckpoint {
 pub(super) struct CheckpointRow {
     /// `None` for offsets from the text files, which only name the partition.
     pub(super) topic_id: Option<TopicId>,
+    /// The offset below which all records were flushed to disk (Kafka's recovery point).
     pub(super) flushed: Option<Offset>,
     pub(super) high_watermark: Option<Offset>,
     pub(super) log_start: Option<Offset>,
+    /// The offset up to which the log was compacted (Kafka's cleaner checkpoint).
     pub(super) compacted: Option<Offset>,
     /// The replica lost records and has not been in sync since.
     pub(super) incomplete: bool,
@@ -58,12 +60,14 @@ impl ReplicaCheckpoint {
     }
 }
 
+/// Encodes `value` and appends the checksum.
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = codec::encode(VERSION, value);
     bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
     bytes
 }
 
+/// Reverses `encode`. Returns `None` if the checksum is wrong or the value cannot be decoded.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (body, crc) = bytes.split_last_chunk()?;
     (crc32c::crc32c(body) == u32::from_be_bytes(*crc)).then(|| codec::decode(VERSION, body).ok())?

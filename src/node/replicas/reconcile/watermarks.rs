@@ -16,16 +16,20 @@ use std::io;
 use std::path::Path;
 
 const FILE: &str = "high-watermarks";
+/// The size of a row: topic id, partition, offset, leader epoch and checksum.
 const ROW_BYTES: usize = 36;
+/// The bytes of a row that its checksum covers.
 const CHECKED_BYTES: usize = ROW_BYTES - 4;
 
 type Watermarks = BTreeMap<PartitionId, Watermark>;
 
-/// Keeps the file current, looking only at the partitions that are active.
+/// Keeps the file current. After the first pass, it looks only at *active* partitions, which are
+/// those that have changed lately or have work left.
 #[derive(Debug, Default)]
 pub(crate) struct WatermarkFile {
     /// The current rows. `None` until all partitions were read once.
     rows: Option<Watermarks>,
+    /// Whether `rows` has changed since the file was last written.
     is_outdated: bool,
 }
 

@@ -30,7 +30,9 @@ const REMOVED_VARIABLES: [&str; 6] = [
 /// command's descendants. They may leave its process group, as `timeout` does.
 const RUN_VARIABLE: &str = "PURLIN_DEV_RUN";
 
+/// How long the watchdog may take to clean up before its process group is killed.
 const WATCHDOG_WAIT: Duration = Duration::from_secs(5);
+/// The pause between two checks of whether the watchdog has exited.
 const WATCHDOG_POLL: Duration = Duration::from_millis(2);
 
 /// The signals that this process receives, each with whether a key on the terminal caused it.
@@ -76,6 +78,7 @@ pub(super) async fn first_exit(children: &mut [Child]) -> io::Result<(usize, Exi
     }
 }
 
+/// The user's running command. Dropping this ends it.
 pub(super) struct Command {
     child: Child,
     /// The process that leads the command's process group, and ends the command if `dev` is killed.
@@ -107,6 +110,7 @@ impl Command {
         Ok(Self { child: command.spawn()?, watchdog })
     }
 
+    /// Passes `signals` on to the command until it exits, and returns its exit code.
     pub(super) async fn wait(&mut self, signals: &mut Signals) -> Result<u8, Failure> {
         let pid = Pid::from_child(&self.child);
         loop {

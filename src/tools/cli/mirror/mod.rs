@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The pause before a request to a cluster is repeated.
 const POLL: Duration = Duration::from_millis(200);
 /// How long a command waits for a cluster that does not respond, or does not advance.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -187,6 +188,7 @@ impl Mirror<'_> {
         self.query(|| Command::Describe).await
     }
 
+    /// The mirror's description, or `None` if the cluster has no such mirror.
     async fn find(&self) -> Result<Option<Description>, Failure> {
         Ok(self
             .query::<Vec<Description>>(|| Command::List)
@@ -199,6 +201,7 @@ impl Mirror<'_> {
 /// The failure to report if a mirror keeps the topic read-only.
 pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
     let id = cluster.topic(topic)?.id;
+    // A topic's lineage also carries the reason why it refuses writes, if it does.
     let all = api::send_command::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?;
     Some(Failure::plain(printable(&all.into_iter().find(|lineage| lineage.topic == id)?.refusal?)))
 }
@@ -215,6 +218,7 @@ impl MirrorArgs {
         Ok(Mirror { cluster: self.common.connect.cluster().await?, name: &self.name })
     }
 
+    /// As `open`, but first tells the user which saved cluster connection (context) is in use.
     async fn open_to_change(&self) -> Result<Mirror<'_>, Failure> {
         self.common.connect.show_context()?;
         self.open().await
@@ -225,6 +229,7 @@ impl MirrorArgs {
         self.report(verb)
     }
 
+    /// Prints that the command has succeeded. `verb` is a past participle, such as "paused".
     fn report(&self, verb: &str) -> Result<(), Failure> {
         self.common.output.done(
             &json!({ "name": self.name, verb: true }),

@@ -23,8 +23,11 @@ const REPLICAS_ADVISED: usize = 3;
 
 /// Advises on one node of a cluster.
 pub(super) struct Adviser<'a> {
+    /// The cluster's nodes, and the leader and replicas of each partition.
     layout: &'a Layout,
+    /// The nodes that are in maintenance.
     maintenance: &'a [NodeId],
+    /// The node that is being drained or removed.
     node: NodeId,
 }
 
@@ -33,7 +36,8 @@ impl<'a> Adviser<'a> {
         Self { layout, maintenance, node }
     }
 
-    /// Returns the cause of a refused removal and the next step, for the first kind of blocker.
+    /// Returns the cause of a refused removal and the next step. `blockers` are the reasons for the
+    /// refusal, of which only the first kind is explained.
     pub(super) fn on_removal(&self, blockers: &BTreeSet<RemovalBlocker>) -> (String, String) {
         use RemovalBlocker::{Alone, NoSource, TooFewNodes, Unavailable, Unknown};
         let node = self.node;
@@ -154,6 +158,7 @@ impl<'a> Adviser<'a> {
     }
 }
 
+/// The commands that set the replication factor of up to `COMMANDS_MAX` of `topics`.
 fn alter_commands(topics: &BTreeSet<&str>, factor: usize) -> Vec<String> {
     let command = |topic| format!("purlin topic alter {topic} --replication-factor {factor}");
     topics.iter().take(COMMANDS_MAX).map(command).collect()

@@ -5,8 +5,9 @@
 //! updated first, and lets the rolling update begin once all pods are ready. It talks only to the
 //! API server, so it needs no login to the cluster.
 //!
-//! It runs in a Deployment that is never ready, and that it scales to zero at the end. Unlike with a
-//! Job, `helm upgrade --wait` therefore waits for it, and a rollback to its revision starts it again.
+//! The command runs in a Deployment that is never ready, and scales that Deployment to zero at the
+//! end. Unlike with a Job, `helm upgrade --wait` therefore waits for the command, and a rollback to
+//! its revision starts it again.
 
 mod steps;
 

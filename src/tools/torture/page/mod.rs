@@ -32,15 +32,17 @@ const CONSOLE_STYLE: &str = include_str!("console.css");
 const STYLE: &str = include_str!("page.css");
 const LOGO: &str = include_str!("logo.svg");
 
-/// A run up to this length fits one chart with all its labels.
+/// A run of up to this many seconds fits one chart with all its labels.
 const SHORT_RUN_S: f64 = 150.0;
 
-/// A longer run is also drawn in parts of a multiple of this length.
+/// A longer run is also drawn in parts, whose length is a multiple of this many seconds.
 const PART_S: f64 = 120.0;
+/// The most parts in which a run is drawn.
 const PARTS_MAX: f64 = 15.0;
 
 /// How many caveats are listed. A caveat is a reason why the run is inconclusive.
 const CAVEATS_SHOWN: usize = 10;
+/// How many injected faults are listed.
 const FAULTS_SHOWN: usize = 500;
 
 /// The report as HTML.
@@ -130,6 +132,7 @@ impl Outcome {
 
     fn failed(results: &CheckResults) -> Self {
         let has = |anomaly| results.counts.contains_key(&anomaly);
+        // Here `is_fault` means that the anomaly fails the run. It is unrelated to injected faults.
         let is_safety = |anomaly: &Anomaly| {
             anomaly.is_fault() && !matches!(anomaly, Anomaly::Unavailable | Anomaly::NodeDown)
         };
@@ -151,6 +154,7 @@ impl Outcome {
         Self { tone: "bad", icon: "M7 7l10 10M17 7L7 17", headline, detail }
     }
 
+    /// The verdict as HTML, with the anomalies and caveats that led to it.
     fn card(&self, results: &CheckResults) -> String {
         let mut reasons = String::new();
         for (anomaly, found) in results.counts.iter().filter(|(anomaly, _)| anomaly.is_fault()) {
@@ -192,6 +196,7 @@ fn totals(timeline: &Timeline, results: &CheckResults) -> String {
     format!("<div class=\"stats\">{}</div>", stats.iter().map(stat).collect::<String>())
 }
 
+/// A titled box. `aside` is HTML that stands beside the title.
 fn card(title: &str, aside: &str, body: &str) -> String {
     format!("<div class=\"card\"><header><h2>{title}</h2>{aside}</header>{body}</div>\n")
 }

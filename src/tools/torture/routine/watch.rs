@@ -17,12 +17,13 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(3);
 
 /// Runs `purlin cluster health`.
 pub(super) struct Health {
+    /// The state that the run's tasks share. Its `observe` adds an event to the history.
     world: Arc<World>,
     tools: CommandRunner,
     /// Names the files that take the command's output.
     name: &'static str,
-    /// The findings of the last report. A finding that persists is recorded once, during the chore
-    /// that caused it.
+    /// The node and code of each finding in the last report. A finding that persists is recorded
+    /// once, during the chore that caused it.
     last_findings: BTreeSet<(i64, String)>,
 }
 
@@ -69,6 +70,7 @@ impl Health {
 pub(super) struct Logs(BTreeMap<PathBuf, u64>);
 
 impl Logs {
+    /// Adds a log file to those that `read` reads.
     pub(super) fn follow(&mut self, path: PathBuf) {
         self.0.entry(path).or_default();
     }

@@ -3,8 +3,8 @@
 //! partition in the run's history.
 //!
 //! The first topic is written with `acks=1`, the second by an idempotent and a transactional
-//! producer, and one group reads both. Two more producers write to the pair topics, each of which
-//! has another pair of replication factor and minimum ISR.
+//! producer, and one group reads both. Two more producers write to the *pair topics*, each of which
+//! has a different combination of replication factor and minimum ISR.
 
 use super::idempotent::{outcome, request};
 use super::options::RETRY_BACKOFF;
@@ -32,6 +32,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 /// The most requests per second to one partition. Higher rates make larger batches.
 const REQUESTS_MAX: u64 = 100;
 
+/// The pause between two transactions.
 const TRANSACT_EVERY: Duration = Duration::from_millis(500);
 
 /// The share of the run's write rate that each of the two producers of the pair topics sends.
@@ -92,6 +93,7 @@ impl Role {
     }
 }
 
+/// One running application.
 struct Instance {
     role: Role,
     stop: Trigger,
@@ -139,6 +141,7 @@ impl Applications {
         let Instance { role, stop, task } = self.instances.pop_front()?;
         stop.begin();
         if !matches!(task.await, Ok(Some(()))) {
+            // A caveat in the history marks the run as inconclusive.
             self.world.recorder.fault(CAVEAT, "an application panicked", true);
         }
         Some(role)
@@ -220,6 +223,7 @@ pub(crate) async fn burst(world: &World, bytes: u64) {
     join_all(writing).await;
 }
 
+/// The producer with which an application writes.
 enum Writer {
     NoRetry(Sender),
     Idempotent(Producer),
@@ -230,6 +234,8 @@ impl Writer {
         Self::NoRetry(Sender { cluster, acks, width: 0 })
     }
 
+    /// Writes `rate` records per second to `key` until `stop`. A `Process` is the client under
+    /// which the history lists the writes.
     async fn write(&self, world: &World, role: Role, key: Key, rate: u64, stop: &Shutdown) {
         let count = rate.div_ceil(REQUESTS_MAX);
         let mut ticks = interval(Duration::from_secs_f64(count as f64 / rate as f64));
@@ -261,6 +267,7 @@ impl Writer {
             }
             Err(error) => {
                 let text = role.record_error(world, &error);
+                // As in Jepsen, `Info` means that the outcome is unknown.
                 world.recorder.record_entry(*process, Kind::Info, invoked, Some(text));
                 // The writer continues as a new client in the history, because these records may
                 // yet be stored, after later ones.
@@ -339,6 +346,7 @@ impl Sender {
     }
 }
 
+/// Commits transactions that each write to two of `keys`, until `stop` or an error.
 async fn transact(
     world: &World,
     cluster: Arc<Cluster>,

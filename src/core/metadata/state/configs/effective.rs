@@ -80,8 +80,8 @@ pub struct ConfigLayers<'a> {
     pub broker_default: Option<&'a ConfigMap>,
     /// The settings of the process.
     pub statics: &'a StaticConfigs,
-    /// The topic's replication factor, or that of a new topic if there is none. The default of
-    /// `min.insync.replicas` depends on it.
+    /// The topic's replication factor, or the default for a new topic if no topic is concerned. The
+    /// default of `min.insync.replicas` depends on it.
     pub replicas: usize,
     /// The number of registered brokers. The default of `default.replication.factor` depends on it.
     pub brokers: usize,
@@ -157,8 +157,8 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The layers of broker configs that apply to this config. A value on which all nodes must
-    /// agree is not taken from one node. A cluster-wide value that an upgrade has stored, and no
-    /// operator, is skipped if the node has a static setting.
+    /// agree is not taken from one node. If an upgrade stored the cluster-wide value automatically,
+    /// a static setting of the node overrides it.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
         let is_per_node = purlin_settings::owner(name) != Owner::TopicOrCluster;
         let static_wins =
@@ -231,7 +231,7 @@ impl<'a> ConfigLayers<'a> {
     }
 }
 
-/// The scopes of broker configs.
+/// Marks the scope types that belong to broker configs, so that one `Source` impl serves them all.
 trait BrokerScope {}
 impl BrokerScope for purlin_settings::ReadOnly {}
 impl BrokerScope for purlin_settings::PerBroker {}

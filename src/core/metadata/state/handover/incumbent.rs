@@ -28,6 +28,7 @@ impl Election<'_> {
         if let Some(chosen) = partition.leader.filter(|id| self.is_approved(before, *id)) {
             return Some(chosen);
         }
+        // The ordinary rules run on a clone, to see which leader they would choose.
         let mut unconstrained = partition.clone();
         self.settle_with_leader(None, &mut unconstrained, before, excluded);
         let is_allowed = |id| id == incumbent || self.is_approved(before, id);
@@ -60,6 +61,7 @@ impl Election<'_> {
         before.leader.filter(|id| self.statuses.is_active(*id) && !partition.offline.contains(id))
     }
 
+    /// Whether the entry approves the transfer of this partition from its leader to `successor`.
     fn is_approved(&self, before: &Partition, successor: NodeId) -> bool {
         let transfer = self
             .partition_id

@@ -22,8 +22,8 @@ use std::collections::BTreeMap;
 pub const TRANSFER_AFTER_MS: u64 = 250;
 /// How long the controller may take to move leaders, or to show that the node has left.
 const COMMIT_MS: u64 = 2_000;
-/// How long the node stays in its ISRs for the last upload, once its leaderships have moved. It
-/// leaves them before the 10 s after which `docker stop` kills.
+/// How long the node stays in its ISRs for the last upload, once its leaderships have moved. It is
+/// below the 10 s after which `docker stop` kills the process.
 const SAVE_MS: u64 = 8_000;
 /// How long the node waits for followers once the metadata quorum is lost. It is short, because the
 /// ISRs can then list followers that have already stopped.
@@ -38,8 +38,8 @@ pub struct Backlog {
     pub topic_id: TopicId,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// The sealed leader epoch, and how many offsets each in-sync follower lacks below the seal.
-    /// It is `None` while the replica is busy.
+    /// The leader epoch that was sealed, and how many offsets each in-sync follower lacks below the
+    /// *seal*, the log end at which appends stopped. It is `None` while the replica is busy.
     pub missing: Option<(LeaderEpoch, Vec<(NodeId, i64)>)>,
 }
 
@@ -96,7 +96,7 @@ pub enum StopStep {
     Save,
     /// Ask the controller for permission to stop, in every heartbeat from now on.
     RequestStop,
-    /// The last step: have other leaders drain to this node.
+    /// The last step: fetch the newest records from other leaders.
     Collect(Collection),
 }
 
@@ -119,7 +119,8 @@ enum Stage {
     /// The followers catch up.
     Draining,
     /// The leaderships move to other nodes. The node stays in the ISRs until after the upload,
-    /// because the restore point that it saves in the bucket needs full ISRs.
+    /// because the restore point (the state from which the cluster can be restored) that it saves
+    /// in the bucket needs full ISRs.
     Moving,
     /// The node makes its last upload to the bucket.
     Saving,
@@ -156,6 +157,7 @@ impl StopSequence {
     /// Gives followers `drain_ms_max` from now, and then the controller `request_ms_max`.
     #[must_use]
     pub fn new(node: NodeId, now_ms: u64, drain_ms_max: u64, request_ms_max: u64) -> Self {
+        // A `Mutant` is a deliberate bug that tests turn on, to prove that they would detect it.
         let is_cut_short = Mutant::StopCutShort.is_active();
         Self {
             node,
@@ -211,7 +213,8 @@ impl StopSequence {
         step
     }
 
-    /// Returns `None` once there is nothing more to wait for.
+    /// Decides the next step of the stage `Draining`. Returns `None` once there is nothing more to
+    /// wait for.
     fn drain(&mut self, now_ms: u64, facts: &StopFacts<'_>) -> Option<StopStep> {
         let pending = || self.led_partitions(facts).filter(|(backlog, _)| !backlog.is_drained());
         pending().next()?;
@@ -254,6 +257,7 @@ impl StopSequence {
     /// The transfers whose successors have all records. Once the deadline has passed (`is_late`),
     /// each partition goes to its furthest follower, even if that one lacks records.
     fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
+        // `can_hand_over` means that the cluster has another broker that leaders can drain to.
         let can_transfer = facts.has_quorum && facts.state.can_hand_over();
         if !can_transfer || Mutant::StopIgnoresFurthest.is_active() {
             return Vec::new();

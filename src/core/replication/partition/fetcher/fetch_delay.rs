@@ -1,6 +1,9 @@
 //! Delays a follower's next fetch after a small response until that response's records are flushed.
 //! The fetch then carries the flushed offsets, which saves a separate call to report them. The
 //! records of one such response are called a *commit group*, or *group*.
+//!
+//! A follower's *changes* are updates of partitions in its fetch session that it has yet to send to
+//! the leader.
 
 use crate::limits::REPLICA_PIPELINE_DEPTH;
 use purlin_base::types::{Offset, PartitionId};
@@ -15,14 +18,16 @@ pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
 /// The most small commit groups in flight. More would only split the follower's flushes.
 const REPLICA_SMALL_GROUPS_MAX: usize = 2;
 
-/// The offset that each partition has yet to flush.
+/// For each partition, the offset up to which it must be flushed before the group ends.
 pub(super) type AwaitedFlushes = FxHashMap<PartitionId, Offset>;
 
 /// The records of one small response, whose flush the next fetch waits for.
 #[derive(Debug)]
 struct CommitGroup {
     awaited: AwaitedFlushes,
+    /// When the response arrived.
     since_ms: i64,
+    /// How long after that the group ends, even if it is not flushed.
     wait_ms: i64,
 }
 

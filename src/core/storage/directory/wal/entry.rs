@@ -28,6 +28,7 @@ const CHECKED_FROM: usize = 12;
 /// Identifies a write-ahead log file. A file that is reused gets a new id, and so a new name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileId {
+    /// The number by which the files are ordered.
     pub(super) sequence: u64,
     pub(super) salt: u64,
 }
@@ -96,6 +97,7 @@ pub(super) struct Header<'a> {
     /// Bytes of the batches. An entry without batches is a cancellation: it only begins a
     /// generation.
     pub(super) length: u32,
+    /// The CRC of the batches.
     pub(super) crc: u32,
     /// An entry cancels all of its log's entries of earlier generations.
     pub(super) generation: u64,

@@ -27,6 +27,7 @@ pub(crate) struct WalMember {
     /// This lock is held during a sync, because Linux reports a write error to only one of two
     /// concurrent syncs.
     syncs: Mutex<()>,
+    /// The kind and text of the first error that has failed a sync for good.
     failure: OnceLock<(io::ErrorKind, String)>,
     state: Mutex<State>,
 }
@@ -38,6 +39,7 @@ struct State {
     generation: Option<u64>,
     /// Whether an entry was made since the last cancellation.
     has_entries: bool,
+    /// The records that are durable only in the write-ahead log, if there are any.
     unsynced: Option<UnsyncedRange>,
 }
 
@@ -74,7 +76,7 @@ impl WalMember {
         std::ptr::eq(self.wal.as_ptr(), Arc::as_ptr(wal))
     }
 
-    /// Why a sync of the log's files failed. That is final.
+    /// Why a sync of the log's files failed. Such a failure is never cleared.
     pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.get().map(|(_, why)| why.as_str())
     }
@@ -89,7 +91,8 @@ impl WalMember {
         self.state.lock().unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
     }
 
-    /// Makes an entry of `batches`, which were appended to `file` at `location`.
+    /// Makes an entry of `batches`, which were appended to `file` at `location`. Returns `None`
+    /// once the log is closed.
     pub(crate) fn entry(
         self: &Arc<Self>,
         file: Arc<dyn DiskFile>,
@@ -128,6 +131,7 @@ impl WalMember {
     pub(crate) fn cancel_entries(&self) -> Result<(), Error> {
         let Some(wal) = self.wal().filter(|_| self.state.lock().has_entries) else { return Ok(()) };
         self.sync_segment().map_err(Error::io(&wal.logs_dir.join(&self.name)))?;
+        // A `Mutant` is a deliberate bug that tests turn on, to prove that they would detect it.
         if !Mutant::WalOutlivesTruncation.is_active() {
             self.state.lock().generation = Some(wal.new_generation());
             wal.cancel(&self.name)?;

@@ -1,9 +1,9 @@
 //! Streams: logs whose flushes go to their segments, and not to the write-ahead log first, because
 //! the device lacks the bandwidth to write their bytes twice (decision 046).
 //!
-//! [`policy`] decides when a node flushes logs as streams. `GroupBuilder` forms their commit
-//! groups, and a barrier lets the syncs of one group share a commit of the file system's journal.
-//! Its [`waiters`] are woken together.
+//! [`policy`] decides when a node flushes logs as streams. `GroupBuilder` collects their flushes
+//! into *commit groups*, which are synced together. A barrier lets the syncs of one group share a
+//! commit of the file system's journal. The [`waiters`] for a group's flushes are woken together.
 //!
 //! A flush is durable whether it goes to the write-ahead log or to the segment, so a wrong decision
 //! only costs time.

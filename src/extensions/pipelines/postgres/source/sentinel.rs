@@ -14,10 +14,13 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Write {
     pub(super) xid: u32,
+    /// The row before the change, or `None` for an insert.
     pub(super) old: Option<Digest>,
+    /// The row after the change, or `None` for a delete.
     pub(super) new: Option<Digest>,
 }
 
+/// A partition's sentinel, with `xid`, the id of the transaction that wrote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct SentinelRow {
     partition: u32,
@@ -69,6 +72,7 @@ impl SentinelRows {
         self.0.retain(|_, sentinel| !examined.has(sentinel));
     }
 
+    /// Whether there is a sentinel of the same partition and transaction.
     fn has(&self, sentinel: &SentinelRow) -> bool {
         self.0
             .values()

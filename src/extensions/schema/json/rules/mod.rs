@@ -4,6 +4,10 @@
 //! The check compares keywords by rule, and is no proof: `format`, `propertyNames`, `if`
 //! and the subschema of `contains` are not compared. A schema is a conjunction of parts, and
 //! each part of the reader must follow from one part of the writer.
+//!
+//! A `Graph` holds the subschemas (nodes) of one schema. `TRUE` and `FALSE` are the ids of the
+//! subschemas that accept every value and no value. The `Comparison` collects messages, and bounds
+//! the work: its `spend` returns false once the budget is used up.
 
 mod keywords;
 
@@ -35,6 +39,7 @@ enum Part {
     Choice(NodeId, &'static str),
 }
 
+/// The state of one check of a reader against a writer.
 struct Rules<'a> {
     reader: &'a Graph,
     writer: &'a Graph,
@@ -62,6 +67,7 @@ fn parts(graph: &Graph, id: NodeId, comparison: &mut Comparison) -> Vec<Part> {
     parts
 }
 
+/// The keywords that govern properties which a schema does not list.
 const OTHER_PROPERTIES: [&str; 2] = ["additionalProperties", "unevaluatedProperties"];
 
 /// The subschema for a property or item that `node` does not list. `keywords` is a pair such as
@@ -86,6 +92,7 @@ fn fallback_subschema(
     if is_evaluated { TRUE } else { unevaluated }
 }
 
+/// The strings in a JSON array, such as that of `required`.
 fn names(list: Option<&Value>) -> BTreeSet<&str> {
     list.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect()
 }
@@ -221,6 +228,8 @@ impl<'a> Rules<'a> {
         ))
     }
 
+    /// Whether the keywords of `reader`, without `allOf`, `anyOf` and `oneOf`, accept the values of
+    /// `types` that those of `writer` allow.
     fn keywords(&mut self, reader: NodeId, writer: NodeId, types: Types) -> bool {
         let reader = &self.reader.nodes[reader];
         let writer = &self.writer.nodes[writer];
@@ -350,6 +359,8 @@ impl<'a> Rules<'a> {
         compatible & self.accepts_at("additionalProperties", rest.0, rest.1)
     }
 
+    /// Whether each property that the reader requires is required by the writer too, or has a
+    /// default.
     fn required(&mut self, reader: &Node, writer: &Node) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;

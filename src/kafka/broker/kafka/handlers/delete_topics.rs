@@ -17,7 +17,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_metadata::Image;
 use purlin_metadata::state::{Command, DeleteTopics, DeletedTopic, Response, Topic, TopicSelector};
 
-/// First version that names topics by id, and gives them in a structure.
+/// The first version that lists topics as `DeleteTopicState`s, which can name a topic by id.
 const STATES_SINCE: i16 = 6;
 
 /// First version whose clients know `TOPIC_DELETION_DISABLED`.
@@ -73,9 +73,9 @@ pub(in crate::kafka) async fn handle(
     let image = image_for_deletion(broker).await;
     selectors.retain(|selector| {
         let topic = find(&image, selector);
-        // A topic that is protected from deletion is refused here. The controller would refuse it
-        // too, but only after the upload of its records to the bucket had stopped writes to the
-        // topic.
+        // A topic that is protected from deletion is refused here already. The controller would
+        // refuse it too, but by then `save_and_delete` would have stopped writes to the topic in
+        // order to upload its records.
         let protection = topic.and_then(|topic| image.state().deletion_refusal(&topic.name));
         let (code, message) = if times_named.get(selector) > Some(&1) {
             (ErrorCode::InvalidRequest, "the topic is named more than once in the request")
@@ -94,6 +94,8 @@ pub(in crate::kafka) async fn handle(
         rows.push(failed(name, &topic, code, message));
         false
     });
+    // With this tagged field, which Purlin adds, the client asks to keep a topic whose records
+    // cannot all be uploaded to the bucket.
     let keeps_unsaved = request.unknown_tagged_fields.get(UNSAVED_TAG).is_some();
     rows.extend(save_and_delete(broker, selectors, request.timeout_ms, keeps_unsaved).await);
     DeleteTopicsResponse { responses: rows, ..Default::default() }
@@ -106,8 +108,9 @@ fn find<'a>(image: &'a Image, selector: &TopicSelector) -> Option<&'a Topic> {
     }
 }
 
-/// Uploads the topics' records to the bucket, so that the deletion can be undone, and deletes the
-/// topics. With `keeps_unsaved`, a topic whose records were not all uploaded is refused instead.
+/// Uploads the topics' records to the bucket (the object store of tiered storage), so that the
+/// deletion can be undone, and deletes the topics. With `keeps_unsaved`, a topic whose records were
+/// not all uploaded is refused instead.
 async fn save_and_delete(
     broker: &Broker,
     mut selectors: Vec<TopicSelector>,

@@ -27,6 +27,7 @@ pub(in crate::kafka) async fn handle(
     if request.unknown_tagged_fields.get(MEMBERSHIP_TAG).is_some() {
         return memberships(broker);
     }
+    // These are the users and ACLs as this node has applied them, which may lag the controller.
     let rules = applied(broker);
     let exports = request.unknown_tagged_fields.get(CREDENTIAL_TAG).is_some();
     if exports && rules.has_users() {
@@ -58,6 +59,8 @@ pub(in crate::kafka) async fn handle(
     DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }
 
+/// Lists which users are in which access-control groups, and whether this node enforces the ACLs
+/// that name such groups.
 fn memberships(Broker { context, .. }: &Broker) -> DescribeUserScramCredentialsResponse {
     let image = context.metadata.image();
     let mut response = DescribeUserScramCredentialsResponse::default();

@@ -1,5 +1,8 @@
 //! Rebalances of a classic group, and the timers that bound their join and sync phases. A *pending
 //! id* is a member id that was handed out, and that its client has not joined with yet (KIP-394).
+//!
+//! A `Step` is the coordinator's current unit of work. It gives the time, and collects records and
+//! responses. A `Ticket` identifies a request that waits for its response.
 
 use super::join::join_error_response;
 use super::member::Member;
@@ -87,6 +90,7 @@ impl ClassicGroups<'_> {
         if group.state == State::Stable {
             return self.store_rejoined_static_members(step, name);
         }
+        // The initial delay is extended if the group has gained members during it.
         if let Some(delay) = &mut group.initial_delay
             && delay.has_grown
             && delay.remaining_ms > 0

@@ -26,8 +26,8 @@ const BLOCK_BYTES: usize = OFFSET_BYTES - size_of::<StoredOffset>();
 /// The partitions that share an entry of the map.
 const BLOCK_PARTITIONS: i32 = 64;
 
-/// Bytes that a name takes, roughly, besides its text. This covers the group that a commit makes,
-/// too.
+/// Bytes that a name takes, roughly, besides its text. They include the memory of the group that a
+/// commit under a new name creates.
 const NAME_BYTES: usize = 512;
 
 /// Who committed an offset.
@@ -97,6 +97,7 @@ impl Borrow<str> for Name {
 struct BlockKey {
     group: Name,
     topic: Name,
+    /// The partition index divided by `BLOCK_PARTITIONS`.
     block: i32,
 }
 
@@ -122,6 +123,7 @@ struct SharedDetails {
     topic_id: TopicId,
     author: Author,
     expire_time: TimestampMs,
+    /// The count of offsets that were deleted before the group had read them.
     unread: UnreadCount,
     metadata: Str,
 }
@@ -132,11 +134,12 @@ impl SharedDetails {
     }
 }
 
-/// Whether only this reference and the store's set are left.
+/// Whether only this reference and the one in the store's set of names or details are left.
 fn is_last_reference<T>(shared: &Arc<T>) -> bool {
     Arc::strong_count(shared) == 2
 }
 
+/// The position of a partition in a block, or else the position at which to insert it.
 fn search(block: &[StoredOffset], partition: PartitionIndex) -> Result<usize, usize> {
     block.binary_search_by_key(&partition, |commit| commit.partition)
 }
@@ -316,6 +319,7 @@ impl Store {
         details
     }
 
+    /// Drops an offset, and removes its details if no other offset has them.
     fn release_details(&mut self, old: StoredOffset) {
         if is_last_reference(&old.details) {
             self.details.remove(&old.details);

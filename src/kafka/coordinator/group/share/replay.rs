@@ -21,7 +21,8 @@ impl GroupTable {
         }
     }
 
-    /// Writes a record: encodes it, and replays what that gives.
+    /// Adds a record to those that `step` appends to the log, and applies it to the table as
+    /// decoded from the written bytes, exactly as a new coordinator would.
     pub(super) fn write_share(&mut self, step: &mut Step<'_>, group: &Str, record: &ShareRecord) {
         let encoded = record.encode(group);
         let replayed = ShareRecord::decode(encoded.key.clone(), encoded.value.clone());
@@ -35,10 +36,12 @@ impl GroupTable {
     /// creates its group and its member if they are missing. Any tombstone of a member removes it.
     pub(in crate::group) fn replay_share(&mut self, name: &Str, record: ShareRecord) {
         if record.has_value() && self.share_group(name).is_none() {
+            // This removes a classic group of the same name, as its tombstone would.
             self.replay_classic_group(name.clone(), None);
             self.groups.insert(name.detach(), Group::Share(ShareGroup::default()));
         }
         let Some(group) = self.share_group_mut(name) else { return };
+        // The group's estimated memory before and after the record keeps `members_bytes` current.
         let before = group.bytes;
         match record {
             ShareRecord::Group(None) => {

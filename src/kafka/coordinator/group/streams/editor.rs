@@ -1,5 +1,8 @@
 //! Changes one streams group (KIP-1071) by writing its records: adds and removes members, and
 //! assigns their tasks. A member's target is the set of tasks that it should end up with.
+//!
+//! A `Step` is the coordinator's current unit of work. It gives the time, and collects the records
+//! that are appended together.
 
 use super::assignor::{AssignorMember, assign};
 use super::group::StreamsGroup;
@@ -16,6 +19,7 @@ use purlin_base::types::PartitionIndex;
 use purlin_base::types::hash::fnv1a;
 use purlin_metadata::state::configs::streams::StreamsSettings;
 
+/// One streams group, with what is needed to change it.
 pub(super) struct GroupEditor<'a, 's> {
     pub(super) group: &'a mut StreamsGroup,
     name: Str,
@@ -48,6 +52,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.step.record(encoded);
     }
 
+    /// Changes the group's own record, which holds its epoch, and writes it if it differs.
     pub(super) fn write_group_value(&mut self, change: impl FnOnce(&mut GroupValue)) {
         let mut group_value = self.group.group_value.clone();
         change(&mut group_value);
@@ -56,6 +61,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
         }
     }
 
+    /// Records that the members' targets are up to date with the group's epoch, and since when.
     pub(super) fn write_target_epoch(&mut self) {
         self.write(&StreamsRecord::Target(Some(TargetValue {
             epoch: self.group.group_value.epoch,
@@ -73,11 +79,13 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.write(&StreamsRecord::TargetMember(id.clone(), Some(value)));
     }
 
+    /// Writes a member's current assignment, and restarts or clears its revocation timer.
     fn write_current(&mut self, id: &Str, current: &CurrentAssignment) {
         self.write(&StreamsRecord::CurrentMember(id.clone(), Some(current.to_value())));
         self.start_revocation_timer(id);
     }
 
+    /// Restarts a member's session timeout, or clears it if the member is gone.
     pub(super) fn start_session_timer(&mut self, id: &Str) {
         let timer = Timer::Session { group: self.name.clone(), member: id.detach() };
         match self.group.members.get(id) {
@@ -89,6 +97,8 @@ impl<'a, 's> GroupEditor<'a, 's> {
         }
     }
 
+    /// Restarts the timeout within which a member must give up its revoked tasks, or clears it if
+    /// there are none.
     pub(super) fn start_revocation_timer(&mut self, id: &Str) {
         let timer = Timer::Rebalance { group: self.name.clone(), member: id.detach() };
         match self.group.members.get(id).filter(|member| !member.current.revoking.is_empty()) {
@@ -108,6 +118,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.start_revocation_timer(id);
     }
 
+    /// Removes a member, if it exists, and raises the group's epoch.
     pub(super) fn remove(&mut self, id: &Str) {
         if !self.group.members.contains_key(id) {
             return;
@@ -117,8 +128,8 @@ impl<'a, 's> GroupEditor<'a, 's> {
             group_value.epoch = group_value.epoch.saturating_add(1)
         });
         self.end_shutdown();
-        // The target record is rewritten for its timestamp, from which the offsets of an empty
-        // group expire.
+        // The target record is rewritten to update its timestamp, because the offsets of an empty
+        // group expire counting from that time.
         if self.group.is_empty() {
             self.write_target_epoch();
         }
@@ -200,7 +211,8 @@ impl<'a, 's> GroupEditor<'a, 's> {
         }
     }
 
-    /// Computes the targets if they are outdated. Returns the wait, if it is too early for that.
+    /// Computes the targets if they are outdated. If the last assignment is too recent for that, it
+    /// returns the milliseconds to wait instead.
     pub(super) fn assign(&mut self, settings: &StreamsSettings) -> Option<i64> {
         let group =
             Some(&*self.group).filter(|group| group.target.epoch != group.group_value.epoch)?;
@@ -273,6 +285,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
                     })
                     .collect(),
                 previous: &member.target,
+                // These are the tasks for whose state the member has last reported offsets.
                 stored: member.offsets[0]
                     .iter()
                     .map(|offset| (offset.subtopology_id.clone(), offset.partition))
@@ -294,7 +307,8 @@ impl<'a, 's> GroupEditor<'a, 's> {
             .collect()
     }
 
-    /// Takes a member one step towards its target. Returns whether its tasks have changed.
+    /// Takes a member one step towards its target. `owned` has the tasks that the member reports.
+    /// Returns whether its assigned tasks have changed.
     pub(super) fn reconcile(&mut self, id: &Str, owned: Option<&Tasks>) -> bool {
         let members = &self.group.members;
         let epoch = self.group.target.epoch;

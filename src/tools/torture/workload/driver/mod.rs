@@ -2,6 +2,8 @@
 //! that the same bug in Purlin's client and broker cannot hide itself.
 //!
 //! A key is the number by which the torture run's history identifies a partition.
+//!
+//! `World` is the state that the run's tasks share, including its options (`load`).
 
 #[cfg(feature = "librdkafka")]
 mod librdkafka;

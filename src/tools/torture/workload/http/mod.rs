@@ -33,6 +33,8 @@ const RECORDED_WAIT_MIN: Duration = Duration::from_secs(1);
 const STALL_MAX: Duration = Duration::from_secs(120);
 
 impl Http {
+    /// Starts the writers and readers, and returns their tasks. Each topic is read in both modes:
+    /// page by page, and as server-sent events.
     pub(super) fn start(self: &Arc<Self>, world: &Arc<World>) -> Vec<JoinHandle<Option<()>>> {
         let mut running = Vec::new();
         for keys in world.keys().chunks(world.load.partitions as usize) {
@@ -61,6 +63,7 @@ pub(super) async fn back_off_after(world: &World, role: &str, failure: &Failure)
             let text = failure.to_string();
             world.observe(&Event::Error { role, retriable: false, text });
         }
+        // This is no error. The history only notes that the run has reached this rare state.
         Failure::Abandoned => world.recorder.fault(REACHED, "HTTP request abandoned", true),
         Failure::Retriable(_) | Failure::NoResponse(_) => {}
     }

@@ -23,7 +23,8 @@ use tokio::time::sleep;
 /// A setting of the node that a backup is restored into, so that it applies retention within [`WATCH`].
 pub(super) const NODE_SETTING: &str = "log.retention.check.interval.ms=100";
 
-/// The shortest time between a backup and its restore. A wrong expiry shows only within that time.
+/// The shortest time between a backup and its restore. If that time wrongly counted, records would
+/// expire too early by just this much, so it must be long enough to observe.
 const PAUSE_MS_MIN: i64 = 1_500;
 
 /// How long the log start is watched.
@@ -46,8 +47,9 @@ impl ExpiryCheck {
         ended..self.context.now()
     }
 
-    /// Shortens the retention of a restored topic, and records how its log start moves. `pause`
-    /// lies between the end of the backup and the start of its restore into `cluster`.
+    /// Shortens the retention of a restored topic, and records how its log start moves, under the
+    /// name `observer`. `pause` is the span, in Unix milliseconds, between the end of the backup
+    /// and the start of its restore into `cluster`.
     pub(super) async fn watch_expiry(
         &self,
         cluster: &Arc<Cluster>,
@@ -58,6 +60,8 @@ impl ExpiryCheck {
         if !admin.features().metadata_version().await?.supports(Feature::RestoredRetention) {
             return Ok(());
         }
+        // The topic with the role `Log` has unlimited retention, so none of its records has
+        // expired.
         let original = self.context.topic(Role::Log).ok_or("the unlimited topic does not exist")?;
         let topic_partition = original.partition(0);
         let id = cluster.require_topic(&original.name).await?.id;

@@ -20,7 +20,7 @@ use purlin_metadata::state::{
 };
 use std::collections::BTreeMap;
 
-/// Topics whose ends are recorded at a time.
+/// The most topics whose ends are recorded concurrently.
 const TOPICS_AT_ONCE: usize = 16;
 
 /// Stores the ends of the topics that will grow. A failure does not keep a topic from growing: its
@@ -81,6 +81,7 @@ async fn high_watermarks(context: &Context, topic: &Topic) -> Vec<Option<Offset>
     ends
 }
 
+/// The high watermarks of the partitions `names` on their `leader`, which may be this node.
 async fn query(context: &Context, leader: NodeId, names: &[TopicPartition]) -> Vec<Option<Offset>> {
     if leader != context.node_id {
         return context.metadata.rebalance().high_watermarks_on(leader, names.to_vec()).await;

@@ -16,8 +16,9 @@ use crate::kafka::view::View;
 use purlin_base::types::{LeaderEpoch, NodeId};
 use purlin_metadata::state::Partition;
 
-/// Whether the replica on `node` is in sync and not being removed, and its node is alive, is not
-/// stopping or drained, and has no slow or failed storage.
+/// Whether the replica on `node` may be offered to consumers. It must be in sync and not being
+/// removed. Its node must be alive, must not be stopping or drained (by `purlin node drain`), and
+/// must have no slow or failed storage.
 pub(super) fn is_eligible(view: View<'_>, partition: &Partition, node: NodeId) -> bool {
     let state = view.image.state();
     partition.isr.contains(&node)
