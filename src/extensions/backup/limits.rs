@@ -10,7 +10,7 @@ pub(crate) const CHUNK_BYTES: u64 = 64 * 1024 * 1024;
 /// Bytes that are read from a chunk file at a time.
 pub(crate) const READ_BYTES: usize = 1024 * 1024;
 
-/// Largest manifest that is read or written.
+/// The largest manifest, the file that describes a backup's contents, that is read or written.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// How long one attempt to read the end offsets waits for the markers of a transaction that
@@ -24,6 +24,6 @@ pub(crate) const REDRIVE_WAIT: std::time::Duration = std::time::Duration::from_s
 pub(crate) const REDRIVE_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// A restore from tiered storage reads objects that describe the source's topics (the catalog) and
-/// each partition's uploads (its head). This is the most attempts to read one while a running
-/// source cluster keeps replacing it.
+/// each partition's uploads (its head). This is the most attempts to read such an object while a
+/// running source cluster keeps replacing it.
 pub(crate) const LIVE_READ_ATTEMPTS: u32 = 8;

@@ -20,7 +20,8 @@ pub struct Session<'a> {
     pub(super) quota: Quota,
     /// The rate limit, in bytes per second.
     rate: Option<u64>,
-    /// The time at which the bytes so far are within the rate limit.
+    /// The time at which the bytes transferred so far would be done at the rate limit. The command
+    /// waits until then.
     throttled_until: Cell<Instant>,
 }
 

@@ -3,7 +3,10 @@
 //! The *catalog* describes the cluster in its bucket, and holds its *restore point*: the offsets of
 //! all groups and partitions as of one moment. Each *version* is a new object, whose name begins
 //! with a position in the metadata log. The *keeper* is the one node that writes them. A bucket is
-//! *adopted* if the cluster continues what another copy of it has written there.
+//! *adopted* if the cluster continues what another copy of it has written there. *Parts* are fields
+//! of the catalog that are stored as separate objects, which later versions reuse. A *snapshot* is
+//! an uploaded copy of a topic's records. The *grace period* is the time for which deleted data
+//! stays in the bucket.
 
 use super::describe::describe;
 use super::point::{CatalogInputs, PointScheduler};
@@ -29,13 +32,14 @@ use tokio::time::Instant;
 /// one if the newest is corrupt.
 const VERSIONS_KEPT: usize = 2;
 
-/// How long a replaced version stays, unless the grace period for deleted data is shorter. A job
-/// that copies the bucket may have listed it, and not read it yet.
+/// How long a replaced version stays, unless the grace period for deleted data is shorter. An
+/// external tool that copies the bucket may have listed that version, and not read it yet.
 const REPLACED_MS_MAX: u64 = 600_000;
 
 /// The state of one node's term as keeper of the catalog.
 pub(super) struct Writer {
     bucket: Bucket,
+    /// The cluster id that prefixes the names of this cluster's objects in the bucket.
     cluster: ClusterId,
     /// The last known content of the catalog.
     known: Catalog,
@@ -44,17 +48,21 @@ pub(super) struct Writer {
     is_stored: bool,
     /// Counts this writer's versions, to order those with the same position.
     sequence: u64,
-    /// The stored versions; `None` when only a listing can tell.
+    /// The names of the versions in the bucket, or `None` if the bucket must be listed to learn
+    /// them.
     versions: Option<BTreeSet<String>>,
     /// The lowest position for a version's name, above that of every stored version. It is needed
     /// because an adopted bucket can be ahead of the metadata log.
     position_min: u64,
+    /// Decides when a new restore point is due, and takes it.
     point_scheduler: PointScheduler,
     /// When the newest version was last known to exist.
     checked_at: Instant,
     /// When this writer replaced each version that has to stay.
     replaced: VecDeque<Instant>,
+    /// Deletes the snapshots and parts that are no longer referenced.
     sweeper: Sweeper,
+    /// The parts that are already stored, and that the next version can reuse.
     parts: Parts,
 }
 
@@ -64,7 +72,8 @@ impl Writer {
         service: &CatalogService,
         settings: &TierSettings,
     ) -> Result<Self, String> {
-        // The writer opens its own connections, because they run on the runtime that opens them.
+        // The writer opens its own connections, because a connection is driven by the async runtime
+        // that opened it.
         let options = ConnectOptions {
             instance_credentials: settings.instance_credentials,
             retry_timeout: Duration::from_millis(RETRY_MS),
@@ -77,8 +86,8 @@ impl Writer {
         let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
         if let Some(name) = corrupt.get() {
             // A corrupt version is skipped only after updates have failed for a while, and if the
-            // bucket works. The download may be at fault, and an older version would lose the
-            // restore point.
+            // bucket works. Until then the download may be at fault, and falling back to an older
+            // version would lose the newest restore point.
             let is_lasting = service
                 .shared
                 .updates
@@ -127,8 +136,9 @@ impl Writer {
         self.point_scheduler.has_failed()
     }
 
-    /// Stores what has changed, and fails if a part of the state could not be read or stored. Adds
-    /// its working time to `busy`.
+    /// Stores what has changed, and fails if a part of the state could not be read or stored.
+    /// `is_requested` says that a caller asked for this update, which is then not just a periodic
+    /// one. Adds its working time to `busy`.
     pub(super) async fn update(
         &mut self,
         service: &Arc<CatalogService>,
@@ -223,6 +233,8 @@ impl Writer {
             service.shared.stored.set(point);
         }
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
+        // This reports the snapshots that hold the only remaining copy of records that a log has
+        // lost.
         service.shared.last_copies.end(self.known.last_copies(&url));
         if self.point_scheduler.delay().is_none() {
             self.sweeper.postpone_orphan_scan(self.point_scheduler.has_unreferenced_uploads());
@@ -274,8 +286,9 @@ impl Writer {
         Ok(is_catalog_lost)
     }
 
-    /// Updates the deleted topics of `next`. Each stays listed until its heads are gone, the
-    /// objects from which a restore would otherwise bring it back.
+    /// Updates the deleted topics of `next`. Each stays listed until its heads, the objects that
+    /// list its partitions' uploads, are gone. A restore would otherwise bring the topic back from
+    /// them.
     async fn update_deleted_topics(&self, next: &mut Catalog) {
         if !next.deleted.is_empty()
             && let Ok(left) = self.bucket.directories(&format!("{}/heads", self.cluster)).await
@@ -286,6 +299,7 @@ impl Writer {
         next.deleted.extend(removed.cloned());
     }
 
+    /// Uploads `known` as the version `name`, and removes the older versions that need not stay.
     async fn store(&mut self, name: String, grace_ms: u64, busy: &mut Duration) -> io::Result<()> {
         let versions = self.versions.take();
         let begun = Instant::now();

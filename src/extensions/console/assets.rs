@@ -7,6 +7,7 @@ macro_rules! assets {
     ($($name:literal,)*) => { &[$(($name, include_bytes!(concat!("assets/", $name))),)*] };
 }
 
+/// The name and content of each file that is served.
 const ASSETS: &[(&str, &[u8])] = assets![
     "actions/access.js",
     "actions/groups.js",
@@ -45,7 +46,8 @@ const ASSETS: &[(&str, &[u8])] = assets![
     "widgets.js",
 ];
 
-/// Only this origin's files load, and with Trusted Types no string can become markup or script.
+/// The console's Content-Security-Policy. It lets the browser load only this origin's files, and
+/// uses Trusted Types to keep strings from becoming markup or script.
 const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";

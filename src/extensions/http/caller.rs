@@ -13,6 +13,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An authenticated sender. Cheap to clone.
 #[derive(Clone)]
 pub struct Caller {
+    /// The state of the HTTP port at which the request arrived.
     port: Arc<Port>,
     login: Login,
 }
@@ -38,6 +39,7 @@ impl Caller {
         &self.login
     }
 
+    /// The principal, address and user groups by which ACLs are applied to this caller.
     pub(crate) fn identity(&self) -> &access::Session {
         &self.login.session
     }
@@ -47,9 +49,10 @@ impl Caller {
         self.port.sessions().open(self.port.host(), self.identity()).await
     }
 
-    /// A Kafka client for reading `topic`, which thousands of browsers may share. Brokers see only
-    /// the address of the browsers' network, so the reader must go on checking its own right with
-    /// [`Self::ended`]. `decodes` says that records will be decoded with their schemas.
+    /// A Kafka client for reading `topic`, which thousands of browsers may share. The shared client
+    /// uses one address for a whole network, so brokers cannot apply this caller's per-address
+    /// ACLs. The reader must keep checking them itself with [`Self::ended`]. `decodes` says that
+    /// records will be decoded with their schemas.
     pub async fn reading_session(&self, topic: &str, decodes: bool) -> Result<Arc<Session>, Error> {
         self.require(Operation::Read, Resource::topic(topic))?;
         // A caller that decodes records and is subject to ACLs does not share a client, because
@@ -63,7 +66,8 @@ impl Caller {
             .await
     }
 
-    /// Decides by this node's ACLs, and audits a denial. Brokers check again what reaches them.
+    /// Fails unless this node's ACLs allow the operation, and logs a denial for auditing. Brokers
+    /// also check the Kafka requests that are then made for the caller.
     pub fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
         let policy = self.port.policy();
         if !policy.restricts(self.principal()) {

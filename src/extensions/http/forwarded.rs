@@ -17,12 +17,13 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout};
 
-/// How long the forwarding node's client may take to read a response. After it, the delivery counts
-/// as failed.
+/// How long the forwarding node's client may take to read a response. After that, the response
+/// counts as not delivered.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Port {
-    /// Serves the request that another node has forwarded for `caller`.
+    /// Serves the request that another node has forwarded for `caller`, whom that node has already
+    /// authenticated. `pipe` is the connection from that node.
     pub fn serve_forwarded(self: &Arc<Self>, caller: access::Session, pipe: Pipe) {
         if self.is_stopping() {
             return;

@@ -9,13 +9,17 @@ use std::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Metrics {
+    /// The number of responses, by route and status code.
     requests: Mutex<BTreeMap<(&'static str, u16), u64>>,
+    /// The number of connections that were refused at the connection limit.
     refusals: AtomicU64,
     last_refusal: Mutex<Option<Instant>>,
+    /// The number of stalled clients that were disconnected to free their memory.
     evictions: AtomicU64,
 }
 
 impl Metrics {
+    /// Counts one response.
     pub(crate) fn responded(&self, route: &'static str, status: StatusCode) {
         *self.requests.lock().entry((route, status.as_u16())).or_default() += 1;
     }

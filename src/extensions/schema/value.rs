@@ -105,7 +105,8 @@ pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<
     if !wide.is_finite() || (wide == 0.0 && !is_zero()) {
         return Err(format!("a {name} within its range"));
     }
-    // A number that ends in `.0` counts as whole, because data frames write whole numbers so.
+    // A number that ends in `.0` counts as whole, because data frame libraries write whole numbers
+    // that way.
     let text = text.strip_suffix(".0").unwrap_or(text);
     let exact_digits = if size_of::<F>() == 4 { f32::DIGITS } else { f64::DIGITS };
     if text.len() > exact_digits as usize && !text.contains(['.', 'e', 'E']) {

@@ -37,15 +37,18 @@ pub enum GroupRequest {
         producer_id: ProducerId,
         request: OffsetCommitRequest,
     },
-    /// Stores offset 0 for the partitions in which a TxnOffsetCommit was refused, because its
-    /// offsets came from a deleted topic of the same name.
+    /// Stores offset 0, in the named group, for the partitions in which a TxnOffsetCommit was
+    /// refused, because its offsets came from a deleted topic of the same name.
     ResetRefusedOffsets(Str, Vec<OffsetCommitTopicResult>),
+    /// A request about a share group (KIP-932).
     Share(ShareRequest),
+    /// A request about the streams group (KIP-1071) with this id.
     Streams(Str, StreamsRequest),
     /// Stores the offsets of a group that a mirror has copied from another cluster.
     Mirror {
         group: Str,
         offsets: Vec<CommittedOffset>,
+        /// Which of the group's offsets the mirror may write.
         mode: CopyMode,
         group_type: Option<super::group::GroupType>,
     },

@@ -35,7 +35,9 @@ const FLUSHED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// and the checkpoint task.
 #[derive(Debug, Default)]
 pub(crate) struct NodeNotices {
+    /// Wakes the checkpoint task when a log start has moved.
     checkpoint_soon: Notify,
+    /// The queue of this node's requests to the controller, such as ISR changes.
     pub(crate) controller_requests: Arc<ControllerRequests>,
     /// The reconciler, which owns this node's replicas and writes their checkpoint files. It is set
     /// by `connect`.
@@ -45,8 +47,8 @@ pub(crate) struct NodeNotices {
 }
 
 impl NodeNotices {
-    /// Sets the reconciler and the fetchers, which are created after the notices because they need
-    /// them. It must be called once, before any partition opens.
+    /// Sets the reconciler and the fetchers, which need this object and so are created after it. It
+    /// must be called once, before any partition opens.
     pub(crate) fn connect(&self, reconciler: &Arc<Reconciler>, fetchers: Arc<Manager>) {
         let first = self.reconciler.set(Arc::downgrade(reconciler)).is_ok()
             && self.fetchers.set(fetchers).is_ok();
@@ -94,8 +96,8 @@ impl Notices for NodeNotices {
     }
 }
 
-/// Writes the checkpoint files now and then, soon after a log start moved, and after much was
-/// written, until the shutdown.
+/// Writes the checkpoint files until the shutdown: at the configured interval, soon after a log
+/// start has moved, and whenever `RECOVERY_POINT_BYTES` more have been flushed.
 pub(crate) async fn checkpoint(
     reconciler: Arc<Reconciler>,
     notices: Arc<NodeNotices>,

@@ -35,10 +35,11 @@ const CLOCK_CHECK_MS: u64 = 1_000;
 const CLOCK_REFRESH_MS: i64 = 5_000;
 /// Age in milliseconds at which the reading of an unreachable node's clock is dropped.
 const CLOCK_READING_MS_MAX: i64 = 3_600_000;
-/// Milliseconds without any reading after which health reports that, or, if all other nodes are
-/// fenced, the node trusts its own clock.
+/// After this many milliseconds without any reading, the clock's status becomes `Unverified`. If
+/// all other nodes are fenced, the node trusts its own clock instead.
 const CLOCK_ALONE_MS: i64 = 30_000;
 
+/// The value in `extremes_ms` while there are no readings.
 const NO_ORIGIN: i64 = i64::MIN;
 
 /// The smallest change of this node's origin that counts as a jump. A smaller one could be the
@@ -61,14 +62,15 @@ pub(crate) enum ClockStatus {
 /// A clock that knows whether the other nodes agree with it.
 #[derive(Debug)]
 pub(crate) struct CheckedClock {
+    /// The machine's own, unchecked clock.
     own: Arc<dyn Clock>,
     readings: Mutex<Readings>,
     /// The lowest and the highest origin that was read, or [`NO_ORIGIN`]. While this node's clock
-    /// agrees with both, appends take no lock.
+    /// agrees with both, reading the time takes no lock, which matters for appends.
     extremes_ms: [AtomicI64; 2],
-    /// Whether the first readings are in.
+    /// Whether the first comparison with other clocks is over, which the node's start waits for.
     is_compared: watch::Sender<bool>,
-    /// Asks for new readings at once.
+    /// Notified when this node's clock has jumped, so that the other clocks are read again at once.
     jumped: Notify,
 }
 
@@ -86,16 +88,21 @@ struct Readings {
     unverified_since_ms: Option<i64>,
 }
 
+/// One reading of another node's clock.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     origin_ms: i64,
     taken_at_ms: i64,
 }
 
+/// Whether the cluster has other nodes, and whether any of them is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PeerLiveness {
+    /// This is the only node.
     None,
+    /// There are other nodes, but the metadata shows none of them as alive.
     AllFenced,
+    /// At least one other node is alive.
     Alive,
 }
 
@@ -104,6 +111,7 @@ fn agree(a_ms: i64, b_ms: i64) -> bool {
 }
 
 impl Readings {
+    /// The median of the other nodes' origins.
     fn median(&self) -> Option<i64> {
         let mut origins: Vec<i64> =
             self.by_node.values().map(|reading| reading.origin_ms).collect();
@@ -120,6 +128,7 @@ impl Readings {
         self.median().filter(|median| 2 * self.agreeing_with(*median) > self.by_node.len() + 1)
     }
 
+    /// The lowest and the highest of the other nodes' origins.
     fn extremes(&self) -> Option<[i64; 2]> {
         let origins = || self.by_node.values().map(|reading| reading.origin_ms);
         Some([origins().min()?, origins().max()?])
@@ -138,7 +147,7 @@ impl Readings {
     }
 
     /// Checks this node's clock for a jump, and returns whether that has newly made the readings
-    /// unverified. A jump to the others' time is a correction, and does not.
+    /// unverified. A jump to the others' time is a correction, and leaves the readings verified.
     fn detect_jump(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
         let is_unverified =
             self.jump_ms(own_origin_ms).is_some() && self.is_outvoted(own_origin_ms);
@@ -277,7 +286,8 @@ impl CheckedClock {
         readings.status(origin_ms, self.own.monotonic_ms())
     }
 
-    /// Follows the cluster's membership, and returns the nodes whose clocks should be read now.
+    /// Drops the readings that are too old or whose nodes have left the cluster, and returns the
+    /// nodes whose clocks should be read now.
     pub(crate) fn due(&self, image: &Image, node: NodeId) -> Vec<NodeId> {
         let ids = image.brokers().map(|broker| broker.id);
         let mut others: Vec<NodeId> = ids.filter(|id| *id != node).collect();
@@ -384,14 +394,14 @@ pub(crate) async fn compare(
                     _ = calls.next() => {}
                     () = clock.jumped.notified() => continue 'rounds,
                 }
-                // The start goes on as soon as the clock is trusted, without waiting for calls to
-                // dead nodes.
+                // The node's start goes on as soon as the clock is trusted, without waiting for
+                // calls to dead nodes.
                 if clock.is_trusted() {
                     clock.is_compared.send_replace(true);
                 }
             }
-            // The start also goes on without any reading if this node is the sole voter, because it
-            // may be the only node that runs.
+            // The node's start also goes on without any reading if this node is the sole voter,
+            // because it may be the only node that runs.
             if clock.status() != ClockStatus::Pending
                 || broker.metadata.status().voters == [broker.node_id()]
             {
@@ -420,6 +430,7 @@ pub(crate) async fn compare(
     }
 }
 
+/// Asks `node` for its time, and records the response.
 async fn read(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
     let Some(peer) = image.broker(node).map(|peer| pool.control(node, &peer.rpc)) else { return };
     let requested_at = clock.own_time();

@@ -4,7 +4,8 @@
 //! has the decision logic, and this file does the I/O.
 //!
 //! Invariant: a new address becomes the stored one only once the node has registered there. The
-//! metadata cannot vouch for that, because its log may hold a registration that was never committed.
+//! metadata cannot prove that registration, because its log may hold a registration that was never
+//! committed.
 
 mod search;
 
@@ -42,22 +43,27 @@ pub(crate) struct StartingProcess {
     pub(crate) address: String,
     /// Whether a setting names that address, which may then lead to another machine.
     pub(crate) is_address_given: bool,
+    /// The configured addresses of other nodes, where the search for duplicates also asks.
     pub(crate) seeds: Vec<String>,
+    /// What this node needs to authenticate connections between nodes, if they are secured.
     pub(crate) trust: Option<Arc<Trust>>,
 }
 
 /// A process's claim to the id in its directory, from its start until it has registered.
 pub(crate) struct Ownership {
     disk: Arc<dyn Disk>,
+    /// The path of the data directory.
     root: PathBuf,
     address: String,
+    /// The stored address, and whether the directory is barred.
     record: AddressRecord<String>,
     /// The search for duplicates, present if the node starts at a new address.
     search: Option<Search>,
 }
 
 impl Ownership {
-    /// Decides whether the node may vote. At a new address, it first asks who else runs.
+    /// Decides whether the node may vote in the metadata's Raft group. At a new address, it first
+    /// searches for a duplicate: another process with the same node id.
     pub(crate) async fn check(
         dir: &DataDir,
         disk: Arc<dyn Disk>,
@@ -196,6 +202,7 @@ impl Ownership {
         self.save("");
     }
 
+    /// Bars the directory, and returns the error for that. `evidence` describes the duplicate.
     fn ban_start(&mut self, evidence: &str) -> Error {
         self.record.bar();
         self.save(evidence);
@@ -209,6 +216,7 @@ impl Ownership {
         }
     }
 
+    /// Builds the error that tells the operator why the directory is barred, and what to do.
     fn refusal(&self, evidence: &str) -> Error {
         let dir = shell_word(self.root.display());
         let stored = self.record.stored().filter(|stored| !stored.is_empty());

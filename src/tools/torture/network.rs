@@ -1,10 +1,10 @@
-//! A private network for a run. Each node has a namespace, a bridge joins them, and firewall rules
-//! drop packets, in one direction if needed.
+//! A private network for a torture run. Each node has a namespace, a bridge joins them, and
+//! firewall rules drop packets, in one direction if needed.
 //!
 //! Invariants:
 //! - All of it lies in namespaces that the run made ([`enter`]): nothing outside is touched, and the kernel
 //!   clears it away with the last process, whatever becomes of the run.
-//! - Packets are dropped where they arrive, so that each way can be cut by itself.
+//! - Packets are dropped where they arrive, so that each direction can be cut by itself.
 //!
 //! This module never runs outside of namespaces of its own.
 
@@ -159,6 +159,7 @@ impl Network {
         ip(&format!("netns exec n{node} nft {arguments}"))
     }
 
+    /// Adds a firewall rule for the packets that arrive at the node `to`.
     fn rule(&self, to: usize, rule: &str) -> io::Result<()> {
         assert!(to >= 1 && to <= self.count, "node {to} is not of this network");
         self.nft(to, &format!("add rule inet faults in {rule}"))
@@ -181,7 +182,7 @@ impl Network {
         self.drop_packets(other, first_node)
     }
 
-    /// From now on no packet of this process reaches the node.
+    /// From now on no packet of this process, which runs the clients, reaches the node.
     ///
     /// # Errors
     /// As above.

@@ -18,6 +18,7 @@ pub fn summary(results: &CheckResults) -> String {
         let counts = results.injected.iter().map(|(name, count)| format!("{name} {count}"));
         let _ = writeln!(text, "faults: {}", counts.collect::<Vec<_>>().join(", "));
     }
+    // Here a "fault" is an anomaly that fails the run, whereas above it is an injected failure.
     let (faults, allowed): (Vec<_>, Vec<_>) =
         results.counts.iter().partition(|(anomaly, _)| anomaly.is_fault());
     if !allowed.is_empty() {

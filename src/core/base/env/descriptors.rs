@@ -15,7 +15,8 @@ const ADMIN_CONNECTIONS_MAX: usize = 64;
 /// and new partitions.
 const WORKING_DESCRIPTORS_MAX: usize = 1_024;
 
-/// How many of the working descriptors may stay open for direct writes.
+/// How many of the working descriptors may stay open for direct writes, which bypass the page
+/// cache.
 const DIRECT_WRITERS_MAX: usize = 128;
 
 /// The soft limit that is requested if the system reports no hard limit. macOS reports none, but
@@ -57,12 +58,13 @@ pub fn has_writer(file: &File) -> bool {
         fs::read_link(link.path()).is_ok_and(|target| target == path)
             && link.metadata().is_ok_and(|metadata| !metadata.permissions().readonly())
     });
-    // A rename during the search changes the writer's link too, so the file then counts as having a
-    // writer.
+    // A rename during the search also changes the path in the writer's link, so the search could
+    // miss the writer. A renamed file therefore counts as having one.
     is_found || current_path() != Some(path)
 }
 
-/// What `lsof` prints: for each descriptor of the file, a line of `a` and its mode.
+/// What `lsof` prints: for each descriptor of the file, a line with `a` and the access mode, which
+/// is `w` for writing and `u` for reading and writing.
 fn open_modes(file: &File) -> Option<String> {
     #[cfg(target_vendor = "apple")]
     let path = rustix::fs::getpath(file).ok()?.into_string().ok()?;
@@ -74,6 +76,7 @@ fn open_modes(file: &File) -> Option<String> {
 /// How the descriptor limit is divided, so that no kind of connection can starve the storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shares {
+    /// The process's limit of open descriptors, which the shares divide.
     limit: usize,
     /// The descriptors for cached files of sealed segments, which are no longer written. Client
     /// connections never take these.

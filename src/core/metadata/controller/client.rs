@@ -1,4 +1,5 @@
-//! The client side of control calls: finds the controller, and retries across failovers.
+//! The client side of control calls, which are a node's requests to the controller. It finds the
+//! controller, and retries across failovers.
 //!
 //! A call that may have taken effect is repeated only if it is idempotent.
 
@@ -18,8 +19,11 @@ use tokio::time::Instant;
 /// Sends this node's calls to the controller, which may be this node.
 #[derive(Debug)]
 pub(crate) struct ControllerClient {
+    /// This node's Raft member, which knows the current controller.
     pub(crate) proposer: Arc<Proposer>,
+    /// Serves a call locally if this node is the target.
     pub(crate) service: Arc<Service>,
+    /// The connections to the other nodes.
     pub(crate) peers: Arc<dyn Peers>,
     /// Chooses the address at which to reach a node, and records failures to connect.
     pub(crate) contacts: Arc<Contacts>,
@@ -194,8 +198,8 @@ impl ControllerClient {
         }
     }
 
-    /// Picks another node for each attempt. If this node's address has changed, no leader can reach
-    /// it, so it has to ask the others who the controller is.
+    /// Picks a different node for each attempt, in turn. This is needed if this node's address has
+    /// changed: no leader can then reach it, so it has to ask the others who the controller is.
     fn pick_other_node(&self, attempt: usize) -> Option<NodeId> {
         let membership = self.proposer.raft.membership();
         let members = membership.nodes().map(|(id, _)| node_id(*id));
@@ -233,7 +237,8 @@ impl ControllerClient {
                 let redirect = controller.map(|node| Target { node, address });
                 AttemptError::Retryable(failure.into_error(here), redirect)
             }
-            // This node's own shutdown is final. After another node's, a new controller is elected.
+            // This node's own shutdown ends the call. If another node has stopped, the call is
+            // retried, because a new controller will be elected.
             Failure::Stopped if self.proposer.is_stopped() => AttemptError::Fatal(Error::Stopped),
             Failure::Stopped => AttemptError::Retryable(failure.into_error(here), None),
             // Another node's `Broken` is reported as an unknown outcome, so that the caller does

@@ -1,8 +1,8 @@
 //! Starts elections, in place of openraft's timer.
 //!
 //! That timer never backs off, and knows nothing of slow disks or rolled-back voters. Here a voter
-//! polls the others first (a pre-vote), and timeouts grow with its sync time and with every
-//! election that produced no leader.
+//! polls the others first (a pre-vote), and its timeouts grow with the time that its disk takes to
+//! sync, and with every election that produced no leader.
 //!
 //! The lease is the time after hearing its leader in which a member votes for nobody else. A
 //! rolled-back voter has restarted with less than it had acknowledged.
@@ -21,20 +21,23 @@ const DISCONNECT_MARGIN_MS: u64 = 20;
 /// Milliseconds between the elections of two members that lost the same leader. This is about what
 /// one election takes, including the syncs of its votes.
 const ELECTION_STAGGER_MS: u64 = 100;
-/// For this many leases, a follower starts no election against a leader that responds to polls but
-/// sends no appends.
+/// For this many lease durations, a follower starts no election against a leader that responds to
+/// polls but sends no appends.
 const BUSY_LEADER_LEASES: u32 = 12;
 /// The most times that an election timeout doubles.
 const ELECTION_DOUBLINGS_MAX: u32 = 4;
-/// Polls in which a voter leaves the election to one with a longer log.
+/// The number of polls for which a voter leaves the election to another voter with a longer log.
 const DEFERRALS_MAX: u32 = 3;
 
+/// The base time for a poll and for the pause between polls, before any backoff.
 const PAUSE: Duration = Duration::from_millis(POLL_PAUSE_MS);
 
 /// Attempts since this member last knew a working leader.
 #[derive(Debug, Default)]
 struct Attempts {
+    /// The number of pre-votes.
     polls: u32,
+    /// The number of elections that this member has started.
     elections: u32,
 }
 
@@ -46,6 +49,7 @@ impl Voter {
     /// Stands for election whenever no leader works.
     pub(super) async fn campaign(&self) {
         let mut attempts = Attempts::default();
+        // A release ends the lease of a leader that has resigned, so this member may stand sooner.
         let mut releases = self.raft.releases();
         loop {
             let remaining = self.time_left(attempts.elections);
@@ -54,6 +58,8 @@ impl Voter {
                 continue;
             }
             if self.leads() {
+                // `cold_start` holds the extra checks for the first election after this member's
+                // start.
                 self.cold_start.end();
             }
             if self.log().vote().committed {
@@ -155,6 +161,7 @@ impl Voter {
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, poll) {
             self.raft.adopt(highest).await;
         }
+        // Terms are skipped if necessary, so that a rolled-back member does not reuse one.
         self.skip_terms(rules::misses_a_term(self.id, &self.voters(), poll)).await;
         let _ = self.raft.trigger().elect(false).await;
         let _ = self.raft.with_raft_state(|_| ()).await;

@@ -30,11 +30,11 @@ pub(super) struct ColdStart {
     awaited: Mutex<Vec<u64>>,
     /// Which members must respond before an election (`purlin.metadata.cold.start.quorum`).
     required_quorum: OnceLock<ColdStartQuorum>,
-    /// The nodes that served when this one stopped.
+    /// The nodes that were alive according to the metadata that the previous run left on disk.
     serving: OnceLock<BTreeSet<u64>>,
     /// How the previous run ended, if cleanly.
     stop: Option<CleanStop>,
-    /// The term from which this run's last candidacy started.
+    /// The term from which this process last stood for election.
     last_candidacy_term: Mutex<Option<u64>>,
 }
 
@@ -51,6 +51,8 @@ pub(super) fn stop_request() -> VoteRequest {
 }
 
 impl ColdStart {
+    /// Begins a cold start. `stop` is the record of the previous run's clean stop, if there was
+    /// one.
     pub(super) fn after(stop: Option<CleanStop>) -> Self {
         Self { stop, ..Self::default() }
     }
@@ -61,7 +63,7 @@ impl ColdStart {
     }
 
     /// The term that a candidate skips to, if any, so as not to reuse a term that an absent member
-    /// may know: see [`TermSkip`].
+    /// may know: see [`TermSkip`]. `misses_a_term` says that some voter has not reported its term.
     pub(super) fn fresh_term(
         &self,
         local_id: u64,
@@ -114,7 +116,8 @@ impl ColdStart {
         if self.is_over() { Vec::new() } else { awaited.clone() }
     }
 
-    /// Whether `voter`, which has a quorum in `poll`, may stand in an election that `is_due`.
+    /// Whether `voter` may stand for election, once its pre-vote `poll` has a quorum. `is_due`
+    /// tells whether the election is still needed after the other members were asked.
     pub(super) async fn permits(
         &self,
         voter: &Voter,
@@ -166,6 +169,8 @@ async fn poll_members(
         silent_learners: Vec::new(),
         stopped_cleanly: BTreeSet::new(),
     };
+    // A replacement of a voter may be unknown to those that responded, unless all voters responded
+    // or one of them has kept running.
     if member_responses.may_miss_replacement() {
         let responses = join_all(poll.keys().copied().map(&query)).await;
         member_responses.has_running_voter =

@@ -1,8 +1,8 @@
 //! openraft's log storage, built on the same `Log` that stores partitions.
 //!
-//! An entry is acknowledged only once it is durable, and the log has no gaps. The log is purged
-//! only behind a durable snapshot, and not beyond the oldest one that is kept. If an entry that was
-//! flushed is missing, the store refuses to open.
+//! An entry is acknowledged only once it is durable, and the log has no gaps. Entries are purged
+//! only if a durable snapshot covers them, and only up to the oldest snapshot that is kept. If an
+//! entry that was flushed is missing, the store refuses to open.
 //!
 //! Three small files accompany the log. The purge mark names the last purged entry, the flush mark
 //! says up to which index entries are durable, and the commit mark names the last entry known to be
@@ -57,13 +57,14 @@ struct Inner {
     clock: Arc<dyn Clock>,
     log: Arc<SharedLog>,
     snapshots: Arc<Snapshots>,
+    /// Repeats a write while the disk is full.
     disk_retry: DiskFullRetry,
     pointers: Mutex<LogPointers>,
     /// Times the writes in progress, to detect a hung disk.
     activity: WriteTimer,
     /// Which entries each member is known to have held, to detect members that lost some.
     progress: Mutex<Progress>,
-    /// Whether the vote file has the format of `vote_slots`.
+    /// Whether the vote file has the newer format, that of the module `vote_slots`.
     has_slot_format: AtomicBool,
     member_context: OnceLock<MemberContext>,
 }
@@ -71,7 +72,9 @@ struct Inner {
 /// Set once the store belongs to a running member, with a state machine beside it.
 #[derive(Debug)]
 struct MemberContext {
+    /// Provides the metadata that the state machine has applied.
     publisher: Arc<Publisher>,
+    /// The time after which a write in progress counts as hung.
     overdue: Duration,
 }
 
@@ -95,7 +98,7 @@ impl LogView {
         self.waits_for_disk_space() || self.overdue().is_some()
     }
 
-    /// The applied metadata, once the engine runs.
+    /// The applied metadata, or `None` before `attach` was called.
     pub(super) fn image(&self) -> Option<Arc<super::super::Image>> {
         Some(self.0.member_context.get()?.publisher.image())
     }
@@ -142,8 +145,8 @@ impl LogView {
         self.0.pointers.lock().last
     }
 
-    /// The last entry that is known to be committed, if this member still has the vote `leader`.
-    /// What it learns under a later vote may be missing from that leader's log.
+    /// The last entry that is known to be committed, if this member still has the vote `leader`. An
+    /// entry that was committed under a later vote may be missing from the log of `leader`.
     pub(super) fn committed_under(&self, leader: Vote) -> Option<LogId> {
         let pointers = self.0.pointers.lock();
         pointers.committed.max(pointers.purged).filter(|_| pointers.vote == Some(leader))
@@ -239,8 +242,8 @@ impl LogStore {
         let opened = Log::open(Arc::clone(&disk), &path, log_config(), Arc::clone(&clock), hints);
         let (mut log, _) = opened.map_err(|error| Error::Corrupt(error.to_string()))?;
         if log.log_end_offset() < entry::offset(first) {
-            // The purge mark is written before the purge, so a crash between them leaves this to
-            // do.
+            // The purge mark is written before the purge, so after a crash between the two, the
+            // purge is completed here.
             log.reset_to(entry::offset(first)).map_err(|e| Error::Corrupt(e.to_string()))?;
         }
         let opened = entry::index(log.log_start_offset())..entry::index(log.log_end_offset());
@@ -340,10 +343,12 @@ impl LogStore {
 }
 
 impl Inner {
+    /// Writes the flush mark, which may lower it.
     fn save_flushed(&self, flushed: Offset) -> io::Result<()> {
         vote::save_flushed(&*self.disk, &self.dir, entry::index(flushed))
     }
 
+    /// Raises the flush mark to the log's flushed offset.
     fn advance_flushed(&self) {
         let flushed = entry::index(self.log.lock().flushed_offset());
         vote::advance_flushed(&*self.disk, &self.dir, flushed);
@@ -548,8 +553,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Saves the commit mark before entries are applied, so that a member still recognises a forked
-    /// history after a kill.
+    /// Saves the commit mark before entries are applied, so that even after a kill, the member can
+    /// notice that a leader's log contradicts what it had applied.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.note_committed(committed);
         let inner = Arc::clone(&self.inner);
@@ -570,8 +575,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     /// Returns only after the sync, although openraft allows more. It would otherwise replicate and
-    /// apply entries that a power loss can take from this log, which the next start reads as a
-    /// rollback.
+    /// apply entries that a power loss can take from this log, and the next start would mistake
+    /// that loss for a disk that was restored from an older copy.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,

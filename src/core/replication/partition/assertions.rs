@@ -11,6 +11,7 @@ impl Inner {
         let Some(log) = self.log.as_ref().filter(|_| self.condition.failure().is_none()) else {
             return Ok(());
         };
+        // `view` has the log's offsets as the state machine believes them to be.
         let view = self.replica.log();
         let high_watermark = self.replica.high_watermark();
         let start = log.log_start_offset();
@@ -41,7 +42,7 @@ impl Inner {
     }
 
     /// Stops the replica and its log, because their state cannot be trusted. Only a restart, which
-    /// recovers from the files, brings it back.
+    /// recovers from the files, brings the replica back.
     pub(super) fn halt(&mut self, reason: &str) {
         if let Some(log) = &mut self.log {
             log.log_dir_mut().fail(reason);

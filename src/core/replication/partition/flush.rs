@@ -1,11 +1,12 @@
 //! Lets the node's flusher sync a partition, and reports the new durable offset to the replica.
 //!
 //! The sync runs without the partition's lock. A failed sync stops the replica, because a later
-//! one could succeed although data was lost.
+//! sync could succeed although data was lost.
 //!
-//! A small flush of a partition that is in sync does not take that lock. Its job comes from the
-//! [inbox](super::inbox), a buffer with its own lock. The result waits there too, unless it lets
-//! the high watermark advance.
+//! A small flush of a partition that is in sync does not take that lock. Its `FlushJob`, which
+//! describes what to sync, comes from the [inbox](super::inbox), a buffer with its own lock. The
+//! result waits there too, unless it lets the high watermark advance. To *deliver* the inbox is to
+//! apply its contents to the replica, which taking the partition's lock normally does.
 
 use super::inbox::FlushDisposition;
 use super::{Inner, Partition};
@@ -51,10 +52,14 @@ impl FlushTarget for Partition {
 
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
         match job.logged().map(|flush| self.inbox.post_flush(flush)) {
+            // The inbox keeps the result, because the leader's commit still waits for its
+            // followers.
             Some(FlushDisposition::Held) => self.flusher.note_leader_flush(false),
             Some(FlushDisposition::Reported(report)) => {
                 self.notices.flushed_as_follower(&self.name, self.topic_id, report);
             }
+            // The result must be applied under the partition's lock. If that is taken, the job goes
+            // back to the flusher.
             Some(FlushDisposition::Refused) => match self.try_lock_without_delivery() {
                 Some(inner) => self.end_flush(inner, job, Ok(())),
                 None => return Some(job),
@@ -77,6 +82,7 @@ impl FlushTarget for Partition {
 }
 
 impl Partition {
+    /// Calls `start` on the log under the partition's lock, unless the partition is closing.
     fn start_flush_by(&self, start: fn(&mut Log) -> Option<FlushJob>) -> Option<FlushJob> {
         self.change(|inner| {
             let job = start(inner.log.as_mut().filter(|_| !inner.condition.is_closing())?);

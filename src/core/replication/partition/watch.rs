@@ -10,7 +10,9 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub struct WatchGuard {
     partition: Weak<Partition>,
+    /// The watch's id in the partition's list of watchers or of sessions.
     id: usize,
+    /// Removes `id` from the list that it was added to.
     remove: fn(&Partition, usize),
 }
 
@@ -24,8 +26,8 @@ impl Drop for WatchGuard {
 
 impl Partition {
     /// Calls `wake` (`notify_one`) whenever the high watermark or the log start moves, or the
-    /// leadership changes, until the guard is dropped. `None` when too many watch already: poll
-    /// instead.
+    /// leadership changes, until the guard is dropped. Returns `None` if the partition has too many
+    /// watchers, in which case the caller must poll.
     #[must_use]
     pub fn watch(&self, wake: Arc<Notify>) -> Option<WatchGuard> {
         let id = self.watchers.add(wake, WATCHERS_PER_PARTITION_MAX)?;
@@ -33,8 +35,8 @@ impl Partition {
         Some(WatchGuard { partition: self.weak_self.clone(), id, remove })
     }
 
-    /// Puts the partition into `ready` whenever it has changes for followers, until the guard is
-    /// dropped.
+    /// Puts `index`, which identifies the partition in a follower's fetch session, into `ready`
+    /// whenever the partition has changes for followers, until the guard is dropped.
     pub(super) fn join_session(&self, ready: Arc<ReadyQueue>, index: Index) -> WatchGuard {
         // The list needs no limit, because sessions are bounded and each has one entry.
         let id = self.sessions.add((ready, index), usize::MAX).expect("invariant: no limit");

@@ -21,8 +21,8 @@ const QUOTA_SAVINGS_MS: u64 = 9000;
 const MUTATION_BURST_MS: u64 = 11_000;
 /// Longest delay of a throttled client, in milliseconds. Further debt is forgiven.
 const THROTTLE_MS_MAX: u64 = 300_000;
-/// The longest delay for the request quota. It is short, so that one slow request does not expire
-/// group sessions.
+/// The longest delay for the request quota. It is short, because a long delay after one slow
+/// request would hold up the client's heartbeats and expire its consumer group session.
 const REQUEST_THROTTLE_MS_MAX: u64 = 1000;
 /// The most quota owners that a node meters separately.
 pub(crate) const METERS_MAX: usize = 65_536;
@@ -37,6 +37,7 @@ pub struct Meters {
 
 #[derive(Debug, Default)]
 struct Buckets {
+    /// The token buckets, by the hash of the quota's kind and owner.
     by_owner: HashMap<u64, Limiter>,
     /// When the buckets without debt were last removed to make room.
     swept_at: Option<Instant>,

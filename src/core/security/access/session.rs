@@ -48,8 +48,8 @@ pub struct Session {
     pub address: IpAddr,
     /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
-    /// The user groups that the login's OAuth token lists. Stored memberships are not among them,
-    /// because each decision reads the current ones.
+    /// The user groups that the login's OAuth token lists. The groups that the cluster's metadata
+    /// assigns to the user are not included, because each authorization reads those anew.
     pub groups: TokenGroups,
 }
 

@@ -1,4 +1,7 @@
 //! SCRAM (RFC 5802), as Kafka's clients speak it: no channel binding, and no SASLprep.
+//!
+//! The *GS2 header* begins the client's first message. It says whether channel binding is used, and
+//! may name a user to act as (the authorisation id).
 
 use super::exchange::Rejection;
 use crate::access::{ScramCredential, ScramMechanism};
@@ -142,7 +145,9 @@ pub struct Challenge {
     credential: ScramCredential,
     /// The client's GS2 header in base64, which its final message must repeat.
     binding: String,
+    /// The nonce from the client's first message.
     client_nonce: String,
+    /// The combined nonce: the client's, followed by the server's.
     nonce: String,
     /// The first messages of both sides. They begin the text that the proofs sign.
     transcript: String,
@@ -150,7 +155,8 @@ pub struct Challenge {
 }
 
 impl Challenge {
-    /// Replaces each NUL byte with the combined nonce, which a fuzzer cannot guess.
+    /// Replaces each NUL byte in `message` with the combined nonce. This lets a fuzzer, which
+    /// cannot guess the nonce, produce messages that have it.
     pub(super) fn with_nonce(&self, message: &[u8]) -> Vec<u8> {
         message.split(|byte| *byte == 0).collect::<Vec<_>>().join(self.nonce.as_bytes())
     }
@@ -229,6 +235,7 @@ impl Client {
         let salted =
             mechanism.salted_password(self.password.expose().as_bytes(), &salt, iterations);
         let client_key = sign(mechanism, &salted, "Client Key");
+        // `biws` is the GS2 header `n,,` in base64.
         let signed = format!("c=biws,r={nonce}");
         let transcript = format!("{},{text},{signed}", self.bare);
         let signature = sign(mechanism, hash(mechanism, &client_key).as_ref(), &transcript);

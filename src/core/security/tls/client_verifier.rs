@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
+    /// The certificates that the listener trusts.
     store: TrustStore,
     /// rustls's verifier for ordinary certificates, which is absent if the store has no CA.
     web_pki: Option<Arc<dyn ClientCertVerifier>>,
@@ -52,6 +53,8 @@ impl ClientCertVerifier for ClientVerifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
+        // webpki cannot verify a certificate that is in the store itself, is of X.509 version 1, or
+        // is a CA. The store verifies those.
         let verified = if self.store.is_outside_web_pki(certificate) {
             let verified = self.store.verify(certificate, chain, Role::Client, now);
             verified.map(|()| ClientCertVerified::assertion()).map_err(rustls::Error::from)

@@ -1,8 +1,9 @@
 //! How a new node and a member prove to each other that they know a token or the pre-shared secret.
 //!
 //! Neither side sends the secret. Each sends a proof: an HMAC of the `binding`, a value exported
-//! from the TLS session (RFC 5705), so a proof is useless on any other connection. The new node
-//! sends its proof first, so a member reveals nothing to a node that lacks the secret.
+//! from the TLS session (RFC 5705), so a proof is useless on any other connection. A *member* is a
+//! node that already belongs to the cluster. The new node sends its proof first, so a member
+//! reveals nothing to a node that lacks the secret.
 
 use super::token::Claim;
 use super::{Error, Keyring, Token, mac, time_text};
@@ -24,6 +25,7 @@ pub const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";
 /// The prefix of the new node's HMAC input. Each side has its own, so that a proof cannot be
 /// echoed.
 const JOINER: &[u8] = b"joiner";
+/// The prefix of the member's HMAC input.
 const MEMBER: &[u8] = b"member";
 
 /// A secret that the operator gives to every node.
@@ -65,6 +67,7 @@ pub enum JoinCredential {
 pub struct Request {
     /// The public part of the token, or `None` if the node uses the pre-shared secret.
     pub claim: Option<Claim>,
+    /// The HMAC that shows that the new node knows the secret.
     proof: [u8; 32],
 }
 
@@ -79,7 +82,7 @@ pub struct Grant {
 /// Why a member does not accept.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Denial {
-    /// The metric's label.
+    /// The cause in short form, which labels the metric of failed logins.
     pub reason: &'static str,
     pub message: String,
 }
@@ -104,6 +107,7 @@ impl JoinCredential {
         }
     }
 
+    /// Builds the new node's message, with its proof for the TLS session that `binding` comes from.
     pub fn request(&self, binding: &[u8]) -> Request {
         let claim = match self {
             Self::Token(token) => Some(token.claim),
@@ -123,7 +127,7 @@ impl JoinCredential {
 }
 
 impl Request {
-    /// The metric's label.
+    /// The kind of credential that the new node uses, as a label for metrics.
     pub fn mechanism(&self) -> &'static str {
         if self.claim.is_some() { "token" } else { "cluster_secret" }
     }

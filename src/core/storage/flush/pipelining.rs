@@ -2,8 +2,8 @@
 //!
 //! A producer of one partition has several full batches in flight. On a fast device each would get
 //! a sync of its own, which costs more CPU than the batch. So a sync waits for some of them, but
-//! only while further ones keep arriving during the syncs: that shows that the producer is not held
-//! up.
+//! only while further ones keep arriving during the syncs: such arrivals show that the producer is
+//! not blocked waiting for an acknowledgement.
 //!
 //! This module reads no clock: callers pass the time as a `T`.
 
@@ -11,10 +11,11 @@ use crate::limits::wal::{PIPELINED_WAIT, STREAM_FLUSH_BYTES};
 use std::ops::Add;
 use std::time::Duration;
 
-/// The most batches of one producer that share a delayed sync. The Java producer has no more in
-/// flight.
+/// The most batches of one producer that share a delayed sync. The Java producer has at most this
+/// many in flight.
 const PIPELINED_BATCHES_MAX: u32 = 5;
 
+/// Counts the batches that arrive between syncs, and adapts how many the next sync waits for.
 #[derive(Debug)]
 pub(crate) struct Pipelining<T> {
     /// How many more batches a sync waits for after the first has arrived.
@@ -36,7 +37,7 @@ impl<T> Default for Pipelining<T> {
 }
 
 impl<T: Copy + Add<Duration, Output = T>> Pipelining<T> {
-    /// Takes a request for the flush of `logs` logs, with `bytes` in all.
+    /// Notes a request to flush `logs` logs, with `bytes` in all.
     pub(crate) fn note_request(&mut self, logs: usize, bytes: u64, now: T) {
         self.is_mixed |= logs > 1 || !STREAM_FLUSH_BYTES.contains(&bytes);
         self.arrived = self.arrived.saturating_add(1);

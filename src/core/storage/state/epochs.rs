@@ -1,8 +1,9 @@
-//! Which leader epoch began where (KIP-101, KIP-279), and `leader-epoch-checkpoint`.
+//! Tracks the offset at which each leader epoch of a log began (KIP-101, KIP-279), and encodes that
+//! as the file `leader-epoch-checkpoint`. An *entry* is an epoch with its start offset.
 //!
 //! The file is written now and then, not with every flush: otherwise an election would cost three
 //! more syncs before its first acknowledgement. Until it is written, recovery has to read the
-//! batches from where it may be wrong ([`Epochs::unsaved_from`]).
+//! batches from the offset at which the file may be wrong ([`Epochs::unsaved_from`]).
 //!
 //! Invariant: epochs ascend strictly, and start offsets never descend. The last epoch may have no
 //! records yet, and then begins where the log ends.
@@ -15,13 +16,14 @@ use purlin_base::types::{LeaderEpoch, Offset};
 /// The file's name.
 pub(crate) const FILE: &str = "leader-epoch-checkpoint";
 
-/// The epoch at `offset`, by entries in order.
+/// The epoch at `offset`, according to `entries`, which are sorted.
 fn epoch_at(entries: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEpoch> {
     let later = entries.partition_point(|entry| entry.1 <= offset);
     later.checked_sub(1).map(|index| entries[index].0)
 }
 
-/// The epoch that a batch must have. The entries begin at the log start, which may lie inside it.
+/// The epoch that a batch must have. If the log start, where the entries begin, lies inside the
+/// batch, its last offset decides.
 pub(crate) fn epoch_of(
     entries: &[(LeaderEpoch, Offset)],
     batch: &BatchHeader,
@@ -51,9 +53,10 @@ pub struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
     /// Whether the file is older than the entries.
     pub(crate) dirty: bool,
-    /// Below this offset the file is right.
+    /// The offset from which the file may give wrong epochs, or `None` if it gives none.
     unsaved_from: Option<Offset>,
-    /// Counts the changes, so that one during a write is noticed.
+    /// Counts the changes, so that `saved` notices a change that happened while the file was
+    /// written.
     changes: u64,
 }
 
@@ -184,8 +187,9 @@ impl Epochs {
         later.take_while(|entry| entry.1 < upto).copied().collect()
     }
 
-    /// Where `epoch` ended: the largest epoch up to it, and the offset at which the next began.
-    /// Both unknown when `epoch` is unknown or newer than all.
+    /// Returns the largest known epoch up to `epoch`, and the offset at which it ended. For the
+    /// latest epoch that is `end`, the log's end. Both are `NONE` if `epoch` is `NONE` or newer
+    /// than all entries.
     pub(crate) fn end_offset(&self, epoch: LeaderEpoch, end: Offset) -> (LeaderEpoch, Offset) {
         let later = self.entries.partition_point(|entry| entry.0 <= epoch);
         let before = later.checked_sub(1).and_then(|index| self.entries.get(index));

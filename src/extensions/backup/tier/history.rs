@@ -6,7 +6,7 @@
 //! *Thinning* drops points, so that older ones lie further apart.
 //!
 //! Invariant: below `POINTS_MAX`, thinning loses no record. It drops only a point whose snapshots
-//! the next one continues.
+//! the next point still has.
 
 use super::point::Point;
 use purlin_base::types::{ClusterId, TimestampMs};
@@ -16,11 +16,12 @@ use std::sync::Arc;
 /// The most points that are kept, which is more than a day's at the default interval.
 const POINTS_MAX: usize = 512;
 
-/// The gap that thinning leaves is no longer than its age divided by this number.
+/// The time between two points that thinning leaves is at most the dropped point's age divided by
+/// this number.
 const GAPS_PER_AGE: i64 = 12;
 
 /// How many times per grace period expired points are dropped. They are dropped in batches, because
-/// each change makes the cluster write its catalog again.
+/// each change makes the cluster upload its catalog, the saved copy of its metadata, again.
 const EXPIRIES_PER_GRACE: u64 = 24;
 
 /// The replaced restore points that are still within their grace period.
@@ -28,7 +29,8 @@ const EXPIRIES_PER_GRACE: u64 = 24;
 pub struct History {
     /// Oldest first.
     points: Vec<ReplacedPoint>,
-    /// The points for earlier times have expired.
+    /// The earliest time that a restore can still go back to. It is `None` until a point has
+    /// expired.
     since_ms: Option<TimestampMs>,
 }
 
@@ -60,12 +62,15 @@ pub(super) enum Discontinuity {
     Records,
     /// A topic, its configs, or records that its log has lost.
     Topic,
-    /// The next point may be of another copy of the cluster.
+    /// Possibly everything, because the next point may have been saved by another copy of the
+    /// cluster.
     History,
 }
 
 impl Discontinuity {
+    /// Returns the most important thing that `point` has and `next` lacks.
     fn between(point: &Point, next: &Point) -> Self {
+        // A topic's `facts` are its description, which only a topic that is saved in snapshots has.
         let endings = point.saved_topics().map(|(id, topic)| match next.topics.get(id) {
             Some(later)
                 if later.facts == topic.facts
@@ -92,6 +97,7 @@ impl Discontinuity {
 }
 
 impl History {
+    /// Whether the history has no points, and none has ever expired.
     pub(super) fn is_unused(&self) -> bool {
         *self == Self::default()
     }
@@ -104,6 +110,7 @@ impl History {
         &mut self.points
     }
 
+    /// Whether the point that a restore to `time` would need has expired.
     pub(super) fn has_expired(&self, time: TimestampMs) -> bool {
         Some(time) < self.since_ms
     }

@@ -15,7 +15,7 @@ const CACHED_SCHEMAS_MAX: usize = 64;
 /// The most bytes of schema text in the cache. The newest schema is kept at any size.
 const CACHED_BYTES_MAX: usize = 1024 * 1024;
 
-/// The versions that this node has parsed lately, oldest first.
+/// The encoders for the schema versions that this node has parsed lately, oldest first.
 #[derive(Default)]
 struct EncoderCache(Mutex<VecDeque<(Version, Encoder)>>);
 

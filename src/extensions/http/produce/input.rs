@@ -36,9 +36,11 @@ pub(super) struct RecordParser {
     /// Whether the request has the parameter `delay`, which replaces each record's own delivery
     /// time.
     is_delayed: bool,
+    /// The encoders for the key and value schemas that the request names, if any.
     pub(super) encoders: Encoders,
 }
 
+/// Parses the value of a `header=NAME:VALUE` parameter.
 fn header(text: &[u8]) -> Result<Header, Error> {
     let colon =
         memchr::memchr(b':', text).filter(|at| *at > 0 && str::from_utf8(&text[..*at]).is_ok());
@@ -48,6 +50,8 @@ fn header(text: &[u8]) -> Result<Header, Error> {
     Ok(Header { key: text.slice(..colon), value: Some(text.slice(colon + 1..)) })
 }
 
+/// Turns the parameter `delay` into the header that says when a record is due for delivery. It
+/// fails if the topic's retention would delete the record before then.
 fn delay_header(text: &str, topic: &TopicRules) -> Result<Header, Error> {
     let delay_ms = time::delay(text).map_err(Error::bad_request)?;
     if let Some(RetentionTime { ms }) = topic.retention.filter(|kept| kept.ends_within(delay_ms)) {
@@ -127,6 +131,8 @@ impl RecordParser {
         ProducerRecord { value: Some(value), ..self.template.clone() }
     }
 
+    /// Reserves memory for the body's records, and parses them into `records`. `target` is the
+    /// topic that they are produced to.
     pub(super) async fn read(
         &self,
         target: &Target,
@@ -150,6 +156,8 @@ impl RecordParser {
         target.compute(self.encoders.has_any(), copied_bytes, &mut parse).await
     }
 
+    /// Whether each record's text is JSON, because of the format or because a schema encodes the
+    /// value.
     fn is_json(&self) -> bool {
         matches!(self.input, Input::JsonLines | Input::JsonArray) || self.encoders.has_value()
     }
@@ -226,6 +234,7 @@ impl RecordParser {
         }
     }
 
+    /// Prefixes `error` with the record's line or array position, unless the body is one value.
     fn at(&self, line: usize, error: Error) -> Error {
         match self.input {
             Input::Value => error,

@@ -7,6 +7,7 @@ use super::reader::GRACE_PERIOD;
 use crate::{Caller, Error, Response, json};
 use tokio::time::Instant;
 
+/// The most records in a page, if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 100;
 
 /// A page ends with the record that takes it beyond this size. The limit is lower while memory is
@@ -44,12 +45,14 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
         filled?;
     }
     // The caller's rights are checked again. They may have been revoked since the last periodic
-    // check, and before these records were written.
+    // check, and these records may have been written after that.
     caller.check(&rights)?;
     out.extend_from_slice(format!(r#"],"after":"{}"}}"#, scan.cursor()).as_bytes());
     Ok(json(scan.reader.reserve_output(out)))
 }
 
+/// Appends up to `limit` records to `out`. It waits until `until` for the first record, and does
+/// not wait for further ones.
 async fn fill(
     scan: &mut Scan,
     query: &Query,
@@ -58,6 +61,8 @@ async fn fill(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let mut count = 0;
+    // `GRACE_PERIOD` limits how long the scan goes on after the wait has ended, or after the first
+    // record was found.
     let mut deadline = until.max(Instant::now()) + GRACE_PERIOD;
     while count < limit && scan.reader.has_capacity(out.len()) {
         let (wait, prefix) = if count == 0 { (Wait::Until(until), "") } else { (Wait::No, ",") };
@@ -71,6 +76,6 @@ async fn fill(
         }
     }
     // This moves the cursor past any transaction markers after the last record. A cursor before
-    // such a marker would get 410 once retention deletes the marker.
+    // such a marker would be refused with 410 Gone once retention deletes the marker.
     scan.reader.peek_fetched().map(drop)
 }

@@ -18,7 +18,10 @@ use std::collections::BTreeMap;
 /// Takes the next steps of all cut-overs and failbacks. An error says what a step is waiting for.
 pub(crate) async fn advance(task: &Task) -> Result<()> {
     let ended = end(task).await;
+    // This ends the schema registry's import mode once no mirror needs it.
     let released = schemas::release(task).await;
+    // A topic is `Returning` once a failback has truncated its logs. `clamp_positions` lowers the
+    // groups' offsets to where the topic was truncated.
     let returning = task.topics_in(Phase::Returning);
     if !returning.is_empty() {
         groups::clamp_positions(task, &returning, true).await?;
@@ -30,6 +33,8 @@ pub(crate) async fn advance(task: &Task) -> Result<()> {
 /// Commits the forks of the topics that are being cut over, aborts their open transactions, and
 /// opens them for writes.
 async fn end(task: &Task) -> Result<()> {
+    // A topic is `Ending` once its copying has stopped for a cut-over. A topic's `link` is its
+    // mirroring state.
     let ending_topics = |is_forked: bool| -> Vec<Topic> {
         let image = task.node.image();
         image
@@ -43,6 +48,7 @@ async fn end(task: &Task) -> Result<()> {
             .collect()
     };
     let image = task.node.image();
+    // A log's end is settled once the high watermark has reached it.
     let settled =
         calls::ends(task, &ending_topics(false), false).await.into_iter().filter(|(id, end)| {
             end.is_settled
@@ -72,6 +78,8 @@ async fn end(task: &Task) -> Result<()> {
     if !ready.is_empty() {
         groups::clamp_positions(task, &ready, false).await?;
     }
+    // This notes the source's outages in the topics' configs, so that their records do not expire
+    // early. It returns the topics for which that change was refused.
     let refused = pauses::record_outages(task, &ready).await?;
     ready.retain(|topic| !refused.contains_key(topic.name.as_str()));
     if !ready.is_empty() {
@@ -93,7 +101,8 @@ async fn end(task: &Task) -> Result<()> {
 }
 
 /// Lets the source accept writes again for the topics in `phase`, if a promotion made it refuse
-/// them and then failed.
+/// them and then failed. `lineages` is the source's report of its topics, which says where each has
+/// moved.
 pub(crate) async fn release(
     task: &Task,
     source: &Source,

@@ -13,10 +13,12 @@
 //!
 //! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time,
 //! or by the connector's clock if they have no LSN. If a later one has been applied already, the
-//! truncation would delete its row, and is refused. So is a record whose order cannot be told.
+//! truncation would delete its row, and is refused. A record whose order cannot be told is refused
+//! too.
 //!
 //! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides
-//! first.
+//! first. A *repeat* is such a repeated event. The *connector's clock* is the time at which
+//! Debezium handled an event, and `source.ts_ms` is the database's time of the change.
 
 use super::log_position::{LogPosition, Side};
 use super::{Action, Event, Name, Object, Sequence, SourcePosition, table_of};
@@ -29,6 +31,7 @@ use std::collections::BTreeMap;
 /// The header that keeps an event's [`Order`] through a transform.
 const SOURCE_POSITION_HEADER: &str = "purlin.place";
 
+/// The advice that ends the errors about events that cannot be ordered.
 const REMEDY: &str = "empty the table and load it again, from a topic with one partition";
 
 /// A pair of numbers whose meaning depends on its key, such as an LSN and a time.
@@ -58,6 +61,7 @@ impl<'a> Order<'a> {
             .or_else(|| clock(event).map(Self::Clock))
     }
 
+    /// Reads the order that `keep_source_position` has saved in a header before a transform.
     fn in_header(record: &'a Record) -> Option<Self> {
         let header = record.headers.iter().find(|header| header.key == SOURCE_POSITION_HEADER)?;
         let mut parts = str::from_utf8(header.value.as_deref()?).ok()?.rsplitn(3, ':');
@@ -129,9 +133,10 @@ impl<'a> SequencedRecord<'a> {
     }
 
     /// Whether the record must be ordered against truncations. If not, [`Truncations::admit`]
-    /// always admits it. Another producer's tombstone needs no order, because it follows its key's
-    /// rows.
+    /// always admits it. Another producer's tombstone needs no order, because it is in the same
+    /// partition as its key's rows, and comes after them.
     pub fn needs_order(&self) -> bool {
+        // A record is "captured" if a header names the database table that it comes from.
         let is_captured = || Name::in_header(self.record).is_some();
         if self.record.value.is_none() {
             return self.record.has_other_partitions && is_captured();
@@ -141,6 +146,7 @@ impl<'a> SequencedRecord<'a> {
                 && (self.order.is_some() || self.is_truncation || is_captured()))
     }
 
+    /// Returns the record's order in a form that does not borrow from the record.
     pub(super) fn sequence(&self) -> Option<Sequence> {
         Some(match self.order.as_ref()? {
             Order::Purlin(SourcePosition { generation, sequence: (lsn, count) }) => {
@@ -283,7 +289,8 @@ pub fn advance_truncations<'a, T>(
 pub struct Truncations(pub BTreeMap<String, Mark>);
 
 impl Truncations {
-    /// Whether a record is to be applied. An error is the record's fault, and changes nothing.
+    /// Whether a record is to be applied. An error means that the record is bad, and leaves the
+    /// marks unchanged.
     pub fn admit(&mut self, sequenced: &SequencedRecord<'_>) -> Result<bool, String> {
         let SequencedRecord { record, is_truncation, .. } = *sequenced;
         let Some((topic, index)) = record.origin.partition().filter(|_| sequenced.needs_order())
@@ -308,6 +315,9 @@ impl Truncations {
         let is_obsolete =
             position.is_some_and(|source_position| Some(source_position.sequence) <= before);
         let key = |kind: &str| format!("{topic}/{kind}/{index}");
+        // `last` and `time` are the sequence and timestamp of the last truncation. `copy` is the
+        // last copy that was read in this partition. `newer` notes that a record with a later
+        // timestamp was applied here before the copy arrived.
         let last = self.get(&format!("{topic}/last"));
         if let Some(last) =
             last.filter(|last| record.has_other_partitions && !is_obsolete && before != Some(*last))
@@ -437,6 +447,7 @@ impl Truncations {
             return true;
         };
         let mark = (last.number, last.time_ms);
+        // This mark notes that a partition has delivered a row that may precede the truncation.
         let unclear_key = format!("{topic}/unclear");
         match position.side_of(last) {
             Side::Before => return false,

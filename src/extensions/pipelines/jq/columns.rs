@@ -2,8 +2,8 @@
 //! has.
 //!
 //! jq reads a missing member as null, and no sink can tell that from a real null. Events from
-//! before and after a rename may alternate across partitions, so a filter that names both columns
-//! is accepted.
+//! before and after a rename may alternate across partitions, so a filter that names both the old
+//! and the new column is accepted.
 
 use crate::columns::Alteration;
 use crate::error::Error;
@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 /// The column names that a transform's jq filters refer to.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NamedColumns {
+    /// The member names that occur in the filters.
     pub(super) named: BTreeSet<String>,
     /// The columns that the filters may name although they are gone, from the setting
     /// `absent_columns`.
@@ -26,8 +27,8 @@ impl NamedColumns {
         let mut last = None;
         for record in records {
             let Some(json) = Alteration::reported_by(record) else { continue };
-            // A header that was just checked is skipped. All rows of a table's snapshot have the
-            // same one.
+            // A header that was just checked is skipped. All rows of a table's initial snapshot
+            // have the same header.
             if last.replace(json) == Some(json) {
                 continue;
             }

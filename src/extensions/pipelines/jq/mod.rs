@@ -1,7 +1,8 @@
 //! The jq transform: filter, map, split and re-key.
 //!
 //! Filters run in a child process, with limits on time and memory. A record that makes the child
-//! exceed them is a bad record like any other.
+//! exceed them is a *bad record*: it gets a `fault` that names the cause, like any record that a
+//! pipeline cannot process.
 
 mod columns;
 mod filter;
@@ -24,12 +25,13 @@ use std::collections::VecDeque;
 /// The `[transform]` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Program {
-    /// Turns a value into any number of values. Without it, values pass unchanged.
-    value: Option<String>,
-    /// Turns each result into its key.
-    key: Option<String>,
-    /// Turns a tombstone's key into another, or into none to drop it. Without it, tombstones pass
+    /// The jq filter that turns a value into any number of values. Without it, values pass
     /// unchanged.
+    value: Option<String>,
+    /// The jq filter that computes the key of each result.
+    key: Option<String>,
+    /// The jq filter that turns a tombstone's key into another, or into none to drop it. Without
+    /// it, tombstones pass unchanged.
     tombstone_key: Option<String>,
     /// Whether the input is read as text, as with `jq -R`.
     is_text_input: bool,
@@ -39,6 +41,7 @@ pub(super) struct Program {
     is_json_key: bool,
     /// Whether the values are rows of a CSV file.
     has_cells: bool,
+    /// The column names that the filters mention, which are checked against the input records.
     #[serde(skip)]
     columns: NamedColumns,
 }
@@ -94,6 +97,7 @@ impl Program {
 pub(super) struct Transform {
     program: Program,
     record_bytes_max: usize,
+    /// The child process. It is `None` until it is first needed, and after it has ended.
     process: Option<Process>,
     /// How many records are still to be sent one by one, to find the one that ended the process.
     records_to_isolate: usize,
@@ -175,6 +179,7 @@ fn encode(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec
         frame::put(&mut request, record.value.as_deref().filter(|_| is_filtered));
         frame::put(&mut request, record.key.as_deref().filter(|_| is_filtered));
         frame::put(&mut request, Some(record.origin.name().as_bytes()));
+        // `numbers` locates the JSON strings in the value that its schema declares to be numbers.
         frame::put_offsets(&mut request, &record.numbers);
         count += 1;
         if request.len() >= limits::BATCH_BYTES {
@@ -199,6 +204,7 @@ fn decode(
                 let key = response.field()?;
                 let value = response.field()?;
                 let source = input.front_mut()?;
+                // `result` counts the results that this input record has produced so far.
                 if source.result == 0 && program.sets_value() {
                     events::keep_source_position(source);
                 }

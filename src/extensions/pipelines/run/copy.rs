@@ -12,16 +12,20 @@ use crate::pipeline::{TopicSink, TopicSource};
 use std::collections::VecDeque;
 use tokio::time::Instant;
 
+/// Runs one attempt of the pipeline, until it stops or fails.
 pub(super) async fn run(
     mut attempt: Attempt<'_>,
     source: &TopicSource,
     sink: &TopicSink,
 ) -> Result<(), Error> {
+    // `OffsetCopy` backs up the group's offsets in the pipelines' state topic. `seed_group` commits
+    // the start of new partitions, and restores lost offsets from that backup.
     let copy = OffsetCopy::open(&attempt).await?;
     Box::pin(start::seed_group(&attempt, source, copy.as_ref())).await?;
     let mut targets = Targets::open(&attempt, sink).await?;
-    // The producer opens first, because it aborts a predecessor's transaction, whose offsets would
-    // block the reader.
+    // The writer opens first, because that aborts any transaction that an earlier run left open.
+    // The offsets pending in that transaction would block the reader's fetch of the group's
+    // offsets.
     let mut writer = Writer::open(&attempt, attempt.client_id()).await?;
     let mut reader = Reader::open(&attempt, source, Mode::Transactional).await?;
     let result = run_loop(&mut attempt, &mut reader, &mut targets, &mut writer, copy).await;
@@ -30,6 +34,8 @@ pub(super) async fn run(
     result
 }
 
+/// Reads, transforms and writes records, and commits once per commit interval. It commits early if
+/// partitions are about to be revoked, or if a bad record stops the pipeline.
 async fn run_loop(
     attempt: &mut Attempt<'_>,
     reader: &mut Reader,

@@ -15,6 +15,7 @@ use std::time::Duration;
 /// The longest wait before a read notices a shutdown, or a change in the pipeline's group.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A separate consumer that reads one range of offsets in each partition.
 pub(super) struct ReadAhead(Consumer);
 
 impl ReadAhead {
@@ -45,6 +46,7 @@ impl ReadAhead {
         Ok(Self(consumer))
     }
 
+    /// Opens a consumer for a range of a single partition.
     pub(super) async fn open_one(
         cluster: &Arc<Cluster>,
         topic: &str,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
+/// The transport that carries registry requests over a Kafka connection.
 pub(super) struct Kafka {
     cluster: Arc<Cluster>,
     /// A dedicated connection. Responses arrive in order, so a registry request that waits for a
@@ -24,6 +25,7 @@ impl Kafka {
         Self { cluster, connection: Mutex::default() }
     }
 
+    /// Returns the addresses to try: those of the known brokers, or else the bootstrap addresses.
     pub(super) fn nodes(&self) -> Vec<String> {
         let brokers = self.cluster.snapshot().brokers;
         if brokers.is_empty() {

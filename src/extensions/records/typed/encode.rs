@@ -8,8 +8,10 @@ use purlin_schema::{Encoded, Input, Schema, WorkBudget};
 #[derive(Debug, Clone)]
 pub struct Encoder(Target);
 
+/// What the text is encoded as.
 #[derive(Debug, Clone)]
 enum Target {
+    /// A number in a fixed format, without a schema.
     Number(NumberFormat),
     /// A registered schema. `path` selects the Protobuf message.
     Schema {
@@ -57,7 +59,8 @@ impl Encoder {
         matches!(self.0, Target::Schema { .. })
     }
 
-    /// The warnings about the schema, or none for Protobuf and for number formats.
+    /// Returns the warnings about the schema. The list is empty for Protobuf and for number
+    /// formats.
     pub fn warnings(&self) -> Vec<String> {
         match &self.0 {
             Target::Schema { schema, .. } if schema.format() != purlin_schema::Format::Protobuf => {

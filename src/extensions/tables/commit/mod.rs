@@ -1,10 +1,12 @@
 //! Exactly-once commits, for the `iceberg` and `parquet` sinks. A pipeline's *position* is its
-//! offsets, and the epoch of the instance that may write.
+//! offsets, and the epoch of the *instance* (one run of the pipeline) that may write.
 //!
 //! 1. The destination holds the pipeline's position.
-//! 2. An instance commits the next epoch before its first upload, and stops when it finds a later one.
-//! 3. A commit swaps files and position together, on condition of the base that was read.
-//! 4. After any failure, the stored position tells what happened.
+//! 2. An instance commits the next epoch before its first upload, and stops when it finds a later
+//!    epoch.
+//! 3. A commit changes the files and the position atomically, and only if the destination is still
+//!    at the base that was read.
+//! 4. After any failure, the stored position tells whether the commit took effect.
 //! 5. A failure deletes nothing, unless the destination has refused every attempt of the commit.
 //!
 //! The *base* is the version of the destination that a commit builds on. `rules` decides each step,

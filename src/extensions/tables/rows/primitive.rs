@@ -30,6 +30,8 @@ pub(super) enum ParseMode {
 }
 
 impl ParseMode {
+    /// Chooses the mode from the column's type and from `shape`, the field's type in the record's
+    /// schema.
     pub(super) fn new(kind: &Type, shape: Option<&Shape>) -> Self {
         match (kind, shape) {
             (_, None | Some(Shape::String)) => Self::Plain,

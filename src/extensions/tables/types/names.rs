@@ -5,7 +5,9 @@ use super::{Field, PRECISION_MAX, Type};
 use std::fmt;
 use std::str::FromStr;
 
+/// The deepest nesting of lists, maps and structs.
 const DEPTH_MAX: usize = 32;
+/// The largest length of the type `fixed`.
 const FIXED_BYTES_MAX: u32 = 1 << 20;
 
 static SIMPLE_TYPES: [(&str, Type); 12] = [
@@ -37,10 +39,12 @@ impl FromStr for Type {
 }
 
 struct Parser<'a> {
+    /// The text that is not parsed yet.
     rest: &'a str,
 }
 
 impl<'a> Parser<'a> {
+    /// Parses one type, which is nested `depth` levels deep.
     fn kind(&mut self, depth: usize) -> Result<Type, String> {
         if depth > DEPTH_MAX {
             return Err(format!("the type is nested more than {DEPTH_MAX} deep"));
@@ -129,6 +133,7 @@ impl<'a> Parser<'a> {
         &text[..text.len() - self.rest.len()]
     }
 
+    /// Consumes `symbol` if it comes next, and returns whether it did.
     fn skip(&mut self, symbol: char) -> bool {
         self.rest = self.rest.trim_start();
         self.rest.strip_prefix(symbol).map(|rest| self.rest = rest).is_some()

@@ -25,11 +25,12 @@ const TOPIC_ID: &str = "__dlq.errors.topic.id";
 pub(super) type OptionalHeader = (&'static str, &'static str);
 /// Marks a letter that lacks the original record's contents, because they did not fit.
 pub(super) const COPY_OMITTED: OptionalHeader = ("__dlq.errors.copy", "omitted: too large");
+/// Marks a letter whose original record was in an aborted transaction.
 pub(super) const ABORTED: OptionalHeader = ("__dlq.errors.transaction", "aborted");
 /// Marks a letter whose original record was in a transaction of still unknown outcome.
 pub(super) const UNDECIDED: OptionalHeader = ("__dlq.errors.transaction", "undecided");
 
-/// The share-partition that a letter comes from.
+/// The share group and the partition that a letter comes from.
 #[derive(Debug, Clone, Hash, Serialize, Deserialize)]
 pub(super) struct Source {
     pub(super) group: String,
@@ -37,8 +38,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Builds the letter for the record `due`. `copy` is the original record if its contents are to
-    /// be copied, and otherwise an empty record.
+    /// Builds the letter for the given-up record that `due` describes. `copy` is the original
+    /// record if its contents are to be copied, and otherwise an empty record.
     pub(super) fn letter(
         &self,
         topic_id: TopicId,
@@ -71,7 +72,7 @@ impl Source {
         copy
     }
 
-    /// The offset that a letter stands for, if it is from this source.
+    /// The offset of a letter's original record, if the letter is from this source.
     fn offset_of(&self, record: &Record) -> Option<Offset> {
         let text = |name: &str| {
             let header = record.headers.iter().rfind(|header| header.key == name.as_bytes())?;
@@ -95,7 +96,7 @@ impl Source {
         Ok(offsets)
     }
 
-    /// This source's letters in a batch, each with the offset that it stands for.
+    /// This source's letters in a batch, each with the offset of its original record.
     pub(super) fn letters_in(&self, batch: &Bytes) -> Result<Vec<(Offset, Record)>, BatchError> {
         let header = BatchHeader::parse(batch)?;
         // Nodes write letters without a producer id, so this batch is a client's.

@@ -17,7 +17,9 @@ use serde::Serialize;
 
 /// One command: how it travels, who may send it, and its handler. `apis::COMMANDS` lists them all.
 pub(super) struct Command {
+    /// The Kafka API whose requests carry the command.
     pub(super) carrier: ApiKey,
+    /// The number of the tagged field that holds the command and its reply.
     pub(super) tag: u32,
     pub(super) rule: Rule,
     pub(super) reply: Reply,
@@ -38,7 +40,9 @@ pub(super) enum Rule {
 /// Whether the carrier's own handler runs too.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reply {
+    /// The response has only the command's reply.
     CommandOnly,
+    /// If the command succeeds, the response also has the carrier's normal content.
     WithCarrier,
 }
 
@@ -63,6 +67,8 @@ pub(super) trait Carrier: Request {
     /// Its tagged fields, and whether it asks for a dry run.
     fn contents(&self) -> (&TaggedFields, bool);
 
+    /// Puts the command's reply into the field `tag`, or its error into the response's error
+    /// fields.
     fn respond(response: &mut Self::Response, tag: u32, outcome: Outcome);
 }
 
@@ -93,7 +99,8 @@ carriers! {
     UpdateFeaturesRequest, validate_only;
 }
 
-/// Authorises and serves the command in `request`. Without one, it goes to the carrier's `handler`.
+/// Authorises and serves the command in `request`. A request without a command goes to the
+/// carrier's `handler`.
 pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::Response>>(
     table: &[Command],
     broker: &Broker,
@@ -130,6 +137,7 @@ pub(super) async fn report(Input { broker, .. }: Input<'_>) -> Outcome {
     reply(&reporter.report().await)
 }
 
+/// Answers a read-only query about the rebalancing of replicas across nodes.
 pub(super) async fn rebalance_query(Input { broker, json, .. }: Input<'_>) -> Outcome {
     reply(&match serde_json::from_slice(json) {
         Ok(query) => broker.context.metadata.rebalance().query(query).await,
@@ -168,6 +176,7 @@ pub(super) async fn extension(Input { broker, call, json, .. }: Input<'_>) -> Ou
     Ok(Some(node.extension_command(call.session.clone(), json).await))
 }
 
+/// Passes an order about the rebalancing of replicas to the controller.
 pub(super) async fn rebalance(Input { broker, json, .. }: Input<'_>) -> Outcome {
     let Ok(order) = serde_json::from_slice(json) else {
         return reply(&rebalance::Reply::not_understood());
@@ -184,6 +193,7 @@ pub(super) async fn move_vote(Input { broker, json, is_dry_run, .. }: Input<'_>)
     reply(&result.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
+/// Hands the controller's role over to another node.
 pub(super) async fn move_controller(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let order = serde_json::from_slice(json).map_err(|error| {
         (ErrorCode::InvalidRequest, format!("not a move of the controller: {error}"))
@@ -192,7 +202,8 @@ pub(super) async fn move_controller(Input { broker, json, is_dry_run, .. }: Inpu
     reply(&result.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
-/// Saves the cluster's current state in the bucket, and replies whether that succeeded.
+/// Saves the cluster's current state in its object store (the bucket), and replies whether that
+/// succeeded.
 pub(super) async fn restore_point(Input { broker, .. }: Input<'_>) -> Outcome {
     let Some(tiering) = &broker.hooks.tiering else { return Ok(None) };
     reply(&tiering.take_restore_point().await)

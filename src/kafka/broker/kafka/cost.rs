@@ -6,9 +6,9 @@
 //!   for the estimated memory, and is then built on a builder thread, not on the threads that serve
 //!   clients.
 //! - `measured`: the request changes something, or may wait for other members or nodes, so it
-//!   reserves nothing. Its response is charged once it is encoded. If that fails, the connection
-//!   closes. One that is not much larger than its request, as that of a commit, is covered by the
-//!   request's reservation.
+//!   reserves nothing. Its response is charged once it is encoded. If the memory budget has no room
+//!   for it, the connection closes. A response that is not much larger than its request, as that of
+//!   a commit, is covered by the request's reservation.
 //!
 //! Invariant: a response above [`RESPONSE_BYTES_FREE`] holds a *lease* (a reservation in the node's
 //! memory budget) until it is written.

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 /// The type of a streams group, in listings and descriptions.
 pub const STREAMS: &str = "streams";
 
-/// A member's tasks, named as Kafka Streams logs them.
+/// A member's tasks, named as Kafka Streams logs them: `SUBTOPOLOGY_PARTITION`.
 #[derive(Debug, Clone, Serialize)]
 pub struct MemberTasks {
     /// The id of the Kafka Streams process that the member runs in.

@@ -1,11 +1,12 @@
-//! Sending records: gathered into batches per partition, sent to the leaders, retried in order.
+//! The producer, which gathers records into batches per partition, sends them to the leaders, and
+//! retries them in order.
 //!
 //! `send` puts a record into the open batch of its partition and returns at once, or waits while
 //! the buffer is full. One task per producer drains the batches. With idempotence (the default) a
 //! broker stores each batch once and in order, however often it is sent (KIP-98).
 //!
-//! Without idempotence a retry may store a batch twice, and with more than one open request it may
-//! come after its successor; the protocol cannot prevent that.
+//! Without idempotence a retry may store a batch twice, and with more than one request in flight, a
+//! retried batch may be stored after the next one; the protocol cannot prevent that.
 
 mod accumulator;
 mod batch;
@@ -38,7 +39,7 @@ const CLIENT_BUFFER_BYTES_DEFAULT: usize = 32 * 1024 * 1024;
 pub struct ProducerOptions {
     /// Which replicas must have a record before the broker acknowledges it.
     pub acks: Acks,
-    /// Whether each record is stored once. Needs `acks=all`, and at most five open requests.
+    /// Whether each record is stored once. Needs `acks=all`, and at most five requests in flight.
     pub idempotence: bool,
     /// The compression of batches.
     pub compression: Compression,
@@ -48,7 +49,7 @@ pub struct ProducerOptions {
     pub batch_bytes: usize,
     /// The bytes that are buffered before `send` waits.
     pub buffer_bytes: usize,
-    /// Requests that are open at once, per broker.
+    /// The most requests that are in flight to one broker.
     pub in_flight_max: usize,
     /// How long a broker may take for one request.
     pub request_timeout_ms: u64,
@@ -138,16 +139,18 @@ pub struct Totals {
 /// Sends records. Methods take `&self`: share it in an `Arc`.
 #[derive(Debug)]
 pub struct Producer {
+    /// The batches that wait to be sent, shared with the task that sends them.
     accumulator: Arc<Accumulator>,
     cluster: Arc<Cluster>,
+    /// Has one permit for each free byte of `buffer_bytes`.
     memory: Arc<Semaphore>,
 }
 
 impl Producer {
     /// Starts a producer; with idempotence it gets its producer id first.
     ///
-    /// # Errors
-    /// [`Error::Settings`] for settings that contradict one another; those of asking a broker.
+    /// # Errors [`Error::Settings`] for settings that contradict one another, or the error of the
+    /// request for a producer id.
     pub async fn start(cluster: Arc<Cluster>, options: ProducerOptions) -> Result<Self, Error> {
         check(&options)?;
         let memory = Arc::new(Semaphore::new(options.buffer_bytes));
@@ -174,9 +177,8 @@ impl Producer {
     /// Queues a record, and waits while the buffer is full. The returned delivery reports its
     /// outcome, and may be dropped.
     ///
-    /// # Errors
-    /// [`Error::UnknownTopic`], [`Error::UnknownPartition`], [`Error::RecordTooLarge`],
-    /// [`Error::Closed`], and those of asking for metadata.
+    /// # Errors [`Error::UnknownTopic`], [`Error::UnknownPartition`], [`Error::RecordTooLarge`],
+    /// [`Error::Closed`], or the error of a metadata request.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, Error> {
         let bytes = record.bytes_max();
         let bytes_max = self.accumulator.options.buffer_bytes.min(limits::CLIENT_RECORD_BYTES_MAX);

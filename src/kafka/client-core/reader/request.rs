@@ -1,4 +1,4 @@
-//! Builds Fetch requests, and chooses how they identify topics. Pure.
+//! Builds Fetch requests, and chooses how they identify topics. It does no I/O.
 
 use bytes::Bytes;
 use purlin_admin_api::tags::COPIER_TAG;
@@ -19,7 +19,7 @@ pub enum TopicNaming {
 }
 
 impl TopicNaming {
-    /// The naming for a fetch of these topics. One topic without an id makes all go by name.
+    /// The naming for a fetch of these topics. If any topic has no id, all are identified by name.
     pub fn for_topics(ids: impl IntoIterator<Item = TopicId>) -> Self {
         if ids.into_iter().any(TopicId::is_zero) { Self::ByName } else { Self::ById }
     }
@@ -31,7 +31,8 @@ impl TopicNaming {
         }
     }
 
-    /// Blanks the name or the id, so that only what is on the wire is compared.
+    /// Returns a key for matching a topic in a response with the request. It blanks the name or the
+    /// id, whichever this naming does not send.
     pub(super) fn key(self, name: &str, id: TopicId) -> (&str, TopicId) {
         match self {
             Self::ByName => (name, TopicId::ZERO),

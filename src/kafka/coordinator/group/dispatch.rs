@@ -2,7 +2,10 @@
 //! group's type.
 //!
 //! A member of the classic protocol may be in a classic group or in a consumer group, and a group
-//! of any kind can be deleted.
+//! of any kind can be deleted. "Consumer group" means one of the KIP-848 protocol.
+//!
+//! A `Step` collects the records and responses that one call of the coordinator produces. A
+//! `Ticket` identifies a request, so that it can be answered in a later step.
 
 use super::Groups;
 use super::api::{Caller, Response};

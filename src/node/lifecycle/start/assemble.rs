@@ -1,4 +1,5 @@
-//! The third stage of a start: it creates the services, and gives each the handles that it uses.
+//! The third stage of a node's start: it creates the services, and gives each the handles that it
+//! uses.
 //!
 //! This is where the extensions (schema registry, mirrors, tiering and the backup catalog) are
 //! started. Nothing here needs a controller.
@@ -37,7 +38,9 @@ use tokio::sync::watch;
 
 /// A node whose services exist, and which is not registered yet.
 pub(super) struct Assembled {
+    /// The services and tasks that the running node keeps.
     pub(super) parts: Parts,
+    /// What the periodic tasks need, which a later stage starts.
     pub(super) periodic: PeriodicWork,
     /// Tells the Kafka port to stop serving.
     pub(super) clients: Trigger,
@@ -85,6 +88,7 @@ pub(super) fn assemble(
         tasks.push(startup.spawn_control("certificates", upkeep.run(stop_background.clone())));
     }
     let (reconciler, notices) = create_reconciler(startup, &handles.core, &broker, pool.clone())?;
+    // The auditor compares this node's replicas with those of other nodes.
     let auditor = || Arc::new(Auditor::new(Arc::clone(&reconciler), Arc::clone(&handles)));
     let auditor = Arc::clone(control.auditor.get_or_init(auditor));
     let comparing = clock::compare(
@@ -94,7 +98,8 @@ pub(super) fn assemble(
         stop_background.clone(),
     );
     tasks.push(startup.spawn_control("clocks", comparing));
-    // Opening is deferred until the metadata contains this process's registration.
+    // This only queues the partitions. The reconciler, which owns this node's replicas, opens them
+    // once the metadata has this process's registration.
     reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
 
     let pools = Arc::new(kafka::Pools::new(reconciler.config.memory_budget()));
@@ -136,7 +141,7 @@ pub(super) fn assemble(
     let monitoring = outage::monitor(Arc::clone(&parts.quorum), parts.stop_background.clone());
     parts.tasks.push(startup.spawn_control("quorum monitor", monitoring));
     // Tiering runs before the node is ready, because a node that has no metadata quorum still
-    // serves reads, and some of them come from the bucket.
+    // serves reads, and some of them come from the object store.
     tiering_may_run.send_replace(true);
     parts.tasks.push(tiering_task);
     let node = (parts.broker.node_id(), parts.metadata.clone());
@@ -146,6 +151,8 @@ pub(super) fn assemble(
     let hooks = kafka::Hooks {
         registry: Some(Arc::clone(&parts.extensions.registry) as _),
         sockets: Arc::clone(&parts.sockets),
+        // This accepts connections for callers whom the node has authenticated itself, such as
+        // clients of the HTTP port.
         delegated: parts.http.delegated(),
         pools,
         read_only: Arc::clone(&parts.quorum.read_only),
@@ -153,7 +160,9 @@ pub(super) fn assemble(
         trust: upkeep.map(|upkeep| upkeep as _),
         delivery: Some(Arc::clone(&control.delivery)),
         tiering: Some(Arc::clone(&parts.extensions.tiering) as _),
+        // This uploads records to the object store before they are deleted.
         saver: Some(Arc::clone(&parts.extensions.catalog) as _),
+        // This observes requests and drops responses, under `purlin dev --chaos` only.
         tap: startup.tap.take(),
     };
     let coordinators = Arc::clone(&handles.coordinators);

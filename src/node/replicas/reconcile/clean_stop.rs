@@ -1,8 +1,9 @@
-//! `clean-stop`: the end offsets of the logs that were known to be complete when the node stopped
-//! (decision 010).
+//! The file `clean-stop`, which has the end offsets of the logs that were known to be complete when
+//! the node stopped (decision 010). After a restart, it lets such a replica be elected without
+//! waiting for a second replica's report. A *run* is one lifetime of the node's process.
 //!
 //! Invariant: the file counts only together with the clean-shutdown marker, and with checkpoints of
-//! the same run. A copy of a running node has neither.
+//! the same run. A copy of a running node's data directory has neither.
 
 use super::replica_checkpoint::{self, ReplicaCheckpoint};
 use super::{Fetchers, Reconciler};
@@ -20,6 +21,7 @@ struct CleanStop {
     /// which invalidates the file, because the new cluster's eligible leader replicas (ELRs) prove
     /// nothing about a node that survived from the old one.
     run: (ClusterId, BrokerEpoch),
+    /// The flushed end offset of each replica that was known to be complete.
     ends: Vec<(PartitionId, Offset)>,
     /// The peers whose stop, past or coming, is planned and not a failure.
     peers: Vec<NodeId>,
@@ -31,6 +33,7 @@ impl<F: Fetchers> Reconciler<F> {
     pub(crate) fn record_clean_stop(&self) {
         let Some(run) = self.checkpoints.run() else { return };
         let Some(last) = ReplicaCheckpoint::read(&*self.disk, &self.logs_dir) else { return };
+        // `covers_replica` tells whether a clean stop now proves that the replica is complete.
         let ends = last.rows.iter().filter_map(|(name, row)| {
             let partition_id = PartitionId::new(row.topic_id?, name.partition);
             self.controller_requests

@@ -57,10 +57,14 @@ pub(crate) struct Args {
     pub(super) mirror: MirrorArgs,
 }
 
+/// The result that the command prints.
 #[derive(Default, Serialize)]
 struct Outcome {
+    /// The mirror's name.
     name: String,
+    /// The old source's addresses.
     bootstrap: String,
+    /// Where the records that only the old source had were backed up, if there were any.
     saved_to: Option<String>,
     saved_records: u64,
     /// The partitions that keep no records at the old source, and are copied again from the start.
@@ -75,6 +79,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let new = args.mirror.open_to_change().await?;
     let name = &args.mirror.name;
     let mirror = new.describe().await?;
+    // A mirror is open once its cut-over is complete, so that clients can write to its topics.
     if !mirror.state.is_open() {
         return Err(Failure::new(
             format!("mirror {name} is not cut over"),
@@ -252,6 +257,7 @@ async fn backup_starts(
 /// The steps that reverse one mirror.
 struct Failback<'a> {
     args: &'a Args,
+    /// The existing mirror, as this cluster describes it.
     mirror: &'a Description,
     old: &'a Mirror<'a>,
     new: &'a Mirror<'a>,
@@ -261,6 +267,7 @@ struct Failback<'a> {
     settings: Settings,
 }
 
+/// The id that the topic has at the old source.
 fn source_id(topic: &TopicRow) -> TopicId {
     TopicId::parse(&topic.source_topic_id).unwrap_or(TopicId::ZERO)
 }
@@ -314,6 +321,7 @@ impl<'a> Failback<'a> {
         })
     }
 
+    /// Builds the command that has the old source truncate its topics and start the reverse mirror.
     fn command(&self, Split { forks, starts }: Split, dry_run: bool) -> Command {
         let settings = self.settings.clone();
         let cluster = self.cluster.clone();
@@ -427,6 +435,7 @@ impl<'a> Failback<'a> {
         Ok(())
     }
 
+    /// Backs up the old source's records from `starts` onwards, and notes the result in `outcome`.
     async fn save(
         &self,
         starts: TopicOffsets,

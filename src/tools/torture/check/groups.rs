@@ -2,7 +2,9 @@
 //! record is skipped.
 //!
 //! The input is the history of a torture run. A key is a partition, and an entry is one event of
-//! the history, which findings cite by its index.
+//! the history, which findings cite by its index. A process is one client. An epoch is a generation
+//! of a group, and an `Ownership` entry says which keys a member has in it, and from which offsets
+//! it reads them. `Kind::Info` marks an operation whose outcome is unknown.
 
 use super::increasing_attempts::IncreasingAttempts;
 use super::records::Records;
@@ -30,6 +32,8 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
     // This holds the owner of each key in the highest epoch so far. It goes by epoch, because an
     // older owner's entry may come later in the history.
     let mut latest: BTreeMap<(&str, Key), (i32, Process, u64)> = BTreeMap::new();
+    // For each process with a commit in flight, this holds a key in that commit that another
+    // process owns, and the entry that shows the owner.
     let mut committing: BTreeMap<Process, (Key, u64)> = BTreeMap::new();
     for op in ops {
         match (&op.action, op.kind) {
@@ -79,8 +83,9 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
 /// What is known of a group's commits at a moment of the history.
 #[derive(Default)]
 struct Commits {
+    /// The highest offsets that were acknowledged or fetched.
     known: KnownCommits,
-    /// The rising offsets that members tried to commit, whatever the outcome.
+    /// The offsets that members tried to commit, whatever the outcome, as an increasing sequence.
     attempted: BTreeMap<GroupPartition, IncreasingAttempts<LogOffset>>,
     /// The commits whose outcome is unknown.
     unknown: BTreeSet<(GroupPartition, LogOffset)>,
@@ -182,6 +187,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
                     }
                 }
             }
+            // `Committed` is a fetch of the group's committed offsets.
             (Action::Committed(_), Kind::Invoke) => {
                 requested.insert(op.process, commits.known.clone());
             }
@@ -257,6 +263,7 @@ fn check_start(
         .get(&(ownership.group.clone(), key))
         .and_then(IncreasingAttempts::highest);
     let highest = attempted.unwrap_or_default();
+    // `versions.at` has the records that were observed in the key, by offset and value.
     let Some(versions) = records.versions.get(&key).filter(|_| highest < from) else { return };
     let mut skipped = versions.at.range((highest, Value::MIN)..(from, Value::MIN));
     if let Some(((offset, value), evidence_entry)) = skipped.next() {

@@ -1,4 +1,4 @@
-//! What clients did and saw in a run, and what was done to the cluster meanwhile.
+//! What clients did and saw in a torture run, and what was done to the cluster meanwhile.
 //!
 //! The form is that of Jepsen's histories: each operation is there twice, when it is invoked and when
 //! it completes, under the number of the process that did it. One that completes as [`Kind::Info`] may
@@ -94,7 +94,7 @@ pub enum Action {
     Ownership(Ownership),
     /// Offsets are committed.
     Commit(Offsets),
-    /// Committed offsets are asked for.
+    /// A group's committed offsets are fetched.
     Committed(Offsets),
     /// A register is written.
     Write(Register, u64),
@@ -124,7 +124,7 @@ pub struct Ownership {
     pub member: String,
     /// The member's epoch.
     pub epoch: i32,
-    /// All its keys, each with the offset from which it reads on.
+    /// All of the member's keys, each with the offset at which the member continues to read.
     pub from: BTreeMap<Key, LogOffset>,
 }
 
@@ -151,7 +151,7 @@ pub struct Register {
 pub struct Watermark {
     /// The key.
     pub key: Key,
-    /// The leader's epoch that the response is from, and the offset.
+    /// The leader epoch and the high watermark in the response, or `None` without a response.
     pub reported: Option<(i32, LogOffset)>,
 }
 

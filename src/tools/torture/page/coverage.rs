@@ -33,6 +33,7 @@ enum Reason<'a> {
     NotDrawn,
     /// The machine or the cluster lacks this requirement.
     Lacks(&'a str),
+    /// The run's options did not select the fault.
     NotSelected,
     /// Histories of earlier releases do not say why.
     Unknown,
@@ -40,6 +41,7 @@ enum Reason<'a> {
 
 pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> String {
     const TITLE: &str = "Faults that did not run";
+    // A "standing" cluster is an existing one, which the run did not start.
     if setup.is_some_and(|setup| setup.is_standing) {
         let note = "<p class=\"note\">A run with --cluster injects no faults, and does not know of yours.</p>";
         return card(TITLE, "", note);
@@ -55,7 +57,8 @@ pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> S
     let did_chores =
         chores.iter().any(|chore| was_injected(chore) && is_only_chore(chore.get_name()));
     let is_routine = setup.map_or(did_chores, |setup| setup.is_routine);
-    // `partition` stands for its five forms, unless one was selected by name.
+    // The five specific forms of network partition are listed as the one fault `partition`, unless
+    // a form was selected by name.
     let kinds = FaultKind::ALL.iter().filter(|kind| {
         !kind.splits() || **kind == FaultKind::Partition || is_selected(kind.name())
     });

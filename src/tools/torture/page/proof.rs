@@ -9,15 +9,20 @@ use crate::history::{self, Action, Key, Kind, LogOffset, Op, Process, Step, Valu
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
+/// The most history entries that are shown for one finding.
 const OPS_SHOWN: usize = 8;
+/// The most injected faults that are named for one finding.
 const FAULTS_NAMED: usize = 4;
+/// The most lists of records, one for each key sent to or read from, that one entry shows.
 const KEYS_SHOWN: usize = 8;
 /// The most records that are highlighted in one list.
 const MARKS_MAX: usize = 4;
 
-/// A longer list of records is shortened to its ends and what the finding names.
+/// A list with more records than this shows only its ends, and the records around those that the
+/// finding names.
 const RECORDS_SHOWN: usize = 6;
 
+/// The footer of each card, which explains how records are written.
 const NOTATION: &str = "<footer>A key is one partition, and a record is shown as value@offset. \
     An entry's number is its index in history.jsonl.</footer>";
 
@@ -138,6 +143,7 @@ struct FindingSubject {
 }
 
 impl FindingSubject {
+    /// Extracts the keys, values and offsets that the finding's text mentions.
     fn of(claim: &str) -> Self {
         Self {
             keys: numbers_after(claim, "key"),
@@ -146,15 +152,18 @@ impl FindingSubject {
         }
     }
 
+    /// Whether the finding mentions `key`.
     fn is_named(&self, key: Key) -> bool {
         self.keys.contains(&u64::from(key.0))
     }
 
+    /// Whether `op` polled a key that the finding mentions.
     fn is_read_by(&self, op: &Op) -> bool {
         let is_read = |step: &Step| matches!(step, Step::Poll(seen) if seen.keys().any(|key| self.is_named(*key)));
         op.steps().iter().any(is_read)
     }
 
+    /// Renders the sends and polls of `op` as HTML, with the finding's records highlighted.
     fn show(&self, op: &Op) -> String {
         let mut lists: BTreeMap<(&str, Key), Vec<Record>> = BTreeMap::new();
         for step in op.steps() {

@@ -24,6 +24,7 @@ pub(super) const PROPAGATION_MAX: Duration = Duration::from_secs(30);
 pub(crate) async fn write_all(world: &Arc<World>, timeout: Duration) -> bool {
     let until = Instant::now() + timeout;
     let all = world.all_keys().into_iter().map(|key| write_one(world, key, until));
+    // The state workload has its own writer, which must succeed too.
     let state_written = async {
         match state::StateWorkload::of(world) {
             Some(run) => run.writer().write_everywhere(until).await,
@@ -37,6 +38,7 @@ pub(crate) async fn write_all(world: &Arc<World>, timeout: Duration) -> bool {
 /// Writes one record, with a new client for each attempt. True if one was acknowledged.
 pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
     for attempt in (key.0 as usize..).take_while(|_| Instant::now() < until) {
+        // A "process" is the number by which the history identifies one client.
         let process = world.new_process();
         let sender = match world.cluster_via(attempt, "torture-end").await {
             Ok(cluster) => Producer::start(cluster, producer_options(CLIENT_TIMEOUT_MS)).await,
@@ -173,6 +175,7 @@ async fn read_compacted(world: &World, process: Process) -> Result<(), Error> {
         }
     }
     for key in 0..compact::KEYS {
+        // The history models each record key of the compacted topic as a register with one value.
         let register = compact::register(key);
         let value = last.get(&key).copied();
         world.recorder.read(process, register, value);

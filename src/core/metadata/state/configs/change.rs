@@ -1,7 +1,8 @@
 //! Checks and stores changes of topic and broker configs.
 //!
 //! A resource's change is accepted or refused as a whole. Its effects on partitions follow in the
-//! same command, so that no ISR or ELR is kept by outdated configs.
+//! same command, so that no partition has an ISR or ELR (eligible leader replicas, KIP-966) that
+//! was computed from outdated configs.
 
 use super::super::command::{AlterConfigs, ConfigChange, ConfigOp, ConfigOpKind};
 use super::super::delta::Delta;
@@ -66,7 +67,8 @@ pub(in crate::state) fn alter(
     results
 }
 
-/// Stores configs that the controller has validated.
+/// Stores configs that the controller has validated. An update is refused if the resource's configs
+/// have changed since then.
 pub(in crate::state) fn set(
     state: &mut State,
     updates: &[ConfigUpdate],
@@ -128,8 +130,10 @@ pub(in crate::state) fn changed(
     change: &ConfigChange,
 ) -> Result<ConfigMap, Refusal> {
     let version = state.metadata_version();
+    // The old rules are the validation rules of earlier metadata versions that still apply.
     let old_rules = state.old_rules();
     let mut base = current.clone();
+    // A config that an upgrade has stored counts as set by the user once a change names it.
     migration::note_chosen(&mut base, change);
     let next = merged(&base, change, |name| setting(resource, name))?;
     for (name, value) in &next {
@@ -282,6 +286,7 @@ fn apply_op(
     Ok(())
 }
 
+/// Looks up the definition of the config `name` for this kind of resource.
 fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Refusal> {
     let (definition, resource_kind) = match resource {
         ConfigResource::Topic(_) => (purlin_settings::topic(name), "topic"),
@@ -302,6 +307,7 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
     })
 }
 
+/// Refuses a broker config that cannot be changed while the node runs.
 fn check_changeable(resource: &ConfigResource, name: &str) -> Result<(), Refusal> {
     match purlin_settings::change_outcome(name) {
         Some(ChangeOutcome::Refused(advice)) if !matches!(resource, ConfigResource::Topic(_)) => {
@@ -390,7 +396,9 @@ impl State {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfigUpdate {
     pub(in crate::state) resource: ConfigResource,
+    /// The configs that the resource must still have for the update to apply.
     pub(in crate::state) before: ConfigMap,
+    /// The configs that replace them.
     pub(in crate::state) after: ConfigMap,
 }
 

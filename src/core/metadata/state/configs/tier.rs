@@ -1,7 +1,9 @@
 //! The configs of tiered storage, and Kafka's rules between them (KIP-405, KIP-950, KIP-1241).
 //!
 //! The *bucket* is the cluster's object store. A *restore point* is a state of the cluster that is
-//! saved there. It can also include a *snapshot* of a topic that is not tiered.
+//! saved there. It can also include a *snapshot* of a topic that is not tiered: an uploaded copy of
+//! its records. Configs are looked up in *layers*, from the topic's own down to the defaults.
+//! `SingleLayer` has only the topic's own.
 
 use super::super::migration::OldRule;
 use super::super::response::{Refusal, RefusalKind};
@@ -41,11 +43,13 @@ pub(crate) fn uses_bucket(state: &State, topic: &TopicName) -> bool {
 /// Whether restore points include a snapshot of the topic. A tiered topic has none.
 pub fn has_snapshots(state: &State, topic: &TopicName) -> bool {
     let configs = state.configs(&ConfigResource::Topic(topic.clone()));
+    // The topic in which pipelines keep their state has snapshots unless they are turned off.
     let by_default = topic.as_str() == PIPELINES_TOPIC;
     SNAPSHOT.given(&SingleLayer(configs)).unwrap_or(by_default) && !is_enabled(configs)
 }
 
-/// Whether retention also deletes the objects that a restore attached from another cluster.
+/// Whether retention also deletes the objects that another cluster uploaded, and that a restore
+/// made part of this topic.
 pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
     topic::REMOTE_DELETE_ATTACHED.get(&SingleLayer(configs))
 }
@@ -53,7 +57,9 @@ pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
 /// A topic's retention limits, either all in milliseconds or all in bytes.
 #[derive(Clone, Copy)]
 struct RetentionLimits {
+    /// The retention of all data, local and remote (`retention.*`).
     total: i64,
+    /// The retention of data on local disks (`local.retention.*`).
     local: i64,
     /// How far uploads may lag behind the log (`remote.copy.lag.*`).
     lag: i64,
@@ -123,6 +129,7 @@ pub(super) fn check(
     next: &ConfigMap,
 ) -> Result<(), Refusal> {
     let refusal = |message| Refusal::new(RefusalKind::InvalidConfig, message);
+    // Earlier metadata versions refused tiering, and that rule holds until the cluster's is raised.
     if state.old_rules().has(OldRule::TieringRefused)
         && next.get(ENABLE.name).is_some_and(|value| value.trim() != "false")
     {

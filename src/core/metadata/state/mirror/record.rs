@@ -8,9 +8,13 @@ use crate::state::record_format::{RecordChange, VERSION};
 use rpds::RedBlackTreeMapSync;
 use serde::Serialize;
 
+/// The records of the mirrors themselves, by name.
 pub(crate) const MIRROR_KEY: u8 = b'v';
+/// The records of links, each of which relates a topic to a topic of another cluster.
 pub(crate) const LINK_KEY: u8 = b'y';
+/// The records of fences, which say whether the source of a failed-over topic refuses writes.
 pub(crate) const FENCE_KEY: u8 = b'Y';
+/// The records of a mirror's notes, such as what the source has and this cluster lacks.
 pub(crate) const NOTES_KEY: u8 = b'N';
 
 /// The records that differ between `before` and `after`.

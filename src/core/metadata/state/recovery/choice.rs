@@ -14,6 +14,8 @@
 //! A report *confirms* the chosen log if it shows no records that the log lacks. A replica is
 //! *retained* if it stays in the ELR after a controlled shutdown although the ISR still has its
 //! minimum.
+//!
+//! A `Mutant` is a deliberate bug that tests can switch on.
 
 use super::super::election::BrokerStatuses;
 use super::super::model::Partition;
@@ -31,6 +33,8 @@ pub(super) struct Candidate<'a> {
     pub(super) log: &'a LogReport,
     /// Whether the reporting process can lead now. Otherwise its report is only evidence.
     pub(super) active: bool,
+    /// Whether the node is to get no new replicas, for example because it is being drained. Among
+    /// equal logs, such a candidate is chosen last.
     pub(super) draining: bool,
 }
 
@@ -54,6 +58,7 @@ pub(super) enum Wait {
 pub(super) struct Choice {
     pub(super) leader: NodeId,
     pub(super) wait: Wait,
+    /// Why this choice may lose acknowledged records, or `None` if it is safe.
     pub(super) risk: Option<Risk>,
     /// The replicas that took no part in the election.
     pub(super) absent: Vec<NodeId>,
@@ -62,6 +67,7 @@ pub(super) struct Choice {
 /// The settings that affect a [`Choice`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Policy {
+    /// The partition's minimum ISR size.
     pub(super) insync_min: usize,
     /// Whether the cluster waits for ever for an absent ELR member, however the present one
     /// stopped.
@@ -79,6 +85,8 @@ pub(super) fn choose(
     reported: &[Candidate<'_>],
 ) -> Option<Choice> {
     let inputs = ElectionInputs { partition, commit, committed, policy, statuses, reported };
+    // `Trust::Continuous` means that the reporting process has itself been in the ISR, so its log
+    // cannot have been replaced by an older copy.
     let continuous = inputs
         .active()
         .filter(|candidate| {
@@ -106,14 +114,17 @@ pub(super) fn choose(
 struct ElectionInputs<'a> {
     partition: &'a Partition,
     commit: Option<Commit>,
-    /// The log start, the compaction horizon or the remote tier proves commits up to here.
+    /// The offset below which records are known to be committed, because the log start, compaction
+    /// or the remote tier has reached it.
     committed: Offset,
     policy: Policy,
     statuses: &'a BrokerStatuses,
+    /// The replicas that have reported their logs, in replica order.
     reported: &'a [Candidate<'a>],
 }
 
 impl<'a> ElectionInputs<'a> {
+    /// The candidates that can lead now.
     fn active(&self) -> impl Iterator<Item = Candidate<'a>> {
         self.reported.iter().copied().filter(|candidate| candidate.active)
     }
@@ -126,9 +137,9 @@ impl<'a> ElectionInputs<'a> {
         })
     }
 
-    /// Replicas whose node runs, but has yet to report them. That includes offline ones: a node
-    /// reopens a replica that it has taken offline, and the metadata does not tell that from a
-    /// failure.
+    /// Replicas whose node runs, but has yet to report them. That includes offline ones: a node may
+    /// be reopening a replica that it has taken offline, and in the metadata that looks the same as
+    /// a failed replica.
     fn expected(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
             self.statuses.is_active(*id)

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::Offset;
 
-/// A batch of at least this size is sent from the buffer of the tail cache, which keeps a log's
-/// newest batches in memory. Smaller neighbours are joined, because that costs less than a slice
-/// for each in a vectored write.
+/// A batch of at least this size is sent without a copy, from the buffer of the tail cache, which
+/// keeps a log's newest batches in memory. Adjacent smaller batches are copied into one buffer,
+/// because that costs less than giving each its own slice in a vectored write.
 const SHARED_BATCH_BYTES_MIN: usize = 4 * 1024;
 
 /// Whole batches on their way to a consumer.
@@ -16,7 +16,7 @@ const SHARED_BATCH_BYTES_MIN: usize = 4 * 1024;
 pub struct OutgoingRecords {
     /// The first batches, which are verified. It is empty only if there are no records.
     pub first: Bytes,
-    /// What follows them.
+    /// The batches that follow `first`, in order.
     pub rest: Vec<Part>,
     /// The offset after the last batch.
     pub next: Option<Offset>,
@@ -25,9 +25,9 @@ pub struct OutgoingRecords {
 /// A run of batches in a response.
 #[derive(Debug)]
 pub enum Part {
-    /// They are in memory, and may be shared with the tail cache.
+    /// The batches are in memory, and may share their buffer with the tail cache.
     Memory(Bytes),
-    /// They are read from a segment while the response is written.
+    /// The batches are read from a segment while the response is written.
     Stream(Box<RecordStream>),
 }
 
@@ -50,8 +50,9 @@ impl From<Bytes> for OutgoingRecords {
 }
 
 impl ReadPlan {
-    /// The offset after the batches, if the tail cache holds several and none is without records.
-    /// No batch has to be filtered out then, so they can be sent as they are.
+    /// Returns the offset after the planned batches, if there are at least two, they are in the
+    /// tail cache, and each has records. No empty batch has to be filtered out then, so `share` can
+    /// send them as they are.
     #[must_use]
     pub fn shareable_upto(&self) -> Option<Offset> {
         let Source::Cached(batches) = &self.source else { return None };

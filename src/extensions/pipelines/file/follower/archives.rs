@@ -34,6 +34,8 @@ impl Follower {
                 scan.unreadable.insert(entry.location().to_owned(), cause);
             }
         }
+        // The unknown archives are those that are open, but are neither finished, nor broken, nor
+        // linked to a followed file (a "tail").
         let mut unknown: Vec<(String, Archive)> = {
             let committed = self.committed.borrow();
             let mut open = self.open_files.lock();
@@ -58,8 +60,9 @@ impl Follower {
                 }
             }
         }
-        // The partly read archives are followed only now. Their temporary files may reuse the inode
-        // of a deleted file, and would replace its position while another archive still needs it.
+        // The partly read archives are followed only now. Positions are stored by inode, and an
+        // unpacked temporary file may reuse the inode of a deleted file. Following it earlier would
+        // overwrite the deleted file's position, which another archive may still need.
         for (discovered, position) in resumed {
             self.follow(discovered, position);
         }
@@ -70,6 +73,8 @@ impl Follower {
         let Ok(metadata) = entry.location().metadata() else { return Ok(()) };
         let key = archive::key(&metadata);
         let is_open = self.open_files.lock().archives.contains_key(&key);
+        // `archives` has the archives that need no more reading. `history` says whether this scan
+        // skips rotated files because they predate the pipeline.
         if let Some(listed_at) = self.archives.get_mut(&key) {
             *listed_at = Instant::now();
         } else if self.history != SkippedHistory::None {
@@ -110,6 +115,8 @@ impl Follower {
         {
             return Ok(None);
         }
+        // `absent_positions` has the positions of files that are not open, such as a deleted
+        // original. Inserting `None` into `changes` removes a stored position.
         let read = self.absent_positions.iter().map(|(id, (position, _))| (position.mark, *id));
         let read = read.filter(|(mark, _)| mark.offset > 0);
         let original = read

@@ -5,8 +5,8 @@
 //! for each table and set of columns. Every parameter is a text array with one element for each
 //! row.
 //!
-//! Where foreign keys change rows, that order would give another outcome. Only neighbouring changes
-//! of one kind to one table are then merged.
+//! If foreign keys change rows, as with `ON DELETE CASCADE`, that reordering would give another
+//! outcome. Only neighbouring changes of one kind to one table are then merged.
 //!
 //! An update sets neither the key nor an identity column. So queries after the writes look for rows
 //! whose identity column differs from the change, or whose key has another *spelling*: an equal
@@ -21,6 +21,7 @@ use std::collections::HashMap;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Step<'a> {
     pub(super) sql: String,
+    /// One text array for each parameter of `sql`. `None` stands for NULL.
     pub(super) parameters: Vec<Vec<Option<&'a str>>>,
     operation: Operation,
 }
@@ -69,8 +70,9 @@ enum Operation {
 
 /// The net effect on one row.
 struct Effect<'a> {
+    /// The table's index in `tables`.
     table: usize,
-    /// Deletes the existing row first.
+    /// How the existing row is deleted before any write, and the cells that identify it.
     deleted: Option<(Operation, &'a [Cell<'a>])>,
     /// The row that is written after any deletion, and how.
     written: Option<(Operation, Vec<&'a Cell<'a>>)>,
@@ -98,6 +100,8 @@ pub(super) fn steps<'a>(
     changes.chunk_by(may_merge).flat_map(|run| merged_steps(tables, run, truncated)).collect()
 }
 
+/// Merges `changes` into one effect for each row, and returns the statements for those effects. A
+/// truncation deletes the rows that meet the SQL `condition`.
 fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str) -> Vec<Step<'a>> {
     let mut groups = Groups { tables, indexes: HashMap::new(), steps: Vec::new() };
     let mut truncated = Vec::new();
@@ -216,6 +220,7 @@ pub(super) fn truncate_sql(table: &Table, condition: &str) -> String {
     format!("DELETE FROM {} WHERE ({condition}\n)", table.only_sql())
 }
 
+/// Returns the statement that changes a row's key from the one in `before` to the one in `cells`.
 fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
     let key =
         |cells: &'a [Cell<'a>]| table.key.iter().map(|&column| cells[column].text()).collect();
@@ -236,6 +241,7 @@ fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
 /// Collects rows by statement, in the order of their first row.
 struct Groups<'a, 't> {
     tables: &'t [Table],
+    /// The position in `steps` of the statement for each table, operation and list of columns.
     indexes: HashMap<(usize, Operation, Vec<usize>), usize>,
     steps: Vec<Step<'a>>,
 }
@@ -258,6 +264,8 @@ impl<'a> Groups<'a, '_> {
         }
     }
 
+    /// Adds one row to the statement for this table, operation and columns, which it creates if
+    /// needed. `value` returns the row's text for a column.
     fn add(
         &mut self,
         table: usize,

@@ -49,6 +49,8 @@ pub(super) struct Export {
     pub(super) name: String,
     /// The snapshot holds exactly the transactions that committed before this.
     pub(super) lsn: Lsn,
+    /// The connection that exported the snapshot. The snapshot can be imported only while it is
+    /// open.
     pub(super) connection: WalSender,
 }
 
@@ -72,7 +74,7 @@ pub(super) async fn export_snapshot(database: &Database) -> Result<Export, Error
 }
 
 /// The messages of a slot. A task of its own reads them and sends status messages, so that the
-/// server keeps the connection under back pressure.
+/// server does not time the connection out while the pipeline is too busy to read.
 pub(super) struct SlotReader {
     chunks: mpsc::Receiver<Result<Vec<Bytes>, Error>>,
     _task: Task,

@@ -1,5 +1,5 @@
-//! The partitions of a table that a PostgreSQL source captures, as the server's catalog shows them.
-//! The source compares two readings to find changes that the WAL omits.
+//! The partitions of a table whose changes a PostgreSQL source reads, as the server's catalog shows
+//! them. The source compares two readings to find changes that the WAL omits.
 //!
 //! A partition's *file* is the number of its data file. That equals the partition's OID until a
 //! command such as `TRUNCATE` gives it a new file.
@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct PartitionTree {
-    /// The OID of each partition, and the transaction that made it one. One that is being detached
-    /// is absent.
+    /// The OID of each partition, and the id of the transaction that attached it. A partition that
+    /// is being detached is left out.
     links: Vec<(u32, u32)>,
     /// For each partition that no longer has its first file: its OID, the file, and the transaction
     /// that last wrote its row in `pg_class`.
     files: Vec<(u32, u32, u32)>,
     /// The partitions that are partitioned themselves, and so have no file.
     branches: Vec<u32>,
-    /// The OIDs of each partition that has a TOAST table, and of that table.
+    /// For each partition that has a TOAST table: the partition's OID, and the TOAST table's OID.
     toasts: Vec<(u32, u32)>,
 }
 
@@ -51,7 +51,8 @@ impl PartitionTree {
     }
 
     /// Whether `oid` has the TOAST table that it had in `old`. A rewrite by `ALTER TABLE` replaces
-    /// that, unlike `TRUNCATE`, `VACUUM FULL`, `CLUSTER` and a move to another tablespace.
+    /// the TOAST table, unlike `TRUNCATE`, `VACUUM FULL`, `CLUSTER` and a move to another
+    /// tablespace.
     pub(super) fn has_kept_toast(&self, old: &Self, oid: u32) -> bool {
         find(&self.toasts, oid).is_some_and(|toast| find(&old.toasts, oid) == Some(toast))
     }

@@ -63,9 +63,12 @@ impl Subject {
 #[derive(Clone, Copy)]
 pub(in crate::jq) struct NumberRules<'a> {
     subject: &'a Subject,
+    /// The names and strings that the program uses. They help to find the field that a text came
+    /// from.
     names: &'a FieldNames,
 }
 
+/// A value, classified by the kinds that the module's header defines.
 enum Operand<'a> {
     Plain(&'a Num),
     Declared(Num),
@@ -141,7 +144,7 @@ impl<'a> NumberRules<'a> {
         }
     }
 
-    /// The number that a value is or spells.
+    /// Returns the value as a number, parsing it if it is text.
     pub(super) fn number(self, value: &Val) -> Option<Num> {
         match self.operand(value) {
             Operand::Plain(number) => Some(number.clone()),
@@ -174,6 +177,8 @@ impl<'a> NumberRules<'a> {
         }
     }
 
+    /// Wraps a result of exact arithmetic, and remembers a fraction so that it stays exact in later
+    /// operations.
     fn keep_exact(self, number: Num) -> Val {
         if let Num::Dec(digits) = &number {
             self.subject.exact.borrow_mut().insert(Rc::clone(digits));
@@ -225,6 +230,8 @@ impl<'a> NumberRules<'a> {
             && !number::has_leading_zero(text)
     }
 
+    /// Compares two values for `<` and its relatives. Text that is compared with a number is
+    /// converted, and fails if it is not numeric.
     pub(super) fn order(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
         use Operand::{Other, Plain, Text};
         match (self.operand(left), self.operand(right)) {
@@ -257,6 +264,7 @@ impl<'a> NumberRules<'a> {
         Ok(first.cmp(other))
     }
 
+    /// Implements `==`. Text equals a plain number only if it is a numeric cell.
     pub(super) fn equal(self, left: &Val, right: &Val) -> bool {
         use Operand::{Declared, Other, Plain, Text};
         let has_same_number = || {
@@ -287,6 +295,8 @@ impl<'a> NumberRules<'a> {
         }
     }
 
+    /// Applies an arithmetic operator. Text is converted to a number, unless the operation joins,
+    /// splits or repeats it.
     pub(super) fn calculate(self, left: Val, operator: Math, right: Val) -> ValR {
         use Operand::{Declared, Other, Plain, Text};
         if let (Val::Arr(all), Math::Sub, Val::Arr(unwanted)) = (&left, operator, &right) {
@@ -326,7 +336,8 @@ impl<'a> NumberRules<'a> {
         operator.run(left, right)
     }
 
-    /// Whether `+` joins text to a declared number. Only text that the program has made is joined.
+    /// Whether `+` joins `text` to a declared number, rather than adding the two. Numeric text is
+    /// added, and other text is joined. Non-numeric text from a field of the record is an error.
     fn is_joined(self, text: &Val) -> Result<bool, Error> {
         let is_number = self.number(text).is_some();
         if !is_number && self.names.is_field(text, &self.subject.record) {

@@ -12,7 +12,7 @@ use purlin_base::encoding::{is_wide, without_bom};
 use purlin_schema::is_same_name;
 use std::collections::BTreeSet;
 
-/// The most columns for which advice lists names.
+/// The most column names that an error message suggests.
 const ADVISED_NAMES_MAX: usize = 40;
 
 /// Names for a data frame's index column. The first that no other column has is used.
@@ -28,13 +28,16 @@ pub(super) struct Header {
     pub(super) may_lack_delimiter: bool,
     /// The names in the file. Empty if it has no header.
     pub(super) original_names: Vec<String>,
+    /// The names in use: those of the option `columns` if it is set, and otherwise the file's.
     pub(super) names: Vec<String>,
+    /// For each column, whether it is kept, skipped or without a name.
     pub(super) columns: Vec<Column>,
     /// The index of the column that becomes the record's key.
     pub(super) key: Option<usize>,
     /// The offset in the text at which the data rows begin.
     pub(super) end: usize,
     pub(super) warnings: Vec<String>,
+    /// The line number of the header, or of the first row if there is no header.
     line: u64,
     /// Whether the header looks like data.
     pub(super) looks_like_data: bool,
@@ -53,6 +56,7 @@ pub(super) fn open(
     let whole_file = |cause: String| (None, ParseError::Other(cause));
     let syntax = options.format.syntax;
     check_file_type(text).map_err(|cause| whole_file(cause.to_owned()))?;
+    // "Wide" text is in an encoding such as UTF-16, which has zero bytes between ASCII characters.
     if is_wide(without_bom(text)) {
         return Err((None, ParseError::InvalidEncoding));
     }
@@ -160,7 +164,8 @@ fn best_samples<'a>(
     Some(best_samples)
 }
 
-/// The row that is the header, if `first` is a title. A title has fewer cells.
+/// Returns the row that is probably the real header, if `first` is a title. A title has fewer
+/// filled cells than the header.
 fn header_below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row> {
     let rows = samples.iter().flat_map(|sample| &sample.rows);
     rows.filter(|row| {
@@ -179,6 +184,8 @@ fn header_below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row>
 }
 
 impl Header {
+    /// Builds the header from the sample's first row. `has_delimiter` says that the delimiter is
+    /// known, and not a guess.
     fn of(sample: &Sample, has_delimiter: bool, options: &Options) -> Result<Self, ParseError> {
         let first = &sample.rows[0];
         let cells: Vec<String> = first.cells.iter().map(|name| name.trim().to_owned()).collect();
@@ -236,6 +243,7 @@ impl Header {
         Ok(Self { columns: header.names.iter().map(column).collect(), key, ..header })
     }
 
+    /// Fails if the names are malformed or duplicated, or do not suit the first row.
     fn check(&self, first: &Row, options: &Options) -> Result<(), ParseError> {
         let syntax = options.format.syntax;
         let mut seen = BTreeSet::new();
@@ -415,6 +423,7 @@ fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
     })
 }
 
+/// Fails if the first bytes show that the file is not CSV.
 fn check_file_type(start: &[u8]) -> Result<(), &'static str> {
     match without_bom(start) {
         [0x1f, 0x8b, ..] => Err("it is gzip-compressed; decompress it first"),

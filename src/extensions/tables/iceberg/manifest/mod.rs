@@ -1,7 +1,8 @@
-//! Encodes and decodes manifests and manifest lists, without I/O. A result of `None` means that a
-//! file is corrupt.
+//! Encodes and decodes Iceberg manifests and manifest lists, without I/O. A result of `None` means
+//! that a file is corrupt.
 //!
-//! The numbers are the field ids in `list.avsc`.
+//! The numeric constants are the field ids in `list.avsc`, the Avro schema of a manifest list. A
+//! file is *live* unless its entry has the status "deleted".
 
 mod entry;
 mod format;
@@ -54,10 +55,12 @@ impl ManifestListEntry {
         self.0.get(id).integer().unwrap_or(0)
     }
 
+    /// The sequence number of the commit that added the manifest.
     pub(super) fn sequence(&self) -> i64 {
         self.number(SEQUENCE)
     }
 
+    /// The size of the manifest file.
     pub(super) fn bytes(&self) -> i64 {
         self.number(LENGTH)
     }
@@ -101,7 +104,9 @@ impl ManifestListEntry {
 /// What the files of one manifest have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ManifestGroup {
+    /// The id of the partition spec.
     pub(super) spec_id: i32,
+    /// Whether the files are delete files, rather than data files.
     pub(super) holds_deletes: bool,
 }
 
@@ -115,6 +120,7 @@ pub(super) fn read_list(file: Bytes) -> Option<Vec<ManifestListEntry>> {
     Some(all)
 }
 
+/// Encodes the manifest list of the snapshot `id`, whose parent snapshot is `parent`.
 pub(super) fn write_list(
     manifests: &[Arc<Manifest>],
     id: i64,
@@ -183,6 +189,7 @@ impl Manifest {
     }
 }
 
+/// Collects the counts and the live files of a manifest while its entries are read or written.
 #[derive(Default)]
 struct EntryCounts {
     /// The number of files and of rows, for each entry status.
@@ -216,7 +223,7 @@ pub(super) struct Writer {
     sequence: i64,
     container: Container,
     entry_counts: EntryCounts,
-    /// The values of each partition field.
+    /// The distinct values of each partition field among the entries so far.
     values: Vec<BTreeSet<Option<Scalar>>>,
 }
 
@@ -276,6 +283,7 @@ impl Writer {
         Some(())
     }
 
+    /// Returns the manifest, which is to be stored at `url`, and the content of its file.
     pub(super) fn finish(self, url: &str) -> (Manifest, Bytes) {
         // All partition summaries are left out if a UUID field has several values. Readers disagree
         // on the order of UUIDs, and would take a summary without bounds to mean that all values
@@ -306,6 +314,8 @@ impl Writer {
     }
 }
 
+/// Builds the manifest list's summary of one partition field: its bounds, and whether it has nulls
+/// or NaNs.
 fn field_summary(values: &BTreeSet<Option<Scalar>>) -> Datum {
     let mut ordered = values.iter().flatten().filter(|value| !value.is_nan());
     let bound = |value: Option<&Scalar>| {

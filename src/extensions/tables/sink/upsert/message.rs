@@ -1,4 +1,8 @@
 //! Reads one record as a change to a table: a change event, a plain row or a tombstone.
+//!
+//! A *change event* describes a change of a database row, and comes from Debezium or from Purlin's
+//! own PostgreSQL source. A *stand-in* is a placeholder for a large, unchanged value that the
+//! source has omitted.
 
 use crate::types::{Field, Schema, Type};
 use purlin_pipelines::events::{
@@ -11,20 +15,26 @@ use std::borrow::Cow;
 /// The members of a row, each with its JSON.
 pub(in crate::sink) type Members<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
 
+/// One record, parsed as a change.
 pub(super) struct Message<'a> {
     pub(super) action: Action,
     /// The row, without the members in `unchanged`.
     pub(super) row: Object<'a>,
     /// The members whose large values the source has omitted.
     pub(super) unchanged: Vec<String>,
+    /// The database table that the change comes from, if the event or a header names it.
     pub(super) source_table: Option<Name<'a>>,
+    /// The event's position in the stream of Purlin's own source. It is `None` for all other
+    /// records.
     pub(super) source_position: Option<SourcePosition<'a>>,
+    /// The record, with the data by which it is ordered among the table's other changes.
     pub(super) sequenced: SequencedRecord<'a>,
     /// The old row of an update in a table without a key, where any column may have changed.
     pub(super) before: Option<Object<'a>>,
     /// Whether the value is a plain row that Debezium has extracted from a change event, with a
     /// flag that marks deletions.
     pub(super) is_flattened: bool,
+    /// The record's key, parsed.
     key: Option<Key<'a>>,
     /// The change event's `op`, or `None` if the record is not a change event.
     op: Option<Cow<'a, str>>,
@@ -79,7 +89,7 @@ impl<'a> Message<'a> {
 
     /// Whether the message must be rejected if the table has no old row for its omitted values. The
     /// exception is an event from Purlin's own source that is not an update, such as the insert
-    /// after a change of key. It omits values only if a later event removes the row.
+    /// after a change of key. Such an event omits values only if a later event removes the row.
     pub(super) fn needs_row(&self) -> bool {
         !self.unchanged.is_empty()
             && (self.op.as_deref() == Some("u") || self.source_position.is_none())
@@ -202,6 +212,7 @@ fn has_encoded_key(record: &Record) -> bool {
             .any(|header| Part::Key.is_named_by(header) && header.value.is_some())
 }
 
+/// Converts the text of a record's key to JSON for a column of type `kind`.
 fn json_of_text(text: &str, kind: &Type) -> String {
     let is_literal = match kind {
         Type::Boolean => text.parse::<bool>().is_ok(),

@@ -3,7 +3,8 @@
 //!
 //! A row's column `_topic` tells which pipeline wrote it, also after another engine has compacted
 //! it. If two pipelines read one topic, or the row has no such column, the name of its file
-//! decides.
+//! decides. A pipeline's `Position` is the offsets and state that it stores in the table, whereas a
+//! row's position is its number within its file.
 
 use super::changes::State;
 use super::index::{Index, IndexedFile};
@@ -17,8 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A table that this pipeline shares with other pipelines.
 pub(super) struct SharedTable<'a> {
     table: &'a Table,
+    /// The topics that this pipeline reads or has read.
     own_topics: BTreeSet<String>,
+    /// The other pipelines whose rows must survive the truncation.
     other_pipelines: Vec<OtherPipeline>,
+    /// The column `_topic`, if the table has it.
     topic_column: Option<&'a Field>,
 }
 
@@ -27,8 +31,8 @@ fn topics_of(position: &Position) -> impl Iterator<Item = String> {
 }
 
 /// Whether another pipeline copies the same source table, and has only rows from before the
-/// truncation. Its rows are then deleted too. An example is the entry that this pipeline left when
-/// it was renamed.
+/// truncation. Its rows are then deleted too. An example is this pipeline under a former name,
+/// whose position is still stored in the table.
 fn is_superseded_by_truncation(
     other_pipeline: &OtherPipeline,
     own: &State,
@@ -51,7 +55,8 @@ fn is_superseded_by_truncation(
 
 impl<'a> SharedTable<'a> {
     /// Returns `None` if the truncation deletes all rows, because no other pipeline's rows need to
-    /// stay.
+    /// stay. `advances` are the offset updates that are yet to be committed, and `truncation` is
+    /// where the truncation's record came from.
     pub(super) fn of(
         table: &'a Table,
         advances: &[Advance],
@@ -74,7 +79,8 @@ impl<'a> SharedTable<'a> {
         })
     }
 
-    /// The positions that the truncation deletes, by the file's number in the index.
+    /// Returns the positions of the rows that the truncation deletes, by the number that `index`
+    /// gives their file.
     pub(super) async fn rows_to_truncate(
         &self,
         index: &Index,
@@ -151,6 +157,7 @@ impl<'a> SharedTable<'a> {
     /// Whether the truncation deletes a row whose `_topic` is `topic`, in the file at `path`. Fails
     /// if it is impossible to tell which pipeline wrote the row.
     fn is_own(&self, topic: Option<String>, path: &str) -> Result<bool, Error> {
+        // A file's name has a label only if this pipeline wrote the file.
         let is_own_file = self.table.names().label(path).is_some();
         let is_own_topic = topic.as_ref().is_some_and(|topic| self.own_topics.contains(topic));
         let may_have_written = |other_pipeline: &&OtherPipeline| match &topic {

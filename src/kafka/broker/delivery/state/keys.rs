@@ -4,8 +4,8 @@
 //! Keys are represented by their hashes. If two keys collide, their records merely wait for each
 //! other as if they had one key.
 //!
-//! A new leader adds all waiting records before it delivers a later one. Adding one therefore costs
-//! a single probe of a hash table, and no search.
+//! A new leader must add all waiting records before it can deliver a later one, so adding has to be
+//! fast. It costs a single probe of a hash table, and no search.
 
 use super::blocks::{Blocks, Entry};
 use super::runs::Readiness;
@@ -15,8 +15,9 @@ use std::num::NonZeroU64;
 
 pub(crate) type KeyHash = NonZeroU64;
 
-/// How many records `Keys::unsorted` collects before they are inserted into `Keys::later`.
-/// Inserting them in order brings each of its blocks into the CPU cache once for many records.
+/// How many records `Keys::unsorted` collects before they are inserted into `Keys::later`. They are
+/// inserted in sorted order, so that each block of `later` is loaded into the CPU cache once for
+/// many records.
 const UNSORTED_MAX: usize = 65_536;
 
 /// A table with so few slots does not shrink.
@@ -38,7 +39,7 @@ impl Entry for (KeyHash, Offset) {
 
 #[derive(Debug, Default)]
 pub(super) struct Keys {
-    /// The keys that have a record.
+    /// The keys that have an unfinished record.
     present: KeySet,
     /// The records that wait behind the first record of their key, except those in `unsorted`.
     later: Blocks<(KeyHash, Offset)>,
@@ -104,6 +105,7 @@ impl Keys {
             .map(|entry| entry.1)
     }
 
+    /// Moves the records in `unsorted` into `later`.
     fn sort(&mut self) {
         self.unsorted.sort_unstable();
         for record in std::mem::take(&mut self.unsorted) {
@@ -119,8 +121,8 @@ impl Keys {
 struct KeySet {
     /// The slots, in pages that are allocated on use.
     pages: Vec<Page>,
-    /// Pages that a resize has emptied. It reuses them, because the allocator keeps freed ones
-    /// resident.
+    /// Pages that a resize has emptied. The resize reuses them for the new table, because the
+    /// allocator would keep freed pages in memory.
     spare: Vec<Page>,
     /// The number of slots, of which at least a quarter are free.
     slots: usize,
@@ -157,7 +159,8 @@ impl KeySet {
         }
     }
 
-    /// Rehashes for `keys` keys. Their order is kept, so old pages empty while the new ones fill.
+    /// Rebuilds the table with room for `keys` keys. Keys keep their order among the slots, so the
+    /// old pages empty as the new ones fill, and can be reused.
     fn resize(&mut self, keys: usize) {
         self.slots = SLOTS_MIN.max(2 * keys);
         let pages = vec![Vec::new(); self.slots.div_ceil(PAGE_SLOTS)];
@@ -170,6 +173,7 @@ impl KeySet {
         self.spare = Vec::new();
     }
 
+    /// Stores the key without growing the table or updating `len`. Returns whether it is new.
     fn put(&mut self, key: KeyHash) -> bool {
         let at = self.find_slot(key);
         self.slot(at).replace(key).is_none()

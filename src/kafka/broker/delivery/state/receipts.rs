@@ -1,8 +1,9 @@
-//! Applies the acknowledgements of HTTP callers to a share-partition. Each applies on its own, and
-//! may be repeated.
+//! Applies the acknowledgements of HTTP callers to a share-partition. Each acknowledgement is
+//! independent of the others, and may be repeated.
 //!
 //! Such a caller has no share session. It gets a *receipt* for each locked record, which names the
-//! lock's *holder*, a random id of that delivery. The *store* is the share coordinator.
+//! lock's *holder*, a random id of that delivery. The *store* is the share coordinator, which makes
+//! the state durable. A *run* is a range of consecutive offsets with the same state.
 
 use super::runs::{Owner, State};
 use super::{AckError, AckKind, SharePartition};
@@ -15,6 +16,7 @@ use std::ops::Range;
 pub(crate) struct ReceiptAck {
     pub(crate) holder: Holder,
     pub(crate) offsets: Range<Offset>,
+    /// What to do with the records, such as accepting or releasing them.
     pub(crate) verb: Verb,
 }
 
@@ -26,7 +28,8 @@ pub(crate) enum ReceiptAckResult {
     Done,
     /// The holder no longer has the lock.
     Lost,
-    /// An earlier change may still be undone. Ask again after the next call to the store.
+    /// An earlier change of the record is not durable yet, and is undone if storing it fails. The
+    /// caller must ask again after the next call to the store.
     Undecided,
 }
 

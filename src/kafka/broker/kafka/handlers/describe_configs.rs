@@ -34,8 +34,8 @@ const DOCUMENTATION_BYTES: usize = 160;
 /// names fewer, because all of its configs are looked up.
 const CONFIGS_MIN: usize = 8;
 
-/// Computed configs that tools which copy a topic request by name. They are not listed
-/// otherwise.
+/// Configs that are computed rather than set. Tools that copy a topic request them by name, and
+/// they are not listed otherwise.
 const DERIVED_CONFIGS: [&str; 3] = [REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG, KEPT_SETTINGS.name];
 
 /// Handles the request.
@@ -99,7 +99,8 @@ pub(in crate::kafka) async fn handle(
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// Leaves one entry for each resource, with the keys of all its entries.
+/// Merges the entries of a request that name the same resource into one, which asks for all their
+/// keys.
 pub(super) fn merge_repeats(requested: &mut Vec<DescribeConfigsResource>) {
     let mut indexes: HashMap<(i8, Str), usize> = HashMap::new();
     for resource in std::mem::take(requested) {
@@ -132,6 +133,7 @@ pub(super) fn resource_bytes(
             ConfigResource::Topic(_) => (purlin_settings::TOPIC.len(), state.configs(&resource)),
             _ => (purlin_settings::BROKER.len(), state.configs(&resource)),
         },
+        // A "named" resource is a group or a client metrics subscription.
         Ok(Target::Named(resource)) => {
             (purlin_settings::GROUP.len(), state.named_configs(&resource))
         }
@@ -148,6 +150,7 @@ pub(super) fn resource_bytes(
     copies * (count * ROW_BYTES + values * TEXT_WEIGHT) + documentation * TEXT_WEIGHT
 }
 
+/// Resolves the type and name of a requested resource.
 fn target(context: &Context, requested: &DescribeConfigsResource) -> Result<Target, ResourceError> {
     let local_node = context.node_id;
     let standard = |kind, name: &str| resources::described_resource(kind, name, local_node);
@@ -211,17 +214,20 @@ fn entries(
     }
 }
 
+/// The config that reports the replication factor that the topic grows to, if it has one.
 fn replicas_target(topic: &Topic) -> Option<ConfigEntry> {
     let doc = "The replication factor that the topic grows to as nodes join.";
     Some(derived(REPLICAS_TARGET_CONFIG, topic.replenish_to()?.into(), doc))
 }
 
+/// The config that reports when a mirrored topic last had all records of its source.
 fn copy_synced(image: &Image, topic: &Topic) -> Option<ConfigEntry> {
     let synced = image.state().upstream_synced_at(topic)?;
     let doc = "When the copy last had all records of its source.";
     Some(derived(COPY_SYNCED_CONFIG, synced.0, doc))
 }
 
+/// The config that lists the settings which an upgrade has stored, if there are any.
 fn kept_settings(image: &Image) -> Option<ConfigEntry> {
     let list = image.state().configs(&ConfigResource::BrokerDefault)?.get(KEPT_SETTINGS.name)?;
     Some(ConfigEntry {
@@ -236,6 +242,7 @@ fn kept_settings(image: &Image) -> Option<ConfigEntry> {
     })
 }
 
+/// Builds a read-only topic config with a computed value.
 fn derived(name: &'static str, value: i64, doc: &'static str) -> ConfigEntry {
     ConfigEntry {
         name,

@@ -32,6 +32,7 @@ pub(in crate::kafka) async fn handle(
     }
 }
 
+/// Returns the transactions that pass the request's filters.
 async fn list(
     broker: &Broker,
     request: &ListTransactionsRequest,
@@ -49,6 +50,8 @@ async fn list(
         older_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
     };
     let mut rows = Vec::new();
+    // `work` estimates the cost of regex matching since the last yield, so that a slow pattern does
+    // not hold up other tasks.
     let mut work = 0;
     for (id, producer_id, state) in super::transactions::coordinator(broker)?.list(filter).await? {
         work += pattern.as_ref().map_or(0, |pattern| (id.len() + 1) * pattern.work_per_byte());

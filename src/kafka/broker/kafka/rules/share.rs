@@ -1,5 +1,9 @@
 //! Authorisation rules of the APIs that a share group's coordinator serves, and what the audit log
 //! says about their requests. A rule runs before its API's handler, and may filter the response.
+//!
+//! `AuthDecision::then` lets the handler run, and then amends its response. `take_refused` removes
+//! the denied items from a request, and returns their error rows. `denies` checks a right on a
+//! group.
 
 use super::groups::denies;
 use super::{AuthDecision, message, take_refused};

@@ -1,5 +1,8 @@
 //! Authorisation rules of the APIs that name topics. A rule runs before its API's handler, removes
 //! the denied topics from the request, and adds their errors to the response.
+//!
+//! `take_refused` does the removal, and `AuthDecision::then` amends the response once the handler
+//! has run. `Access::may` writes a denial to the audit log, and `Access::allows` does not.
 
 use super::{AuthDecision, message, take_refused};
 use crate::kafka::call::Call;
@@ -144,8 +147,8 @@ pub(in crate::kafka) fn create_partitions(
     AuthDecision::then(|response: &mut CreatePartitionsResponse| response.results.extend(refused))
 }
 
-/// Delete on the cluster covers every topic. Only a caller with Describe learns whether a name
-/// exists, or the name behind an id.
+/// The right Delete on the cluster covers every topic. Only a caller with Describe on a topic
+/// learns whether its name exists, or which name belongs to its id.
 pub(in crate::kafka) fn delete_topics(
     call: &Call,
     request: &mut DeleteTopicsRequest,

@@ -20,8 +20,10 @@ use tokio::time::timeout;
 const READ_OFFSETS_MAX: i64 = 100_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A range of offsets for each partition index.
 type Ranges = BTreeMap<i32, Range<Offset>>;
 
+/// A number of records, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Count {
     Exact(i64),
@@ -30,7 +32,7 @@ pub(super) enum Count {
 }
 
 impl Count {
-    /// Adds the counts up to an upper bound, or to `Unknown` if any is unknown.
+    /// Returns the sum of the counts as an upper bound, or `Unknown` if any count is unknown.
     pub(super) fn sum(counts: Vec<Self>) -> Self {
         let add = |sum: i64, count| match count {
             Self::Exact(number) | Self::AtMost(number) => Some(sum.saturating_add(number)),
@@ -82,8 +84,9 @@ impl Assessor<'_> {
         }
     }
 
-    /// Counts the records that `loss` would delete. It is an upper bound, because retention deletes
-    /// whole segments and compaction depends on the keys.
+    /// Counts the records that `loss`, the destructive effect of a config change, would delete. The
+    /// count is an upper bound, because retention deletes whole segments and compaction depends on
+    /// the keys.
     pub(super) async fn count_lost(self, topic: &str, loss: Loss) -> Count {
         if !loss.destroys_records() {
             return Count::Exact(0);

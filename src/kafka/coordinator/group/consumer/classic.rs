@@ -2,7 +2,9 @@
 //! REBALANCE_IN_PROGRESS tells them to join again for a new assignment.
 //!
 //! A member's epoch is its generation. It reports the partitions that it owns in the subscription
-//! of its JoinGroup, and receives its assignment in the SyncGroup response.
+//! of its JoinGroup, and receives its assignment in the SyncGroup response. A member is *revoking*
+//! while it has to give up partitions. A `Step` collects the records and responses of one call of
+//! the coordinator.
 
 use super::ConsumerGroups;
 use super::heartbeat::MemberIdentity;
@@ -32,7 +34,9 @@ use std::collections::BTreeSet;
 /// A JoinGroup request to a consumer group that has passed its checks.
 struct ValidatedJoin {
     id: Str,
+    /// Whether the member is new, is known, or replaces a static member.
     identity: MemberIdentity,
+    /// The subscription and settings to store for the member.
     metadata: MemberValue,
     /// The partitions that the member reports as its own.
     owned: Partitions,
@@ -47,6 +51,7 @@ impl ConsumerGroups<'_> {
         caller: &Caller,
         request: JoinGroupRequest,
     ) -> Option<Response> {
+        // `detach` copies the text, so that storing it does not keep the request's buffer alive.
         let name = request.group_id.detach();
         let epoch = match self.table.groups.get(&name) {
             Some(Group::Consumer(group)) if group.is_empty() => Some(group.epoch),
@@ -283,7 +288,8 @@ impl ConsumerGroups<'_> {
             let row = LeftMember { member_id, group_instance_id, error_code, ..Default::default() };
             members.push(row);
         }
-        // A member of the new protocol goes last, so that the group can then become classic.
+        // A member of the KIP-848 protocol is removed last, because that removal can convert the
+        // group to the classic protocol.
         let uses_consumer_protocol = |id: &&Str| {
             self.table.consumer_member(&name, id).is_some_and(|member| !member.is_classic())
         };

@@ -1,5 +1,5 @@
-//! Consumer groups whose partitions the broker assigns (KIP-848), and groups on their way between
-//! the two protocols.
+//! Consumer groups whose partitions the broker assigns (KIP-848), and groups that are migrating
+//! between that protocol and the classic one.
 //!
 //! A change of members, subscriptions or topics raises the group epoch. The next heartbeat computes
 //! a target assignment for it, and each heartbeat of a member moves that member closer to its
@@ -55,7 +55,9 @@ use super::timers::Timers;
 /// `__consumer_offsets`) for one step, such as the handling of one request.
 pub(super) struct ConsumerGroups<'a> {
     config: &'a GroupConfig,
+    /// The shard's groups and their offsets.
     table: &'a mut GroupTable,
+    /// The shard's deadlines, such as session and rebalance timeouts.
     timers: &'a mut Timers,
 }
 

@@ -1,4 +1,7 @@
 //! The sender and the reader of the workload `queue`, implemented with librdkafka.
+//!
+//! A `Key` is the number by which the torture run's history identifies a partition. The `World` is
+//! the state that the run's clients share.
 
 use super::{ClientError, DELIVERY_MS_MAX, Seen};
 use crate::history::{Key, LogOffset};
@@ -75,7 +78,9 @@ pub(super) async fn outcome(delivery: DeliveryFuture) -> Result<LogOffset, Clien
     }
 }
 
+/// A consumer of explicitly assigned partitions.
 pub(in crate::workload) struct Reader {
+    /// The client of the current assignment, or `None` before the first assignment.
     consumer: Option<StreamConsumer<SilentContext>>,
     /// Whether the last read returned records, so that more may be ready.
     may_have_more: bool,
@@ -126,6 +131,8 @@ impl Reader {
         consumer.assign(&list).map_err(|error| error.to_string())
     }
 
+    /// Adds the offsets and values of the next records to `seen`, and returns how many there were.
+    /// It waits up to `time_limit` for the first record.
     pub(super) async fn read(
         &mut self,
         world: &World,

@@ -2,7 +2,7 @@
 //! Groce et al., ISSTA 2012).
 //!
 //! Features hide each other's bugs: deleted records take the evidence with them, and a moved
-//! replica is a fresh copy. So each run leaves some of them out.
+//! replica is a fresh copy. So each run leaves some features out.
 
 use purlin_base::env::rng::Seeded;
 
@@ -14,11 +14,16 @@ const CHANCE: u64 = 75;
 pub(super) enum Feature {
     Tombstones,
     Transactions,
+    /// Committing consumer offsets.
     Offsets,
     DeleteRecords,
+    /// Using a topic whose records expire.
     Retention,
+    /// Moving replicas between nodes.
     Moves,
+    /// Deleting a topic and creating it again.
     Recreation,
+    /// Taking backups during the run.
     Backups,
 }
 

@@ -1,4 +1,5 @@
-//! Describes and alters the configs of groups and client metrics subscriptions.
+//! Describes and alters the configs of groups and client metrics subscriptions, which together are
+//! called *named resources*.
 
 use super::ResourceError;
 use crate::kafka::broker::Broker;
@@ -103,6 +104,8 @@ pub(super) async fn alter(
                 if update.is_first() && !validate_only && call.access.is_restricted() {
                     admit(node, call, count + updates.len())?;
                 }
+                // A share group can have a topic for dead letters, the records that it gives up on.
+                // The "author" is the user with whose rights they are written.
                 let letters = update.dead_letters(&broker);
                 update.set_author(
                     super::dead_letters::author(node, call, resource.name(), change, letters)

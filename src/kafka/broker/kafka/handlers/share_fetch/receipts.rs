@@ -28,6 +28,8 @@ pub(in crate::kafka::handlers) fn mode(tags: &TaggedFields) -> Result<Option<Fet
     FetchMode::decode(tag).map(Some).ok_or_else(|| Refusal::invalid("the receipt tag is malformed"))
 }
 
+/// Reads one batch as an acknowledgement by receipt, or returns `None` if it is malformed. The
+/// `Verb` is what to do with the records, and the `Holder` identifies the lock's owner.
 fn parse(batch: &AcknowledgementBatch) -> Option<ReceiptAck> {
     let first = batch.first_offset;
     let last = batch.last_offset;
@@ -41,8 +43,8 @@ fn parse(batch: &AcknowledgementBatch) -> Option<ReceiptAck> {
     })
 }
 
-/// Applies and stores all acknowledgements. Returns, per partition, a byte for each of them, which
-/// is 1 if its receipt no longer holds the lock.
+/// Applies and stores all acknowledgements. Returns, per partition, a byte for each
+/// acknowledgement, which is 1 if its receipt is *lost*: it no longer holds the record lock.
 pub(in crate::kafka::handlers) async fn acknowledge_receipts(
     scope: &ShareRequest<'_>,
     acks: &Acks,

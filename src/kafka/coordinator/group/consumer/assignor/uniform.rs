@@ -59,13 +59,14 @@ pub(in crate::group::consumer) fn uniform(input: &AssignmentInput<'_>) -> Vec<Pa
 
 /// An assignment that is being made.
 struct AssignmentBuilder {
-    /// The classes that want each topic.
+    /// For each topic, the classes that subscribe to it. Topics, classes and members are indexes
+    /// into the input.
     classes: Vec<Vec<usize>>,
     /// The class of each member.
     class_of: Vec<usize>,
     /// How many partitions each member has.
     loads: Vec<usize>,
-    /// The members of each class, by load.
+    /// For each class, its members as pairs of load and member.
     by_load: Vec<BTreeSet<(usize, usize)>>,
     /// The member that has each partition of each topic.
     owners: Vec<Vec<u32>>,
@@ -82,6 +83,7 @@ impl AssignmentBuilder {
         let mut loads = vec![0; input.members.len()];
         for (member, candidate) in input.members.iter().enumerate() {
             let wanted = &input.classes[candidate.class];
+            // `held` is the member's previous target assignment.
             for held in candidate.held {
                 let topic = input.topics.binary_search_by_key(&held.topic_id, |(id, _)| *id);
                 let Some(topic) = topic.ok().filter(|topic| wanted.binary_search(topic).is_ok())
@@ -219,6 +221,7 @@ impl AssignmentBuilder {
     }
 }
 
+/// Converts a member's index to the compact form that `owners` stores.
 fn to_owner(member: usize) -> u32 {
     u32::try_from(member).expect("invariant: groups have far fewer than four billion members")
 }
