@@ -48,6 +48,7 @@ pub fn definitions() -> impl Iterator<Item = &'static Setting> {
     purlin_settings::listed(purlin_settings::BROKER).filter(is_given)
 }
 
+/// Calls `work` with the names of the broker configs and a function that checks their values.
 pub(super) fn with_known_keys<T>(work: impl FnOnce(KnownBrokerKeys<'_>) -> T) -> T {
     let names: Vec<&str> = definitions().map(Setting::name).collect();
     let check = |name: &str, value: &str| {
@@ -107,7 +108,7 @@ pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> 
     resolved
 }
 
-/// The error for a port that two of a pod's listeners want. A start would find it taken.
+/// The error for a port that two of a pod's listeners want. The node would fail to bind it twice.
 fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
     let listeners = config.listeners().unwrap_or_default();
     let mut taken = BTreeSet::of([config.rpc.port, config.admin.port]);
@@ -135,6 +136,8 @@ fn with_cross_checks(mut resolved: ResolvedSettings, is_secure: bool) -> Resolve
     let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
     let warnings = ineffective::warnings(&resolved, is_secure);
     resolved.problems.warnings.extend(warnings);
+    // The provisions are what the settings ask to set up in the cluster. `secured_by` names the
+    // source of a setting that asks for TLS or SASL between nodes.
     if let Some(source) =
         resolved.config.broker.provisions().secured_by.clone().filter(|_| !is_secure)
     {
@@ -160,10 +163,11 @@ pub struct Launch {
     /// create or join a cluster. A node that was told to join, but has created a cluster of its
     /// own, is the exception.
     pub or_start: bool,
-    /// The image's defaults apply.
+    /// Whether the container image's defaults apply.
     pub is_image: bool,
-    /// The settings are checked, and nothing starts.
+    /// Whether the command only checks the settings, and starts nothing.
     pub only_checks: bool,
+    /// How a new node waits for its seeds, the nodes that it contacts to form or join a cluster.
     pub seed_policy: SeedPolicy,
 }
 
@@ -213,8 +217,8 @@ pub fn serve(
     })
 }
 
-/// Installs the handler before the node has a runtime, so that a SIGHUP during a long recovery is
-/// queued instead of ending the process. Any later runtime delivers the signal.
+/// Installs the SIGHUP handler before the node has a runtime, so that a SIGHUP during a long
+/// recovery is queued instead of ending the process. Any later runtime delivers the signal.
 fn listen_for_hangups() -> Result<Signal, Error> {
     let refused = |error| Error::System { what: "signal handlers", error };
     let runtime =
@@ -236,13 +240,16 @@ fn save(data_dir: &Path, text: Option<String>) {
     }
 }
 
+/// Reads the settings again on each SIGHUP, and applies those that need no restart.
 struct Reloader {
     flags: NodeFlags,
     is_image: bool,
+    /// The config file that the node started with. Without one, the saved settings are reloaded.
     file: Option<PathBuf>,
     data_dir: PathBuf,
     /// The values in force.
     running: BTreeMap<String, String>,
+    /// The part of the node that applies changed configs.
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
 }

@@ -19,6 +19,7 @@ pub(super) async fn next_round(period: Duration, shutdown: &mut Shutdown) -> boo
     completes(coalesced_timer::sleep(period), shutdown).await
 }
 
+/// Awaits `wait`. Returns false if the shutdown began first.
 async fn completes(wait: impl Future<Output = ()>, shutdown: &mut Shutdown) -> bool {
     tokio::select! {
         () = shutdown.wait() => false,

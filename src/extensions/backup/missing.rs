@@ -9,6 +9,7 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Missing {
     pub(super) topic: String,
+    /// `None` if the whole topic is affected.
     pub(super) partition: Option<i32>,
     pub(super) start: Option<Offset>,
     /// The offset after the last missing record.

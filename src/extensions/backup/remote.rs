@@ -19,7 +19,8 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub(super) struct Remote {
     pub(super) bucket: Bucket,
-    /// The URL, so that errors name whole URLs as they name whole paths.
+    /// The backup's URL, held as a path. Objects are named by paths below it, so errors show their
+    /// whole URLs.
     root: PathBuf,
     lease: Option<Lease>,
 }
@@ -109,6 +110,8 @@ impl Remote {
     /// Removes the checkpoint of an unfinished run, and the manifests and chunks (files of records)
     /// that are not in `needed`.
     pub(super) async fn sweep(&self, needed: &HashSet<PathBuf>) -> Result<(), Error> {
+        // `SNAPSHOTS` is the directory of manifests, and `RECORDS` that of chunks. `PENDING` is the
+        // checkpoint.
         let is_ours = |name: &String| match name.split('/').collect::<Vec<_>>()[..] {
             [SNAPSHOTS, file] => is_manifest(file),
             [RECORDS, topic, file] => TopicId::parse(topic).is_some() && is_chunk(file),

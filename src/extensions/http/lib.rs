@@ -6,7 +6,8 @@
 //! listener: origin → routes → login → a handler → the caller's session → any node's Kafka service
 //! ```
 //!
-//! A queue is a topic that is consumed through a share group.
+//! A queue is a topic that is consumed through a share group. `origin` checks which web page sent a
+//! request. A session is a Kafka client that is kept between a caller's requests.
 //!
 //! Invariants:
 //! - Any node serves any request, and 200 means that the whole request was carried out.

@@ -11,7 +11,7 @@ use purlin_settings::broker::HTTP_ALLOWED_HOSTS;
 /// The page that sent a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PageOrigin {
-    /// A program, or a page of the port's own origin.
+    /// The sender is a program other than a browser, or a page of the port's own origin.
     None,
     /// A page whose origin is named in `purlin.http.allowed.origins`.
     Listed(HeaderValue),
@@ -19,6 +19,7 @@ pub(crate) enum PageOrigin {
     Unlisted,
 }
 
+/// The 403 error for a request from a page that may not use the port.
 pub(crate) fn cross_site(cause: &str) -> Error {
     let advice = "Add the page's origin to purlin.http.allowed.origins.";
     Error::new(StatusCode::FORBIDDEN, "cross_site", cause, advice)
@@ -69,7 +70,8 @@ impl PageOrigin {
     }
 }
 
-/// The response to an allowed page's preflight, which never has a login.
+/// The response to an allowed page's preflight, the CORS `OPTIONS` request that browsers send
+/// without credentials.
 pub(crate) fn preflight(request: &HeaderMap) -> Response {
     let mut response = no_content();
     let text = HeaderValue::from_static;

@@ -3,6 +3,8 @@
 //!
 //! Each table stores the offsets of its topic with its rows, so the tables need not commit
 //! together.
+//!
+//! An `Advance` moves the offset that a table stores for one partition.
 
 use super::connector::{
     Advance, Bookmark, CommitInterval, Context, Parse, Partition, Reply, Rewrite, Rewritten, Sink,
@@ -27,8 +29,8 @@ const FANOUT_COMMITS_MAX: usize = 4;
 /// A commit is forced once all tables together have this many bytes of uncommitted records.
 const FANOUT_PENDING_BYTES_MAX: usize = 128 << 20;
 
-/// The placeholder for a topic's whole name, whereas [`TABLE_PLACEHOLDER`] stands for its last
-/// part.
+/// The placeholder for a topic's whole name, whereas [`TABLE_PLACEHOLDER`] stands for the part
+/// after its last dot.
 const TOPIC_PLACEHOLDER: &str = "{topic}";
 
 /// The settings that may have a placeholder. The first that is set names the table.
@@ -96,6 +98,7 @@ impl Fanout {
         &*self.0.values().next().expect("invariant: a source has a topic").connector
     }
 
+    /// Appends the number of other sinks to `first`, a text that describes the first sink.
     fn with_count_of_others(&self, first: String) -> String {
         match self.0.len() {
             1 => first,
@@ -116,6 +119,7 @@ fn topic_of(record: &Record) -> &str {
 }
 
 impl TopicConnector {
+    /// Returns the pipeline's context, narrowed to `topic` and with this sink's own gauges.
     fn context(&self, topic: &str, pipeline_context: &Context) -> Context {
         let mut context = pipeline_context.clone();
         context.topics = vec![topic.to_owned()];
@@ -302,7 +306,7 @@ struct FanoutSink {
 /// A round of table maintenance, in which each call of `Sink::upkeep` serves one of the sinks.
 #[derive(Default)]
 struct Upkeep {
-    /// The sinks that have more to do.
+    /// The indexes in `open_sinks` of the sinks that have more to do.
     waiting: std::collections::VecDeque<usize>,
     /// Whether this is the final round, before the pipeline exits.
     is_last: bool,
@@ -315,6 +319,7 @@ impl FanoutSink {
         sink_index.expect("invariant: each source topic has a sink")
     }
 
+    /// Sets the pipeline's gauges from those of all sinks.
     fn report(&self) {
         self.report.aggregate(self.open_sinks.iter().map(|open_sink| &*open_sink.report));
     }

@@ -67,8 +67,8 @@ pub(super) async fn open(cluster: &Arc<Cluster>, topic: &NewTopic) -> Result<Top
     find(cluster, &topic.name).await?.ok_or_else(pending)
 }
 
-/// Returns the topic's configs among `keys` that have a value, including hidden ones. Returns
-/// `None` without permission to read them.
+/// Returns the topic's configs among `keys` that have a value, including those that the broker
+/// lists only when they are asked for by name. Returns `None` without permission to read them.
 pub(super) async fn configs(
     cluster: &Cluster,
     topic: &str,

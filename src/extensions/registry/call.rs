@@ -14,7 +14,8 @@ pub(super) enum Call {
     Api { caller: Caller, request: Request },
     /// A question about a schema id, from the validation of produced records.
     Lookup(Lookup),
-    /// As `Api`, with the caller's token groups, from a node that applies the ACLs of groups.
+    /// As `Api`, with the user groups that the caller's login token names, from a node that applies
+    /// the ACLs of groups.
     ApiWithGroups { caller: Caller, request: Request, groups: TokenGroups },
 }
 
@@ -42,6 +43,7 @@ impl Call {
     }
 }
 
+/// The leader's response to a `Call`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ForwardResponse {
     /// The response body for a request of the REST API.

@@ -1,5 +1,9 @@
 //! Implements `RemoteReader`, through which a partition's replica reads its records from tiered
 //! storage.
+//!
+//! A `TierRef` identifies one partition's uploaded records, and a `Source` reads them. A *restore
+//! point* records the offsets of all partitions as of one moment, and its *snapshot* holds the
+//! records that were uploaded for it.
 
 use super::{Entry, Home, Objects, Remote, Source};
 use bytes::Bytes;

@@ -11,6 +11,10 @@
 //!
 //! Invariant: a node deletes no records from the bucket until the notice that it found at its start
 //! has passed, or while the bucket has another copy's dispute.
+//!
+//! A cluster's objects are under one *prefix* of the bucket, and the catalog lists them. To *leave*
+//! is to move to a new prefix. `Tiering::competitors` holds what this node knows of disputes and of
+//! the notice.
 
 use super::competitors::{NOTICE_MS_MAX, dispute_name};
 use super::proof::AccessIntent;
@@ -171,8 +175,9 @@ impl Tiering {
             .await?)
     }
 
-    /// Removes this cluster's dispute, once it has the bucket again. A later copy would take that
-    /// dispute for its own, and ignore it.
+    /// Removes this cluster's dispute, once it has the bucket again. If it stayed, a copy made
+    /// later would find the dispute's number in its copied metadata, take the dispute for its own,
+    /// and ignore it.
     pub(super) async fn withdraw_dispute(
         &self,
         store: &Store,

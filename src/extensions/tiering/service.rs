@@ -32,8 +32,9 @@ pub(crate) struct BucketAccess {
     pub(crate) url: Option<String>,
     /// The client for the bucket, once it is opened.
     pub(crate) link: Option<Store>,
-    /// Whether this cluster is known to hold the bucket, and no other copy of it.
+    /// Whether this cluster is known to hold the bucket, and no other copy of the cluster does.
     pub(crate) is_claim_verified: bool,
+    /// Why the periodic read of the claim fails, if it has failed more than once in a row.
     pub(crate) claim_read_error: Option<String>,
     /// Why this node is fenced, if it is.
     pub(crate) fenced: Option<String>,
@@ -46,17 +47,22 @@ pub(crate) struct BucketAccess {
 /// A node's part in tiering.
 #[derive(Debug)]
 pub struct Tiering {
+    /// This node's partitions, configuration and clock.
     pub(crate) host: Arc<Core>,
     pub(crate) metadata: Arc<dyn Quorum>,
+    /// The connection and caches through which partitions read from the bucket.
     pub(crate) remote: Arc<Remote>,
     pub(crate) access: Mutex<BucketAccess>,
     /// The task of each tiered partition that this node leads.
     pub(crate) leaders: Mutex<BTreeMap<PartitionId, handle::Handle>>,
+    /// Combines the partitions' changes of log bounds into shared metadata entries.
     pub(crate) commits: commit::CommitBatcher,
     /// This node's evidence that the bucket is not ahead.
     pub(crate) proof: tokio::sync::Mutex<Option<ClaimProof>>,
     /// What is known of other copies of this cluster that need the same bucket.
     pub(crate) competitors: CompetingClusters,
+    /// The state of restore points, which record the offsets of all partitions and groups as of one
+    /// moment.
     pub(crate) points: RestorePoints,
     /// Limits how many partitions change their tier at once. One such change is a round.
     pub(crate) rounds: Semaphore,

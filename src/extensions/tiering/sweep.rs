@@ -8,6 +8,9 @@
 //! The *horizon* is the oldest retired head within the grace period, or else the current one. A
 //! head is *retired* when a commit drops records that it covers. An object of the horizon's
 //! generation or an earlier one is garbage unless the horizon or the current manifest lists it.
+//!
+//! A *block* is an object with records. An *inventory* is all the objects that one manifest lists.
+//! `check_claim` fails if another copy of the cluster has taken the bucket over.
 
 use super::Error;
 use super::change::PartitionTier;
@@ -21,8 +24,10 @@ use purlin_remote::heads::{self, RetiredHead};
 use purlin_remote::{Entry, Inventory, Objects};
 use std::collections::BTreeSet;
 
+/// What a sweep has found, and what it had to leave for a later one.
 pub(super) struct SweepOutcome {
-    /// Whether there are objects of the next generation, which can be swept only after a commit.
+    /// Whether there are objects of the next generation, which may belong to an upload in progress.
+    /// They can be swept only after a manifest of that generation is committed.
     pub(super) needs_commit: bool,
     /// Whether deleted records are waiting for the end of their grace period.
     pub(super) has_retired: bool,
@@ -147,8 +152,8 @@ pub(super) async fn remove_old_heads(
     }
     tier.check_claim().await?;
     // If tiering was turned off, the last head is retired here, because turning it off does not
-    // touch the bucket. That happens even without a grace period, because nothing else lists the
-    // attached objects.
+    // touch the bucket. It is retired even without a grace period, because only its manifest lists
+    // the attached objects that are still to be deleted.
     if bounds.pointer().is_none()
         && let Some(last) = heads::newest(store, home, *index).await?
     {

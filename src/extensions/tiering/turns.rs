@@ -6,6 +6,7 @@ use purlin_base::types::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The lock that a topic's waiters take in turn. Only its holder is in the shared queue.
 type Gate = Arc<tokio::sync::Mutex<()>>;
 
 /// Admits one waiter of each topic to a first-come, first-served queue.
@@ -26,7 +27,8 @@ impl FairQueue {
     }
 }
 
-/// Removes its topic's gate if it is the last to leave, also when it is cancelled.
+/// One call of `FairQueue::wait`. When the topic's last waiter finishes or is cancelled, its drop
+/// removes the topic's gate.
 struct Waiter<'a> {
     fair_queue: &'a FairQueue,
     topic: TopicId,

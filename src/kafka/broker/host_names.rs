@@ -26,6 +26,7 @@ pub fn is_known(handles: &Handles, name: &str) -> bool {
     ]
     .into_iter()
     .flatten();
+    // `leads_to` tells whether `name` is the host of an address or URL.
     HTTP_ALLOWED_HOSTS.get(&layers).iter().any(|entry| is_listed(name, entry))
         || local_addresses.any(|address| leads_to(name, &address))
         || image.brokers().any(|broker| {

@@ -41,8 +41,9 @@ pub const GROUP_ASSIGNMENTS_BYTES_MAX: usize = 6 * 1024 * 1024;
 /// The most bytes of all members in a shard, including classic groups' assignments.
 pub const GROUP_SHARD_MEMBERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The most memory for the member metadata of one consumer group. It may have to be written at
-/// once, with the assignments, when the group changes its protocol.
+/// The most memory for the member metadata of one consumer group. The limit is needed because all
+/// of that metadata may have to be written at once, with the assignments, when the group changes
+/// its protocol.
 pub const CONSUMER_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The most memory for the metadata of one member of a consumer group.

@@ -12,7 +12,8 @@ use purlin_settings::config::HostPort;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Asks the seeds who they are while no controller is in contact, until the shutdown.
+/// Until the shutdown, asks the seeds for their cluster and node ids whenever this node is fenced
+/// or has lost the controller. The seeds are the configured addresses of other nodes.
 pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown: Shutdown) {
     let checking = broker.seeds.watch(&broker, &seeds);
     let seeds: Vec<String> = seeds.iter().map(HostPort::to_string).collect();
@@ -34,6 +35,8 @@ pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
     }
 }
 
+/// Identifies one seed. Notes its address if it is a member, and makes this node exit if the seed's
+/// cluster is a later generation.
 async fn query(broker: &Broker, seed: &str) {
     let Ok(identity) = broker.peers.identify(seed).await else { return };
     let ours = broker.metadata.image().cluster_id();

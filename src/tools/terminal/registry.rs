@@ -8,6 +8,7 @@ use purlin_records::schema_client::{Error, ExternalSettings, Registry};
 use purlin_records::spelling::did_you_mean;
 use std::sync::Arc;
 
+/// The environment variable that names a schema registry other than the cluster's own.
 const VARIABLE: &str = "PURLIN_SCHEMA_REGISTRY_URL";
 
 /// The flag of every command that uses schemas.

@@ -11,6 +11,9 @@
 //! - A relay holds back a bounded number of buffers of each direction of a connection.
 //!
 //! A relay listens only on the loopback.
+//!
+//! A *link* is one direction between two parties, each a node or the clients. An address *block* is
+//! the third octet of the addresses, which keeps concurrent runs apart.
 
 use purlin_base::env::{rng, spawn};
 use purlin_rpc::handshake::{hello_bytes, read_hello};
@@ -49,7 +52,7 @@ const CLIENTS: usize = 0;
 struct Links {
     /// The pairs of sender and receiver between which nothing passes.
     cut: BTreeSet<(usize, usize)>,
-    /// Bytes a second that a connection to this node carries.
+    /// By receiving node, the bytes a second that each connection to it carries.
     slow: BTreeMap<usize, u32>,
     /// The rate limit for connections to this node from other nodes only, and when that limit ends.
     slow_peers: BTreeMap<usize, (u32, Instant)>,
@@ -150,14 +153,14 @@ impl Relays {
         self.links.send_modify(change);
     }
 
-    /// From now on nothing of `from` reaches `to`. The other way stays as it is.
+    /// Cuts the link from `from` to `to`. The opposite direction stays as it is.
     pub(super) fn drop_packets(&self, from: usize, to: usize) {
         self.change(|links| {
             links.cut.insert((from, to));
         });
     }
 
-    /// From now on nothing of the clients reaches the node.
+    /// Cuts the link from the clients to the node.
     pub(super) fn drop_packets_of_clients(&self, to: usize) {
         self.drop_packets(CLIENTS, to);
     }
@@ -197,6 +200,7 @@ impl Relays {
 /// The relay in front of one port of a node.
 #[derive(Debug, Clone)]
 struct Relay {
+    /// The number of the node behind this relay.
     to: usize,
     port: Port,
     /// The port number, which is the same on the relay and on the node.
@@ -261,6 +265,8 @@ impl Relay {
         caller.set_nodelay(true)?;
         let (from, first) = match self.port {
             Port::Clients => (CLIENTS, Vec::new()),
+            // An RPC connection begins with a preface that has a ticket, with a TLS ClientHello, or
+            // with a plain hello. Each names the caller's RPC address.
             Port::Rpc if first_byte_matches(&caller, is_relayed).await? => {
                 let (ticket, rpc) = read_preface(&mut caller).await?;
                 (self.caller(&rpc), preface(&ticket, &rpc))

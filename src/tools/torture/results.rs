@@ -8,12 +8,16 @@ pub(crate) const RUN_FILE_FIRST_LINE: &str =
 
 /// The files that a run writes, apart from the nodes' data and logs.
 pub(crate) const RESULTS: [&str; 5] = [RUN_FILE, HISTORY, EDN, PAGE, HEALTH_FILE];
+/// The file for the cluster's health report.
 pub(crate) const HEALTH_FILE: &str = "health.json";
+/// The history, which is the record of the run's operations, as JSON lines.
 pub(crate) const HISTORY: &str = "history.jsonl";
 /// The history in EDN, the format of Jepsen's tools.
 pub(crate) const EDN: &str = "history.edn";
+/// The run's report as a web page.
 pub(crate) const PAGE: &str = "report.html";
 
+/// The directory into which the workload `state` writes backups.
 pub(crate) const BACKUP: &str = "backup";
 /// The directory into which the workload `state` restores backups.
 pub(crate) const WORK: &str = "restored";

@@ -10,7 +10,9 @@ pub const DELIVER_AT: &str = "purlin-deliver-at";
 pub enum Due {
     /// The header is missing or null.
     AtOnce,
+    /// The record is not delivered before this time.
     At(TimestampMs),
+    /// The header's value is not a time.
     Malformed,
 }
 

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 /// Bounds the calls in flight, and refuses all of them once this node has diverged.
 pub(super) struct ControllerChannel {
     client: ControllerClient,
+    /// This node's part in the Raft group, which knows whether the node has diverged.
     voter: Arc<Voter>,
     /// Limits the calls to the controller that are in flight.
     calls: Semaphore,
@@ -33,7 +34,8 @@ impl ControllerChannel {
         self.client.send_request(call, within).await.is_ok()
     }
 
-    /// Whether another node confirms in time that its replicas reflect `applied_count` entries.
+    /// Whether another node confirms in time that its partition replicas reflect the first
+    /// `applied_count` metadata entries.
     pub(super) async fn query_reconciled(
         &self,
         node: NodeId,

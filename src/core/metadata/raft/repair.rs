@@ -44,6 +44,8 @@ pub fn repair_log(
         .map_err(|error| error.to_string())
 }
 
+/// Does the work of `repair_log`. `dir` holds the Raft log and snapshots, and `state_dir` the
+/// applied state. `owner` is the cluster and node that the files must belong to.
 pub(super) fn repair(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -71,6 +73,7 @@ pub(super) fn repair(
     if report.faults.is_empty() && !inspection.recovering {
         return Ok(report);
     }
+    // The salvage is what can still be read: the newest intact state, and the entries after it.
     let mut salvage =
         Salvage::collect(&**disk, dir, &inspection, stored.as_ref()).map_err(Error::io(dir))?;
     let mut rebuild = !inspection.faults.is_empty();
@@ -100,7 +103,8 @@ pub(super) fn repair(
 }
 
 /// Applies the readable entries to `salvage.base`, the newest intact state, and reports the gaps.
-/// All may be applied, because every durable entry of a sole voter is committed.
+/// This runs only on a node without other voters. All its durable entries are committed, so all may
+/// be applied.
 fn replay(
     salvage: &mut Salvage,
     inspection: &Inspection,

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 /// Bytes of a corrupt entry in which repair searches for one flipped bit.
 const BIT_SEARCH_BYTES_MAX: usize = 16 * 1024;
 
-/// Directory of the log, inside the member's.
+/// The directory of the log, inside the node's Raft directory.
 pub(super) const LOG_DIR: &str = "log";
 
 /// How far a log is intact.

@@ -1,4 +1,6 @@
 //! The recovery point of a partition: the offset below which a restart need not verify the log.
+//!
+//! The files *derived* from the records include the indexes and the leader epoch checkpoint.
 
 use super::Partition;
 use super::activity::Activity;

@@ -5,6 +5,11 @@
 //!   nothing.
 //! - The recovery point is lowered before the log is truncated below it.
 //! - The leader epochs of appended batches never decrease, and never exceed the sender's.
+//!
+//! To *restart* a log is to empty it and continue at a given offset. A truncation is *unclean* if
+//! it removes committed records. `Inner` is the partition's state under its lock, and a *step* is
+//! one transition of the replica's state machine. The *inbox* holds flush results that wait for
+//! that lock. A *hole* is a corrupt range of the log.
 
 use super::position::{FetchPosition, FollowerStatus};
 use super::{Inner, LogAction, Partition};
@@ -168,7 +173,8 @@ impl Inner {
             log.epochs().latest()
         };
         // A repair needs the leader to confirm that the logs agree. An idle leader responds only if
-        // something has changed, so the follower claims not to know the high watermark.
+        // it has news for the follower, so the follower claims not to know the high watermark,
+        // which forces a response.
         let needs_response = !follower.is_matched() && self.repairs_in_place();
         let high_watermark =
             if needs_response { Offset::NONE } else { self.replica.high_watermark() };
@@ -233,6 +239,8 @@ impl Inner {
         let fetch_offset = if is_rejected { log.log_end_offset() } else { fetch_offset };
         self.step(Input::FetchResponded { leader_epoch, fetch_offset, reply });
         let mut log_actions = std::mem::take(&mut self.deferred.log_actions);
+        // The leader may have compacted away a tombstone or marker that this log never got.
+        // Appending would keep what that record should have removed, so the log is copied anew.
         if let (FetchReply::Records { log_start, .. }, Some(log)) = (reply, &self.log)
             && log_actions.contains(&LogAction::Append)
             && self.history.may_lack_tombstones(log, leader_epoch)
@@ -294,6 +302,8 @@ impl Inner {
         records: &Bytes,
     ) -> Result<Applied, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
+        // The promised records are those that were acknowledged before a planned change of leader,
+        // and may not be committed yet.
         let promised = self.handover.promised(&self.replica);
         // The offset from which records are quarantined, and why, if the action may remove
         // acknowledged ones.
@@ -373,8 +383,8 @@ impl Inner {
             .and_then(|()| {
                 if is_reset { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) }
             })
-            // The note of a lost tail is dropped, because a tail that followed divergent records
-            // was divergent too.
+            // The log may have a note that its last records were lost. That note is dropped,
+            // because lost records that followed divergent ones were divergent too.
             .and_then(
                 |()| if diverges { log.corruption_marks().forget_missing_tail() } else { Ok(()) },
             );

@@ -3,8 +3,9 @@
 //!
 //! An append leaves its flush job here for the flusher. The result of that flush and the followers'
 //! acknowledgements wait here until one of them completes a commit (see `replica::fast_path`). A
-//! leader collects them in a `Tally`, which tells when that is so. A *step* is one transition of
-//! the replica's state machine.
+//! leader collects them in a `Tally`, which tells when a commit is complete. A follower
+//! acknowledges by fetching, so a *fetch* here is an acknowledgement. The flusher is the task that
+//! runs flush jobs. A *step* is one transition of the replica's state machine.
 //!
 //! Invariants:
 //! - The holder of the partition's lock empties the inbox before or along with its own step, so it
@@ -43,6 +44,7 @@ struct Contents {
     flush: Option<Flush>,
 }
 
+/// What the inbox knows of the replica, which lets it handle a result without the partition's lock.
 #[derive(Debug)]
 enum Role {
     Leader(Tally),
@@ -51,7 +53,9 @@ enum Role {
 
 #[derive(Debug)]
 enum Flush {
+    /// A flush job that the flusher has not taken yet.
     Prepared(FlushJob),
+    /// The result of a flush through the write-ahead log, which the replica has not seen yet.
     Ended(LoggedFlush),
 }
 

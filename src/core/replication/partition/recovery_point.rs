@@ -36,8 +36,8 @@ impl StoredRecoveryPoint {
         offset < self.checkpointed
     }
 
-    /// Whether a truncation to `to` must first be announced, so that the checkpoint files are
-    /// lowered.
+    /// Whether a truncation to `to` must first be announced with `announce_truncation`, which makes
+    /// the next checkpoint record a recovery point of at most `to`.
     pub(super) fn must_announce_truncation(&self, to: Offset) -> bool {
         self.exceeds(to) && self.truncation.is_none_or(|announced| to < announced)
     }

@@ -10,6 +10,10 @@
 //!   ISR.
 //! - A tally takes only a fetch that [`State::validate_fetch`] would serve. Any other goes through
 //!   [`super::step`].
+//!
+//! A *step* is one transition of that state machine. The *slow path* gives each event a step of its
+//! own. A follower acknowledges by fetching, and a `FetchClaim` is what its fetch says about its
+//! log.
 
 use super::leader::{self, Report};
 use super::markers::CommitRule;
@@ -44,17 +48,20 @@ pub enum TallyOutcome {
 pub struct Tally {
     epoch: LeaderEpoch,
     high_watermark: Offset,
+    /// Decides whether a replica's appended or flushed offset counts towards a commit.
     commit_rule: CommitRule,
     leader_position: LogOffsets,
     members: SmallVec<Member, 2>,
 }
 
+/// A replica's log end, and the offset below which its log is on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct LogOffsets {
     end: Offset,
     flushed: Offset,
 }
 
+/// A follower in the ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Member {
     node: NodeId,
@@ -149,6 +156,7 @@ impl Tally {
         is_regular.then_some((Some(member_index), LogOffsets { end: claim.end, flushed }))
     }
 
+    /// Records the position that `admit` returned for `input`.
     fn note(&mut self, input: CommitInput, member_index: Option<usize>, position: LogOffsets) {
         match (input, member_index.and_then(|member_index| self.members.get_mut(member_index))) {
             (CommitInput::Fetched { now_ms, .. }, Some(member)) => {
@@ -183,8 +191,8 @@ pub fn settle(
 }
 
 /// Whether a follower can take a response with records, or with none, by [`extend`]: its leader has
-/// found in this epoch that the log is a prefix of its own, the log ends at `fetch_offset`, and
-/// nothing is to be deleted.
+/// found in this epoch that the log is a prefix of its own, the log ends at `fetch_offset`, and the
+/// leader's `log_start` requires no records to be deleted.
 #[must_use]
 pub fn continues(
     state: &State,
@@ -200,6 +208,7 @@ pub fn continues(
 /// The offsets of a follower's log after a response that [`continues`] it.
 #[derive(Debug, Clone, Copy)]
 pub struct Extension {
+    /// The log end after the response's records were appended.
     pub end: Offset,
     /// The end of an earlier flush, which is reported already.
     pub flushed: Option<Offset>,

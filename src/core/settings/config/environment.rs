@@ -63,6 +63,7 @@ pub(super) fn variable_of(key: &str) -> String {
 
 /// Reads the settings among the variables. A misspelled setting is an error. Any other unknown
 /// variable may belong to a deployment tool, so it only gets a warning.
+/// `names` are the keys of all known settings.
 pub(super) fn read(
     environment: impl IntoIterator<Item = (String, String)>,
     names: &[&str],
@@ -113,6 +114,8 @@ pub(super) fn read(
 /// Whether a `PURLIN_*` variable is known not to be a setting. Such are those of other commands,
 /// and those that Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
 fn is_foreign(name: &str) -> bool {
+    // The first three conditions cover switches for testing: a deliberate bug and its confirmation,
+    // alternating flush methods, and the fallbacks for systems other than Linux.
     (HAS_PLANTED_BUGS && [BUG_VARIABLE, CONFIRMATION.0].contains(&name))
         || name == ALTERNATE_FLUSHES_VARIABLE
         || (IS_DEVELOPMENT_BUILD && name == PORTABLE_VARIABLE)

@@ -208,7 +208,7 @@ pub struct ProducerEntry {
 /// The entries of a file, in order.
 pub type Entries = Box<dyn Iterator<Item = Result<Entry, Error>>>;
 
-/// Whether a file's name says that it is one of ours, and what it holds.
+/// Whether a file's name is that of a file that can be dumped, and if so, its kind.
 #[must_use]
 pub fn kind_of(name: &str) -> Option<Kind> {
     if let Some((_, kind)) = parse_name(name) {

@@ -30,19 +30,25 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// One segment to verify: made under the log's lock, run without it, and given back.
+/// One segment to verify: `start_scrub` makes the job under the log's lock, `run` works without the
+/// lock, and `finish_scrub` applies the result.
 #[derive(Debug)]
 pub struct ScrubJob {
     files: Arc<SegmentFiles>,
+    /// The segment's bounds when the job was made.
     extent: Extent,
+    /// The leader epochs that the batches must have, each with its first offset.
     epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Detects whether the log's segments were rewritten after the job was made.
     rewrites: RewriteWatch,
     /// The offset in this segment at which a read reported corruption, if any.
     reported: Option<Offset>,
     /// Whether to drop the segment's pages from the page cache once they are read.
     evicts: bool,
+    /// The holes that the run has found.
     holes: Vec<Hole>,
     file: FileState,
+    /// Whether the run found that an index does not match the batches.
     has_wrong_index: bool,
     /// Where the gap index is rebuilt if necessary. `None` if the data directory has the basic
     /// layout, which has no gap indexes.
@@ -50,7 +56,8 @@ pub struct ScrubJob {
 }
 
 /// The temporary file in which an incomplete gap index is rebuilt. A gap index has a row with the
-/// base offset of each batch next to a gap from compaction, because no checksum covers that.
+/// base offset of each batch next to a gap from compaction, because a batch's checksum does not
+/// cover its base offset.
 #[derive(Debug)]
 struct NewGapIndex {
     disk: Arc<dyn Disk>,
@@ -82,11 +89,13 @@ impl Drop for NewGapIndex {
     }
 }
 
+/// What the scrub found of the segment's log file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FileState {
     Present,
     /// Deleted or replaced from outside, but still open here.
     Unlinked,
+    /// The file is gone, and is not open here either.
     Missing,
 }
 
@@ -322,7 +331,8 @@ impl Editor<'_> {
         )?;
         self.begin_rewrite()?;
         if bytes.is_empty() && from > base {
-            // Whole segments may be missing, whose batches would not fit into this one.
+            // The hole has no bytes, so whole segments may be missing. Their batches would not fit
+            // into this segment, so the hole gets a new one.
             self.finish_replacement()?;
             (segment_index, bytes) = (segment_index + 1, 0..0);
             self.insert_segment(segment_index, from)?;
@@ -338,8 +348,8 @@ impl Editor<'_> {
         }
         segment.size = segment.size.max(bytes.end);
         segment.length = segment.length.max(segment.size);
-        // The sync is left to the next flush, because one here could consume an error that a
-        // running flush must see.
+        // The sync is left to the next flush, because the system reports a write error to only one
+        // sync, and a sync here could take it from a running flush.
         segment.dirty = true;
         Ok(())
     }

@@ -20,6 +20,7 @@ use std::sync::atomic::Ordering;
 #[derive(Debug)]
 pub struct TimeLookup<'a> {
     segments: &'a Segments,
+    /// The log's known corrupt ranges.
     corruption: &'a CorruptionLedger,
 }
 
@@ -49,8 +50,8 @@ impl TimeLookup<'_> {
                 continue;
             }
             // Before this batch every record is older than the target. An entry with exactly the
-            // target timestamp is not used, because a flipped bit can move it to a later batch of
-            // that timestamp.
+            // target timestamp is not used, because a flipped bit in the index could make it point
+            // to a later batch with that timestamp, and the search would miss the first.
             let entry = segment.time_entry(|entry| entry.timestamp < target)?;
             let start = entry.map_or(0, |(_, position)| position);
             let predicate = |batch: &BatchHeader, time| !batch.is_control() && time >= target;
@@ -94,8 +95,9 @@ impl TimeLookup<'_> {
             if let Some(record) = self.first_record(segment, start, upto, |_, time| time >= max)? {
                 return Ok(Some(record));
             }
-            // No record has that timestamp, because a batch that compaction has emptied keeps it in
-            // its header. The segment is queued again with the true maximum of its records.
+            // No record has that timestamp. It came from the header of a batch whose records
+            // compaction has removed. The segment is queued again with the true maximum of its
+            // records.
             let lower = self.max_from_start(segment, upto)?;
             bounds.extend((lower < max).then_some((lower, Reverse(segment_index))));
         }

@@ -5,6 +5,9 @@
 //! `durable-offsets` has each log's flushed offset and the checksum that its checkpoint file should
 //! have. `epoch-starts` has the first offset of each recent epoch. A hole is a corrupt range of a
 //! segment. An epoch is proven if no hole can hide the start of another epoch within it.
+//!
+//! A *row* is one entry of the checkpoint file: an epoch and its first offset. `Recovery::durable`
+//! is this log's entry in `durable-offsets`.
 
 use super::epoch_reader::{ContradictedEpochs, EpochReader};
 use super::open::Recovery;
@@ -51,8 +54,9 @@ impl Recovery {
         if !agrees {
             verified_upto = None;
             purlin_base::warn!(dir = %self.log.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
-            // The discarded epochs are remembered. Either the checkpoint or the segment may be the
-            // outdated one, so a batch that differs from them is fetched again from a peer.
+            // The discarded epochs are remembered. It is unknown whether the checkpoint or the
+            // segment is outdated, so a batch that differs from the discarded epochs is fetched
+            // again from another replica.
             let saved_upto =
                 matching_durable.map_or(Offset::ZERO, |durable| durable.recovery_point);
             self.contradicted = ContradictedEpochs {
@@ -62,8 +66,8 @@ impl Recovery {
         }
         let upto = verified_upto.unwrap_or(upto);
         // The file may be missing, corrupt, from a log without batches, or from when the log
-        // started later than it does after the crash. So the batches before its first entry are
-        // read.
+        // started later than it does after the crash. In each case it lacks the earliest epochs, so
+        // they are read from the batches before its first row.
         let known_from = parsed.first_start().map_or(upto, |first| first.min(upto));
         let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO)?;
         let has_first = known_from <= self.log.segments.start();
@@ -142,8 +146,8 @@ impl Recovery {
 
     /// Decides how far the epochs are proven, once all holes are known. Beyond the checkpoint, an
     /// epoch is proven if `epoch-starts` records that the epoch with the next number begins at its
-    /// end. If a number is skipped, it is not, because the skipped epoch may have lost both its
-    /// batches and its entry.
+    /// end. If a number is skipped, the epoch is not proven, because the skipped epoch may have
+    /// lost both its batches and its entry.
     pub(crate) fn prove_epochs(&mut self, starts: &EpochsByOffset) {
         let log = &mut self.log;
         let mut upto = log.corruption.epochs_proven_upto().max(log.segments.start());
@@ -157,6 +161,8 @@ impl Recovery {
         log.corruption.prove_epochs(upto, log.segments.end());
     }
 
+    /// Creates the reader that derives the epochs from the batches. `in_file` has the checkpoint
+    /// file's epochs, which are known to be right below `verified_upto`.
     pub(crate) fn epoch_reader(
         &self,
         in_file: Epochs,

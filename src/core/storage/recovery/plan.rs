@@ -27,6 +27,7 @@ pub(crate) struct Evidence {
     pub(crate) flushed: Option<Offset>,
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
     is_current: bool,
+    /// Whether other replicas can supply records that this log loses.
     pub(crate) redundancy: Redundancy,
     /// Whether compaction may have left gaps between the batches' offsets.
     offset_gaps: OffsetGaps,
@@ -90,6 +91,7 @@ pub(crate) enum Action {
 pub(crate) struct Plan {
     /// In log order. Nothing follows [`Action::Truncate`].
     pub(crate) actions: Vec<(SegmentHole, Action)>,
+    /// The log's end offset after the actions.
     pub(crate) end: Offset,
     /// Offsets from `end` on that the log once had.
     pub(crate) missing: Option<CorruptRange>,
@@ -101,7 +103,9 @@ pub(crate) struct RecoveryScan {
     segment_holes: Vec<SegmentHole>,
     /// The offset after the last intact batch.
     intact_end: Offset,
+    /// The base offset of the last segment that was read.
     last_base: Offset,
+    /// The total size of the intact batches that were read.
     pub(crate) intact_bytes: u64,
 }
 
@@ -158,6 +162,7 @@ impl RecoveryScan {
             .sort_dyn_by_key(|segment_hole| (segment_hole.base, segment_hole.hole.bytes.start));
     }
 
+    /// Chooses an action for each hole, up to the first hole that ends the log.
     pub(crate) fn decide(self, evidence: &Evidence) -> Plan {
         let flushed = evidence.flushed.unwrap_or(Offset::ZERO);
         let mut actions = Vec::new();
@@ -201,15 +206,16 @@ impl RecoveryScan {
             Action::Isolate
         } else if segment_hole.hole.has_placeholder && evidence.redundancy == Redundancy::Replicated
         {
-            // No interrupted write leaves a placeholder, so the later batches may be acknowledged.
+            // No interrupted write leaves a placeholder, so this hole is earlier corruption and not
+            // a torn end. The batches after it may have been acknowledged, and must be kept.
             Action::Isolate
         } else if evidence.redundancy != Redundancy::Sole {
             Action::Truncate
         } else if segment_hole.hole_kind != HoleKind::Torn {
             Action::Skip(CorruptionKind::Corrupt)
         } else if evidence.is_current {
-            // The hole was never acknowledged. Keeping later batches would break their producers'
-            // order.
+            // The hole lies beyond the exact flushed offset, so its records were never
+            // acknowledged. Keeping later batches would break their producers' order.
             Action::Truncate
         } else {
             Action::Skip(CorruptionKind::Suspect)

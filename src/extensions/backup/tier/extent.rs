@@ -8,6 +8,10 @@
 //! Transactions are restored only up to the point, where all partitions agree on them. Later
 //! records outside of transactions are safe to restore: groups go back to the point, and at worst
 //! process them again.
+//!
+//! The *source* is the cluster that uploaded the records, and the *target* is the one restored
+//! into. The target can *attach* a manifest, which makes it serve those blocks in place. Deleted
+//! records stay in the bucket for a *grace period*.
 
 use super::contents::{UploadedPartition, uploaded};
 use crate::Later;
@@ -26,6 +30,7 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub(super) struct Extent {
     pub(super) start: Offset,
+    /// The end of the offsets that the target serves from the source's objects.
     pub(super) attached: Offset,
     pub(super) end: Offset,
     /// The manifest to attach in place of that of the newest head.
@@ -35,11 +40,12 @@ pub(super) struct Extent {
     /// The committed or aborted transactions whose markers lie beyond `end`. The restore aborts all
     /// other transactions that are open at `end`.
     pub(super) markers: Vec<(UnfinishedTransaction, TimestampMs)>,
+    /// How the restored partition will differ from the restore point.
     pub(super) deviations: Vec<PointDeviation>,
     /// Offsets between the copied blocks that the bucket lacks.
     pub(super) gaps: Vec<Range<Offset>>,
-    /// Whether the extent includes all records after the time of `--at`, so that a second run may
-    /// find more.
+    /// Whether the extent includes all records after the time that the restore's `--at` flag gives.
+    /// A second run may then find more records.
     pub(super) may_grow: bool,
 }
 
@@ -47,8 +53,10 @@ pub(super) struct Extent {
 #[derive(Debug, Clone)]
 pub(super) struct Blocks {
     store: Store,
+    /// The bucket, cluster and topic under which the objects are stored.
     home: Home,
     index: PartitionIndex,
+    /// The manifest entries of the blocks.
     pub(super) entries: Vec<Entry>,
     /// The decided transactions whose markers are missing, for a gap that follows these blocks.
     pub(super) markers: Vec<(UnfinishedTransaction, TimestampMs)>,
@@ -71,6 +79,7 @@ pub(super) enum PointDeviation {
 }
 
 impl Blocks {
+    /// Narrows the blocks to `offsets`, and drops those that lie outside.
     pub(super) fn clip(&mut self, offsets: &Range<Offset>) {
         self.entries.retain_mut(|block| {
             (block.start, block.end) = (block.start.max(offsets.start), block.end.min(offsets.end));
@@ -89,6 +98,7 @@ pub(super) struct Source<'a> {
     pub(super) store: &'a Store,
     pub(super) cluster: ClusterId,
     pub(super) partition_id: PartitionId,
+    /// The partition's uploaded head and manifest, or `None` if the bucket has none.
     pub(super) tier: Option<&'a UploadedPartition>,
 }
 
@@ -115,6 +125,7 @@ impl Source<'_> {
         Ok(Blocks { entries, ..empty })
     }
 
+    /// The blocks within `offsets` that the manifest of `tier` lists.
     pub(super) async fn of_tier(
         &self,
         tier: &UploadedPartition,
@@ -183,7 +194,7 @@ impl Source<'_> {
         }
     }
 
-    /// The extent of a partition that has a snapshot instead of a tier.
+    /// The extent of a partition that is not tiered, and so has only the restore point's snapshot.
     pub(super) async fn snapshot(
         &self,
         Saved { cut, snapshot, .. }: Saved,
@@ -195,8 +206,9 @@ impl Source<'_> {
         Ok(extent)
     }
 
-    /// The extent of a tiered partition at a restore point. `unprocessed` is the lowest offset that
-    /// a restored group has yet to read. `later` says which records from after the point to take.
+    /// The extent of a tiered partition at a restore point. `saved` is what the point records of
+    /// the partition. `unprocessed` is the lowest offset that a restored group has yet to read.
+    /// `later` says which records from after the point to take.
     pub(super) async fn at_point(
         &self,
         saved: Option<Saved>,
@@ -260,7 +272,8 @@ impl Source<'_> {
         Ok(extent)
     }
 
-    /// The fewest retired heads that have what is left of these offsets, in order.
+    /// Returns the fewest retired heads that cover those of the deleted `offsets` that the bucket
+    /// still has, in offset order.
     async fn before_deletions(
         &self,
         mut offsets: Range<Offset>,

@@ -1,5 +1,8 @@
 //! Supports a restore with `--at` into the running cluster that writes the bucket. That cluster's
 //! offsets show what the bucket lacks.
+//!
+//! `--at` gives the time to restore to. A *restore point* records the offsets of all partitions and
+//! groups as of one moment.
 
 use crate::{Error, Session, TopicFilter};
 use bytes::Bytes;

@@ -37,6 +37,8 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     for acl in all_acls(call).await?.unwrap_or_default() {
         *counts.entry(acl.principal).or_default() += 1;
     }
+    // These are the users' memberships of access groups, which ACLs can name. They are not consumer
+    // groups.
     let group_memberships =
         call.session().await?.admin.users().memberships().await?.unwrap_or_default();
     let users = credentials.chunk_by(|a, b| a.user == b.user).collect();

@@ -15,8 +15,10 @@ use purlin_settings::topic::names::{
 };
 use std::collections::BTreeMap;
 
+/// One source topic's configs, sorted by what the mirror does with them.
 #[derive(Default)]
 pub(crate) struct Configs {
+    /// The configs that the mirror sets on the copy.
     pub(crate) copied: ConfigMap,
     /// The configs that are not copied, each as `KEY=VALUE`, with the reason.
     pub(crate) skipped: Vec<String>,
@@ -81,6 +83,9 @@ fn split_timestamp_bound(effective: &mut ConfigMap) {
     }
 }
 
+/// Decides which configs to copy. It considers those that are set on the topic (`own`) or on the
+/// source's broker, and the *pinned* ones, which are copied even at their default. `effective` has
+/// the values in force.
 fn classify(Described { own, of_broker, mut effective }: Described, state: &State) -> Configs {
     split_timestamp_bound(&mut effective);
     let mut configs = Configs::default();
@@ -93,6 +98,7 @@ fn classify(Described { own, of_broker, mut effective }: Described, state: &Stat
             () if purlin_settings::topic(&key).is_some_and(|setting| setting.is_local) => {
                 "this cluster decides it"
             }
+            // A limit of 0 is how a source topic is fenced, that is, made to refuse writes.
             () if (&*key, &*value) == (MAX_MESSAGE_BYTES, "0") => "it fences the source",
             () if !state.accepts_topic_config(&key, &value) => {
                 if purlin_settings::topic(&key).is_some() {
@@ -110,6 +116,7 @@ fn classify(Described { own, of_broker, mut effective }: Described, state: &Stat
         };
         configs.skipped.push(format!("{key}={value}: {reason}"));
     }
+    // Values from different levels may form a pair that one topic cannot be given.
     purlin_settings::reconcile(&mut configs.copied);
     configs
 }

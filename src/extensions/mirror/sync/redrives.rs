@@ -16,8 +16,8 @@ use purlin_metadata::Image;
 use purlin_metadata::state::mirror::Link;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Whether this is a redrive's group. A redrive advances it without joining it, in either cluster,
-/// so the two clusters' positions are merged.
+/// Whether this is a redrive's group. A redrive moves the group's position without joining the
+/// group, and may run in either cluster. The positions of the two clusters are therefore merged.
 pub(crate) fn is_redrive_group(group: &str) -> bool {
     group.starts_with(REDRIVE_PREFIX)
 }
@@ -60,8 +60,8 @@ impl Redrives {
         self.needed.contains(topic)
     }
 
-    /// Whether the redrive cannot have run here, so that its position may also follow the source
-    /// backwards.
+    /// Whether all of the queue's topics are still being copied. The redrive then cannot have run
+    /// here, so its position may follow the source's even when that moves backwards.
     pub(crate) fn is_at_source(&self, image: &Image, group: &str) -> bool {
         self.targets.contains_key(group)
             && self.links(image, group).all(|linked| linked.is_some_and(|link| link.phase.copies()))

@@ -4,6 +4,7 @@
 use crate::record::Record;
 use purlin_base::protocol::records::Header;
 
+/// The header that marks an event as a repetition of an earlier row.
 const HEADER: &str = "purlin.repeated";
 /// The value of `HEADER` for `Repetition::Doubtful`.
 const DOUBTFUL: &str = "maybe";

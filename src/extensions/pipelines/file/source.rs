@@ -23,11 +23,15 @@ use tokio::sync::watch;
 /// How long a rotated or deleted file may stay unchanged before it counts as complete.
 const ROTATE_WAIT_MS_DEFAULT: u64 = 10_000;
 
+/// The parsed settings of a file source.
 struct FileSource {
     globs: Arc<[Glob]>,
+    /// How long a rotated or deleted file may stay unchanged before it counts as complete.
     rotate_wait: Duration,
+    /// How lines are grouped into one record, if they are.
     multiline: Option<Multiline>,
     csv: Option<csv::Options>,
+    /// The files that a background task keeps open for the reader.
     open_files: Arc<Mutex<OpenFiles>>,
 }
 
@@ -64,7 +68,8 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SourceConnect
 }
 
 impl FileSource {
-    /// Returns the CSV options, set to leave cells as text if the pipeline's encoder types them.
+    /// Returns the CSV options, set to leave cells as text if the pipeline's encoder converts them
+    /// to their types later.
     fn csv_for(&self, context: &Context) -> Option<csv::Options> {
         self.csv
             .clone()
@@ -151,6 +156,7 @@ fn check_glob(glob: &Glob, mut scan: Option<&mut CsvScan>) -> Result<String, Err
     })
 }
 
+/// Lists the files for one pattern. Fails if it names something other than a regular file.
 fn list_one(glob: &Glob) -> Result<names::Listing, Error> {
     if Path::new(&glob.text).metadata().is_ok_and(|metadata| !metadata.is_file()) {
         let cause = format!("{} is not a regular file; for a directory, add /*.log", glob.text);
@@ -164,6 +170,7 @@ fn is_matching_file(entry: &names::Entry) -> bool {
 }
 
 struct OpenFileSource {
+    /// Reads the matching files as they grow and rotate.
     follower: Arc<Mutex<Follower>>,
     /// When the files are polled again, if the last read has caught up with them.
     idle_until: Option<Instant>,

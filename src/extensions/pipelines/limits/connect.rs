@@ -28,7 +28,7 @@ pub(crate) const WRITE_BYTES: usize = 4 * 1024 * 1024;
 /// The most topics that one pipeline writes to.
 pub(crate) const TOPICS_MAX: usize = 10_000;
 
-/// The longest `commit_interval`, unless the sink has its own.
+/// The longest `commit_interval` that a pipeline may set, unless its sink has a limit of its own.
 pub(crate) const COMMIT_INTERVAL_MS_MAX: u64 = 10_000;
 
 /// After this time, the coordinator aborts the transaction of a dead instance.
@@ -46,7 +46,7 @@ pub(crate) const BACKOFF_MS_MAX: u64 = 10_000;
 /// How long the last commit may take at shutdown.
 pub(crate) const SHUTDOWN_MS: u64 = 20_000;
 
-/// How long a step may take whose failure is harmless, such as storing the status.
+/// The time limit of an operation whose failure is harmless, such as storing the status.
 pub(crate) const BEST_EFFORT_MS: u64 = 5_000;
 
 /// How often an instance stores its status.

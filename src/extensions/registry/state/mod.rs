@@ -73,7 +73,9 @@ impl Driver<SchemaShard> for Loader {
 pub struct StoreStats {
     pub subjects: usize,
     pub versions: usize,
+    /// The size of the stored state.
     pub bytes: usize,
+    /// How long this leader took to load the state from the log.
     pub load_ms: i64,
 }
 
@@ -136,7 +138,7 @@ impl Schemas {
     }
 }
 
-/// The state during one leadership.
+/// Access to the state during one leadership. It holds `None` if the topic does not exist.
 #[derive(Debug, Clone)]
 pub struct View(Option<Arc<Shard<SchemaShard>>>);
 

@@ -16,9 +16,13 @@ use tokio::time::Instant;
 
 /// One request, on the leader.
 pub(super) struct RequestHandler<'a> {
+    /// Reads and writes the registry's state.
     pub(super) view: &'a View,
+    /// The pools that run slow work, such as parsing schemas.
     pub(super) work: &'a WorkerPools,
+    /// The request's operation and query parameters.
     pub(super) route: &'a Route,
+    /// What the caller's ACLs allow.
     pub(super) rights: Rights,
     pub(super) user: &'a str,
     pub(super) coordinators: &'a Coordinators,
@@ -30,6 +34,8 @@ impl RequestHandler<'_> {
     pub(super) async fn run(&self) -> Result<String, Error> {
         let permanent = self.route.flag("permanent");
         match &self.route.op {
+            // A probe is answered by the node that receives it, and so should never reach this
+            // code.
             Op::Probe(_) => Err(Error::new(code::NO_ROUTE, "Probes are not forwarded.")),
             Op::List(listing) => self.list(listing.clone()).await,
             Op::SchemaById { id, is_text_only } => self.schema_by_id(*id, *is_text_only).await,
@@ -57,7 +63,8 @@ impl RequestHandler<'_> {
         }
     }
 
-    /// Repeats a deletion until it is complete, and returns the versions.
+    /// Writes a deletion, and repeats it while versions remain, because one write deletes only a
+    /// limited number. Returns the deleted version numbers.
     async fn delete(&self, change: &(dyn Fn() -> Change + Sync)) -> Result<Vec<i32>, Error> {
         let mut all = Vec::new();
         while let Outcome::Deleted { versions, has_more } = self.view.write(change()).await? {

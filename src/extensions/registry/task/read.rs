@@ -1,4 +1,8 @@
 //! Serves the schema registry's reads of schemas and versions, and its listings, on the leader.
+//!
+//! A *context* is a namespace of subjects and ids. The default context is stored as "" and shown as
+//! ".". The *uses* of a schema are the subject versions that have it. A soft-deleted version can
+//! still be read on request, and a hard-deleted one is gone.
 
 use super::RequestHandler;
 use crate::access::Rights;
@@ -47,6 +51,7 @@ struct SchemaResponse<'a> {
     schema: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<bool>,
+    /// The highest id in the schema's context, if the request has `fetchMaxId`.
     #[serde(skip_serializing_if = "Option::is_none")]
     max_id: Option<i32>,
 }
@@ -302,7 +307,7 @@ impl Lister {
         array(items.iter().map(|item| to_json(&item.to_response())))
     }
 
-    /// The versions of an id that the caller may see.
+    /// The subject versions that have the schema `id`, and that the caller may describe.
     fn uses(&self, id: i32) -> Result<Vec<VersionEntry>, Error> {
         let deleted = self.wants_deleted();
         let mut uses: Vec<VersionEntry> = self.view.read(|store| {
@@ -326,13 +331,14 @@ impl Lister {
         Ok((offset.map_or(0, size), limit.map_or(usize::MAX, size)))
     }
 
+    /// Renders as a JSON array those `items` that `offset` and `limit` select.
     fn page(&self, items: impl Iterator<Item = String>) -> Result<String, Error> {
         let (offset, limit) = self.window()?;
         array(items.skip(offset).take(limit))
     }
 }
 
-/// Joins JSON values, and stops at the size limit.
+/// Joins JSON values into an array. Fails if the response would grow too large.
 fn array(items: impl Iterator<Item = String>) -> Result<String, Error> {
     let mut text = String::from("[");
     for item in items {

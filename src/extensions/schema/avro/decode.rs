@@ -49,11 +49,15 @@ pub(super) fn decode_as(
 
 struct Decoder<'a> {
     avro: &'a Avro,
+    /// The part of the payload that has not been read yet.
     rest: &'a [u8],
+    /// The output, or `None` if the datum is only validated.
     json: Option<&'a mut Json>,
     /// If set, the specification's JSON encoding is printed, in this dialect.
     standard: Option<Dialect>,
+    /// How many more values this payload may hold.
     values_left: usize,
+    /// The caller's limit on work, from which each value takes one unit.
     budget: &'a WorkBudget<'a>,
 }
 
@@ -91,6 +95,8 @@ impl<'a> Decoder<'a> {
         std::str::from_utf8(self.bytes()?).map_err(|_| Mismatch::new("the string is not UTF-8"))
     }
 
+    /// Reads the index of one of `count` union branches or enum symbols. `what` names it in an
+    /// error.
     fn index(&mut self, count: usize, what: &str) -> Result<usize, Mismatch> {
         let index = self.long()?;
         usize::try_from(index).ok().filter(|&index| index < count).ok_or_else(|| {
@@ -231,6 +237,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
+    /// Prints a `bytes` or `fixed` value. `meaning` is its logical type, such as a decimal.
     fn binary(&mut self, bytes: &[u8], meaning: Binary) -> Result<(), Mismatch> {
         if self.standard.is_some() {
             let text: String = bytes.iter().copied().map(char::from).collect();

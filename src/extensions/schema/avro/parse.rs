@@ -11,10 +11,12 @@ use crate::limits::{MESSAGES_MAX, NAME_BYTES_MAX};
 use crate::text::position;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Collects the types of a schema's references, and then its own.
+/// Collects the types of the schemas that a schema refers to, and then its own. A *document* is the
+/// JSON text of one of these schemas.
 #[derive(Default)]
 pub(super) struct Parser {
     avro: Avro,
+    /// The named types that are defined so far, by full name.
     names: BTreeMap<String, TypeId>,
     /// The id of the first type of the current document. Lower ids belong to earlier documents.
     first: TypeId,
@@ -25,6 +27,7 @@ pub(super) struct Parser {
     undefined: Option<BTreeSet<String>>,
 }
 
+/// The advice in an error about an invalid name.
 const NAME_RULE: &str = "use ASCII letters, digits and _, and do not start with a digit";
 
 /// The byte offset of an error in the schema's text, and its cause.

@@ -19,10 +19,14 @@ const BLOCK_BYTES: usize = 64 << 10;
 /// A row group that is being collected. Its rows are those of `columns`, `blocks` and `last_block`,
 /// in that order.
 pub(crate) struct RowGroup {
+    /// The file's Parquet schema and its leaves, which are the primitive columns.
     layout: Arc<Layout>,
     codec: Codec,
+    /// The cells that were already sorted by column, with one item for each leaf.
     columns: Vec<Column>,
+    /// The full blocks. A block holds cells in row order.
     blocks: Vec<Cells>,
+    /// The block to which new rows are appended.
     last_block: Cells,
     /// The size of `columns` and `blocks`.
     earlier_bytes: usize,

@@ -14,6 +14,7 @@ use parquet::schema::types::Type as Node;
 /// The cells of one value in one leaf, of which there is at least one.
 #[derive(Clone, Copy)]
 struct LeafCells<'a> {
+    /// How the leaf's values are stored in the file.
     storage: Storage,
     cells: &'a [Cell<'a>],
 }
@@ -63,8 +64,8 @@ fn split<'a>(runs: &[LeafCells<'a>], depth: i16) -> Vec<Vec<LeafCells<'a>>> {
     items
 }
 
-/// Renders one value as JSON. `runs` has one item for each leaf of `node`, and the levels are those
-/// of the node's parent.
+/// Renders one value as JSON. `runs` has one item for each leaf of `node`, and `definition_level`
+/// and `depth` are Parquet's definition and repetition levels of the node's parent.
 fn json_of(
     mapping: &NameMapping,
     node: &Node,

@@ -30,7 +30,8 @@ pub(crate) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 /// The client id under which Kafka's own tools write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// How often a request polls a partition that has no capacity for another watcher.
+/// How often a request polls a partition that cannot wake it, because the partition has as many
+/// waiting requests (watchers) as it allows.
 pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest wait for a node to open the partitions that it was assigned.
@@ -52,7 +53,7 @@ pub(crate) fn is_internal(name: &str) -> bool {
 }
 
 /// Whether this is a topic that only its coordinator may create, and that nobody may delete. After
-/// a deletion, schema ids and the tokens of share groups would be issued a second time.
+/// a deletion, schema ids and the tokens that share groups hand out would be issued a second time.
 pub(crate) fn is_protected(name: &str) -> bool {
     [SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&name)
 }
@@ -77,6 +78,7 @@ impl Traffic {
         }
     }
 
+    /// Adds the counts to the topic's produce metrics.
     pub(crate) fn record(self, topic: &TopicName) {
         if self.records > 0 {
             purlin_base::metrics::produced(topic.as_str(), self.records, self.bytes);
@@ -158,6 +160,8 @@ async fn wait_until_leader(partition: &Partition, deadline: Instant) {
 /// wait that runs out is no error: the topic is there, and clients look again.
 pub(crate) async fn wait_until_served(context: &Context, names: &[String], deadline: Instant) {
     let image = context.metadata.image();
+    // `wait_reconciled` waits until a node has tried to open the partitions that it is assigned as
+    // of this many applied metadata entries.
     let applied_count = image.applied_count();
     let mut led_locally = Vec::new();
     let mut others = BTreeSet::new();

@@ -86,7 +86,7 @@ impl<'a> View<'a> {
     }
 
     /// The live brokers in order of id. If there is none, the list holds only the local node, which
-    /// is evidently able to respond.
+    /// can serve the client because it is answering this request.
     pub(super) fn brokers(&self) -> Vec<&'a Broker> {
         let alive: Vec<&Broker> =
             self.image.brokers().map(|broker| &**broker).filter(|b| self.is_alive(b.id)).collect();
@@ -116,8 +116,8 @@ impl<'a> View<'a> {
     }
 
     /// The broker that clients should send administrative requests to: the controller if it is
-    /// among [`Self::brokers`], or else the first of those. Java's admin client waits for ever on
-    /// -1.
+    /// among [`Self::brokers`], or else the first of those. Some broker must be named, because
+    /// Java's admin client waits for ever if the id is -1.
     pub(super) fn controller(&self) -> NodeId {
         let brokers = self.brokers();
         let controller = self.image.controller();

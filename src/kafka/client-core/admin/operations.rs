@@ -49,7 +49,8 @@ impl<'a> Operations<'a> {
     }
 
     /// Resolves the case that the bucket holds later uploads than the cluster's metadata knows of,
-    /// by adopting or leaving that bucket. Returns the effects.
+    /// either by continuing the bucket's history or by writing under a new prefix. Returns what the
+    /// choice changes.
     pub async fn resolve_bucket(
         self,
         choice: Resolution,
@@ -58,6 +59,8 @@ impl<'a> Operations<'a> {
         self.send("the bucket", RESOLUTION_TAG, choice, validate_only).await
     }
 
+    /// Sends `command` to any broker in the tagged field `tag`, and decodes that field of the
+    /// response. `what` names the operation in an error.
     async fn send<T: DeserializeOwned>(
         self,
         what: &str,

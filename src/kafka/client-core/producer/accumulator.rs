@@ -6,6 +6,9 @@
 //! - A batch that was stamped with a sequence keeps it until the broker has said that it is not
 //!   stored under it, or has given up on it.
 //! - A batch that is sent again is the only one of its partition in flight.
+//!
+//! The *sender* is the task that takes batches from here and sends them. A batch is *resolved* once
+//! it is acknowledged or has failed.
 
 use super::batch::{Batch, BatchOrder, ProducerSequence};
 use super::outcome::{Acknowledged, Delivery};
@@ -26,13 +29,14 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(super) struct Accumulator {
     pub(super) options: ProducerOptions,
-    /// Set for a transactional producer.
+    /// The state of the transactional id. `None` unless the producer is transactional.
     pub(super) session: Option<Arc<Session>>,
     pub(super) state: Mutex<State>,
     /// Wakes the sender.
     pub(super) work: Notify,
-    /// Wakes the callers of `flush`.
+    /// Wakes the callers of `flush` when a batch is resolved.
     done: Notify,
+    /// The free buffer memory, with one permit for each byte.
     memory: Arc<Semaphore>,
     /// The number of live [`SkipLingerGuard`] guards.
     linger_skippers: AtomicUsize,
@@ -45,7 +49,9 @@ pub(super) struct State {
     /// of it remain. A batch has several parts after it was split for being too large.
     unresolved: BTreeMap<u64, usize>,
     next_batch_number: u64,
+    /// Whether the producer was closed, and so accepts no more records.
     pub(super) closed: bool,
+    /// The counts of acknowledged and failed records, and the first error.
     pub(super) totals: Totals,
     /// The producer id for partitions that have none yet.
     pub(super) identity: Option<Identity>,
@@ -73,16 +79,19 @@ pub(super) struct TopicQueue {
 
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
+    /// The batches that wait to be sent, oldest first.
     pub(super) waiting: VecDeque<Batch>,
     /// The batches in flight.
     pub(super) in_flight: BTreeSet<BatchOrder>,
-    /// Whether the batch in flight is a retry, so that no other may follow it yet.
+    /// Whether the batch in flight is a retry. No other batch is sent while it is.
     pub(super) is_retry_in_flight: bool,
     pub(super) identity: Option<Identity>,
     /// The producer id under which the partition last stored a batch. Until it equals `identity`,
-    /// only one batch is sent at a time. Brokers accept any first sequence from an id that they do
-    /// not know, so a second batch could overtake a first that was refused (KAFKA-14359).
+    /// the id that the partition's batches are stamped with, only one batch is sent at a time.
+    /// Brokers accept any first sequence from an id that they do not know, so a second batch could
+    /// overtake a first that was refused (KAFKA-14359).
     pub(super) last_stored_identity: Option<Identity>,
+    /// The first sequence number of the next batch that is stamped.
     pub(super) next_sequence: Sequence,
     /// Size of the newest batch: the next one is likely to become as large.
     capacity_hint: usize,
@@ -146,7 +155,7 @@ impl Accumulator {
     }
 
     /// Adds a record to its partition's open batch. `memory` is the number of buffer bytes that the
-    /// caller has reserved for it.
+    /// caller has reserved for it, as permits of the semaphore `Self::memory`.
     pub(super) fn append(&self, record: ProducerRecord, memory: usize) -> Result<Delivery, Error> {
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| SystemClock.now().0);
         let mut guard = self.lock();

@@ -46,12 +46,15 @@ pub(crate) struct SeekArgs {
     cluster: ClusterArgs,
 }
 
+/// One partition in the command's output.
 #[derive(Serialize)]
 struct SeekRow {
     topic: String,
     partition: i32,
+    /// The group's previous offset, if it had one.
     from: Option<i64>,
     to: i64,
+    /// The lag at the new offset, or `None` if the partition's offsets could not be read.
     lag: Option<i64>,
     /// Whether the offset was changed. It is false in a dry run.
     moved: bool,

@@ -27,8 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most rounds of a removal. It repeats because topics may be created, or nodes may rejoin,
-/// while a round is carried out.
+/// The most times that a removal plans and carries out its work. It has to repeat because topics
+/// may be created, or nodes may rejoin, while a round is carried out.
 const ROUNDS_MAX: usize = 10;
 
 /// How long an election may take, before or after the removal.
@@ -72,7 +72,7 @@ pub(super) struct RemovalOptions<'a> {
 #[derive(Default)]
 struct Plan {
     moves: Vec<Reassignment>,
-    /// The topics that lose a replica.
+    /// The topics whose replication factor is lowered by one.
     lowered: BTreeSet<String>,
 }
 
@@ -101,6 +101,7 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
 /// The result as JSON and as text.
 type Outcome = (serde_json::Value, String);
 
+/// Fails unless each of `hosts` is advertised by a node.
 async fn require_hosts(admin: &Admin, hosts: &[String]) -> Result<(), Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
     let is_unknown = |host: &&String| {
@@ -377,6 +378,8 @@ async fn plan(
     changes_made: &str,
 ) -> Result<Plan, Failure> {
     let layout = layout(admin).await?;
+    // The status of self-healing supplies the weights of the nodes' disks for placing replicas, and
+    // tells which nodes are in maintenance.
     let healing = admin.health().healing().await;
     let topics = admin.all_topics().await?.topics;
     let may_lower = |name: &str| args.lower_replication_factor || is_internal(&topics, name);

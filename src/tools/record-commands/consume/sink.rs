@@ -31,11 +31,13 @@ enum OnFailure {
     Reject,
 }
 
+/// Takes the consumed records, and prints those that the filter selects.
 pub(super) struct Sink {
     out: BufWriter<io::StdoutLock<'static>>,
     printer: Printer,
     /// What is printed in place of a null key or value.
     null: &'static [u8],
+    /// Decodes keys and values before they are filtered, if that was requested.
     decoding: Option<Decoding>,
     filter: Option<Filter>,
     /// The schemas of the decoded records that are waiting in the filter, by offset.

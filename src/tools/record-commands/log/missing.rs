@@ -49,6 +49,8 @@ pub(super) async fn export(
     let mut out = BufWriter::with_capacity(CLI_WRITE_BUFFER_BYTES, io::stdout());
     for name in &names {
         let dir = data_dir.join("logs").join(name.to_string());
+        // Each segment is read as a `QuarantinedFile`, although it is not in quarantine, because
+        // that type reads batches without opening the log.
         let segments = list_segments(&RealDisk, &dir, &name.to_string()).map_err(|error| {
             Failure::new(format!("{}: {error}", dir.display()), "check the disk")
         })?;
@@ -85,6 +87,7 @@ impl Sample {
 struct Remote<'a> {
     cluster: &'a Arc<Cluster>,
     name: &'a TopicPartition,
+    /// The offsets from the cluster's log start to its latest offset.
     offsets: Range<Offset>,
 }
 

@@ -6,6 +6,8 @@ use super::results::{Anomaly, CheckResults};
 
 pub(super) fn check(records: &Records, results: &mut CheckResults) {
     for (key, versions) in &records.versions {
+        // `versions` is what clients saw of this key. `versions.at` maps each pair of offset and
+        // value to an operation that showed it.
         let at: Vec<_> = versions.at.iter().collect();
         for conflicting in at
             .chunk_by(|left, other| left.0.0 == other.0.0)

@@ -3,6 +3,10 @@
 //!
 //! A chore is one maintenance task, such as a restart. A key is a partition. A `role` names a
 //! client application.
+//!
+//! A *finding* is a violation that this check reports, except in `Event::Finding`, where it is a
+//! problem in the cluster's health. An `Op` is one history entry. `Starvation` has the times in
+//! which the machine lacked CPU.
 
 use super::injection;
 use super::results::{Anomaly, CheckResults, FINDINGS_KEPT, Finding};
@@ -17,7 +21,7 @@ use std::time::Duration;
 /// The name of the history entries whose text is an `Event` in JSON.
 pub(crate) const ROUTINE: &str = "routine";
 
-/// How much longer a group may stall than a writer: the three heartbeats of a rebalance.
+/// How much longer a group may stall than a writer: a rebalance takes three heartbeats.
 pub(crate) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
 /// The `cause` of a finding in which the consumer group stalled.
@@ -51,7 +55,7 @@ pub(crate) enum Event {
     Owed { keys: Vec<u32>, stall_ms_max: u64 },
     /// An error reached an application.
     Error { role: String, retriable: bool, text: String },
-    /// A client passed on an error that it could have retried.
+    /// A client library returned an error to its application, although it could have retried.
     PassedOn { role: String, text: String },
     /// An HTTP client has made no progress for the time `waited`.
     Waited { role: String, waited: Duration },
@@ -72,6 +76,7 @@ enum Flow {
     Writes(Key),
     Transactions,
     Reads(Key),
+    /// The consumer group's offset commits.
     Commits,
 }
 
@@ -125,10 +130,12 @@ fn alarm_in(message: &str) -> Option<String> {
 struct RoutineChecker<'a> {
     /// The latest chore.
     chore: &'a str,
+    /// The longest stall that writers may have now.
     stall_max: Duration,
     /// The time of the last [`Event::Open`].
     opened_ns: u64,
-    /// When each flow last advanced. It is empty while no progress is required.
+    /// The history entry in which each flow last advanced. The map is empty while no progress is
+    /// required.
     latest: BTreeMap<Flow, &'a Op>,
     /// The same for the writes that [`Event::Owed`] names.
     required_writes: BTreeMap<Flow, &'a Op>,
@@ -138,9 +145,11 @@ struct RoutineChecker<'a> {
 /// A possible finding. It is dropped if a lack of CPU explains it, or if it repeats another.
 struct PendingFinding<'a> {
     chore: &'a str,
+    /// The class of the finding, such as `stall`, `error` or `alarm`.
     kind: &'static str,
     /// What the finding is about, such as a role or a health code. It identifies repeats.
     cause: String,
+    /// The indexes of the history entries that show it.
     ops: Vec<u64>,
     text: String,
     /// The wait that took too long, if a lack of CPU could explain the finding.
@@ -178,6 +187,7 @@ impl<'a> RoutineChecker<'a> {
             && self.latest.values().all(|op| !matches!(op.action, Action::Fault(_)))
     }
 
+    /// Reports a stall if `flow` made no progress for too long between the entries `from` and `to`.
     fn check_gap(&mut self, flow: Flow, from: &Op, to: &Op) {
         let gap = Duration::from_nanos(to.time_ns.saturating_sub(from.time_ns));
         let (subject, grace) = match flow {

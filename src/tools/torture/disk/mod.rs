@@ -7,10 +7,10 @@
 //!   keep its name. A directory that is not durable is lost with all its contents.
 //! - A rename is one step, also from one directory to another: the cut leaves both names or neither
 //!   changed.
-//! - [`PowerDisk::power_cycle`] decides by seed what becomes of the rest: of each file's unsynced
-//!   writes none, all, a prefix, or a random subset, and of each of those the whole, the beginning
-//!   or random 512-byte sectors; of each directory's unsynced names none, all, a prefix, or a
-//!   random subset.
+//! - [`PowerDisk::power_cycle`] decides by seed what becomes of the rest. Of each file's unsynced
+//!   writes it keeps none, all, a prefix, or a random subset. Of each kept write it keeps the
+//!   whole, the beginning or random 512-byte sectors. Of each directory's unsynced names it keeps
+//!   none, all, a prefix, or a random subset.
 //! - A sync that was made to fail loses what it should have kept, for good; later syncs of the file
 //!   keep only what was written after it.
 //!
@@ -50,7 +50,9 @@ pub enum PowerCut {
 /// A mounted disk. Dropping it unmounts it; its backing files stay in the store directory.
 pub struct PowerDisk {
     volume: SharedVolume,
+    /// The mount point.
     at: PathBuf,
+    /// Serves the FUSE requests while the disk is mounted.
     session: Option<fuser::BackgroundSession>,
     /// The real file system that `format` has put on the disk, if any.
     above: Option<loop_file_system::LoopFileSystem>,

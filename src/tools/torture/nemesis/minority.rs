@@ -22,6 +22,8 @@ pub(super) struct IsolatedMinority {
     addresses: Vec<Address>,
     /// What each client must achieve to count as having reached the majority.
     goal: ClientGoal,
+    /// The clients that connected to an isolated node before the isolation, and must find the
+    /// majority.
     clients: Vec<PinnedClient>,
     /// One reader for each isolated node, which keeps fetching from that node.
     probes: Vec<Probe>,
@@ -35,8 +37,9 @@ impl IsolatedMinority {
         let (first, _) = testbed.targets(FaultKind::PartitionOne).await;
         let mut nodes: Vec<usize> = first.into_iter().take(1).collect();
         majority.retain(|node| !nodes.contains(node));
-        // The rest of the minority is drawn from the learners, unless all nodes vote. Only three
-        // nodes are sure to vote, so a minority with two voters could hold the quorum.
+        // The rest of the minority is drawn from the learners, unless all nodes vote. The quorum
+        // may have only three voters, and a minority of the nodes that included two of them would
+        // then keep it.
         let voters = testbed.voters().await;
         let mut learners = majority.clone();
         learners.retain(|node| !voters.is_empty() && !voters.contains(node));

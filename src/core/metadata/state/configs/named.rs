@@ -21,8 +21,8 @@ use purlin_settings::{ConfigKind, group};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most named resources that may have configs. Applying an entry checks it, so it must never
-/// change.
+/// The most named resources that may have configs. It must never change, because it is checked when
+/// a Raft entry is applied, and all nodes must reach the same result.
 pub const RESOURCES_MAX: usize = 10_000;
 
 /// A compare-and-set of all configs of one resource.
@@ -45,7 +45,7 @@ impl NamedUpdate {
             .map(|group_configs| share::DeadLetters::of(group_configs, broker))
     }
 
-    /// Sets or removes the user whose rights the dead letters have.
+    /// Sets or removes the user with whose rights the dead letters are written.
     pub fn set_author(&mut self, author: Option<String>) {
         self.after.remove(share::DEAD_LETTER_AUTHOR);
         self.after.extend(author.map(|author| (share::DEAD_LETTER_AUTHOR.to_owned(), author)));
@@ -142,7 +142,8 @@ fn check_match(configs: &ConfigMap) -> Result<(), String> {
     }
 }
 
-/// Stores validated configs. Readers look them up on use, so no delta names them.
+/// Stores validated configs. The `Delta` that tells a node what has changed does not list them,
+/// because readers look them up each time they use them.
 pub(in crate::state) fn set(
     state: &mut State,
     updates: Vec<NamedUpdate>,

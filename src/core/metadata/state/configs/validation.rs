@@ -33,6 +33,8 @@ impl Validation {
         let configs = &SingleLayer(Some(state.configs(&ConfigResource::Topic(topic.clone()))?));
         let strategy_if_enabled = |flag: Key<bool, Topic>, strategy: Key<String, Topic>| {
             flag.get(configs).then(|| {
+                // The list has three spellings of each strategy, in the order of the enum's
+                // variants.
                 match topic::SUBJECT_STRATEGIES.iter().position(|name| strategy.has(configs, name))
                 {
                     Some(3..=5) => SubjectStrategy::RecordName,

@@ -83,6 +83,7 @@ pub enum Intake {
     Open,
     /// All topics are being promoted.
     Closing,
+    /// The mirror takes on no more topics, because all were cut over.
     Closed,
 }
 
@@ -94,6 +95,7 @@ pub struct Mirror {
     pub source: String,
     pub created_at: TimestampMs,
     pub is_paused: bool,
+    /// Whether the mirror still takes on new topics.
     pub intake: Intake,
     /// Why the last promotion changed nothing.
     pub refusal: Option<String>,
@@ -128,7 +130,7 @@ pub enum Phase {
     Copying,
     /// A planned cut-over has begun, and the copying continues.
     Promoting,
-    /// The copying has ended, and the leaders record where.
+    /// The copying has ended, and the leaders record each partition's fork.
     Ending,
     #[default]
     Open,
@@ -149,6 +151,7 @@ pub struct Checkpoint {
     pub copied: Offset,
     /// The source's epoch of the last copied batch, and the offset after it.
     pub tail: Option<(LeaderEpoch, Offset)>,
+    /// The end offset of the source's partition, if it is known.
     pub source_end: Option<Offset>,
     /// The copy has every record that the source had at this time.
     pub synced_at: Option<TimestampMs>,
@@ -179,8 +182,9 @@ pub struct Link {
     /// The name of the mirror that copies or copied the topic, if that mirror still exists.
     pub mirror: Option<String>,
     pub phase: Phase,
+    /// The id of the topic at the source.
     pub source_id: Option<TopicId>,
-    /// The clusters that the topic has come through.
+    /// The clusters from which the topic was copied, directly or through other mirrors.
     pub lineage: BTreeSet<String>,
     /// The leader epochs that clients can only have seen at the source.
     pub source_epochs: Range<i32>,
@@ -190,10 +194,13 @@ pub struct Link {
     pub config_keys: BTreeSet<String>,
     pub checkpoints: BTreeMap<PartitionIndex, Checkpoint>,
     pub forks: BTreeMap<PartitionIndex, Fork>,
+    /// Whether the topic was cut over by a promotion.
     pub is_promoted: bool,
+    /// Whether the source's topic was made to refuse writes.
     pub is_source_fenced: bool,
     /// The source was written after the promotion, so offsets past a fork are ambiguous.
     pub is_overrun: bool,
+    /// Whether the topic became a copy through a failback.
     pub is_failback: bool,
     /// Whether a local topic with this id was deleted earlier.
     pub was_deleted: bool,
@@ -243,6 +250,7 @@ pub enum Fence {
     Ordered,
     /// The source is back, and cannot be fenced for this reason.
     Failed(String),
+    /// The source has been fenced.
     Done,
     /// On the source itself: a failover has moved the topic away.
     Imposed,
@@ -252,8 +260,10 @@ pub enum Fence {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Mirrors {
     by_name: RedBlackTreeMapSync<String, Mirror>,
+    /// Facts that mirrors keep, such as what the source has and this cluster lacks.
     notes: RedBlackTreeMapSync<(NoteKind, String), Notes>,
     links: RedBlackTreeMapSync<TopicId, Link>,
+    /// For each topic that has failed over, how far the fencing of its source has come.
     fences: RedBlackTreeMapSync<TopicId, Fence>,
 }
 

@@ -33,9 +33,9 @@ impl ColdReads {
         Self(Budget::new(budget.share(Pool::RESPONSES)))
     }
 
-    /// Reads the cold parts. Of those with a large batch, `next_turn` chooses one, and the others
-    /// get the error `ResendPosition`, which makes the follower ask again. Returns `None` if the
-    /// read was abandoned.
+    /// Reads the cold parts. Of those with a large batch, only one is read, which the number from
+    /// `next_turn` selects, and the others get the error `ResendPosition`, which makes the follower
+    /// ask again. Returns `None` if the read was abandoned.
     pub(super) async fn load(
         &self,
         mut parts: Vec<Part>,

@@ -19,7 +19,7 @@
 //!
 //! To release an entry is to give up its space, and to reclaim is to sync segments so that files
 //! can be released. A sealed file takes no more entries. A member is one log's state here. The
-//! write stage holds appended batches in memory until they are written to their segments.
+//! write stage (`Stage`) holds appended batches in memory until they are written to their segments.
 
 pub(crate) mod buffer;
 mod entry;
@@ -55,7 +55,7 @@ pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
 /// Bytes appended to a segment before its recovery checkpoint is written again.
 const RESUME_INTERVAL_BYTES: u64 = 256 * 1024;
 /// The most appended bytes of all logs that are not in their segment files yet. At half of this,
-/// the background writer stops waiting.
+/// the background writer writes them out without further delay.
 const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
 
 /// The write-ahead log's directory in the data directory.
@@ -64,7 +64,9 @@ pub const DIR: &str = "wal";
 /// Sizes and threading of a write-ahead log. Tests use small ones.
 #[derive(Debug, Clone, Copy)]
 pub struct WalBounds {
+    /// The largest flush that becomes an entry.
     pub(crate) entry_bytes_max: u64,
+    /// The size from which a file takes no more entries.
     pub(crate) file_bytes: u64,
     pub(crate) files_max: usize,
     /// The number of sealed files from which a reclaim starts.
@@ -121,7 +123,8 @@ pub struct WalStats {
     /// The number of writes that failed, or found the write-ahead log full. Their logs synced their
     /// segments instead.
     pub rejections: u64,
-    /// Whether the previous run's files could not be read yet, so no log opens.
+    /// Whether the previous run's files could not be read yet. No log opens until they are, because
+    /// they may hold its latest appends.
     pub is_unread: bool,
 }
 
@@ -133,10 +136,12 @@ pub(crate) struct Wal {
     data_dir: PathBuf,
     dir: PathBuf,
     logs_dir: PathBuf,
+    /// The resources that all logs of the data directory share.
     shared: Weak<SharedResources>,
     pub(crate) bounds: WalBounds,
     pub(crate) stage: Arc<Stage>,
     writer: Mutex<writer::Writer>,
+    /// What is remembered from one reclaim to the next.
     reclaim: Mutex<reclaim::ReclaimHistory>,
     /// The previous run's entries that are not in their segments yet. `None` until they are read.
     unreplayed: Mutex<Option<BTreeMap<String, scan::LogEntries>>>,
@@ -145,6 +150,7 @@ pub(crate) struct Wal {
     /// Set while no file has space, until the next reclaim.
     is_full: AtomicBool,
     is_reclaiming: AtomicBool,
+    /// Set until the previous run's files have been read.
     is_unread: AtomicBool,
     /// Copies of the writer's figures, for readers that must not wait for a sync.
     sealed_files: AtomicUsize,

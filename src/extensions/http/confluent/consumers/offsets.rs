@@ -16,8 +16,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The version of OffsetCommit that names topics by id. By name, a late commit would skip records
-/// of a topic that was created again.
+/// The version of OffsetCommit that names topics by id. If topics were named by name, a late commit
+/// could apply to a new topic of the same name, and the group would skip its records.
 const COMMIT_BY_ID: RangeInclusive<i16> = 10..=10;
 
 /// The most attempts at a commit, which can race with the heartbeat that raises the member's epoch.

@@ -6,8 +6,10 @@
 pub(super) struct Scanner {
     /// How many bytes earlier calls have already read for this object.
     scanned: usize,
+    /// The number of braces that are open.
     depth: usize,
     in_string: bool,
+    /// Whether the previous byte was a backslash that begins an escape in a string.
     is_escaped: bool,
 }
 

@@ -6,8 +6,9 @@ use prost_reflect::{DynamicMessage, Kind, MapKey, Value};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// Prints each option of `resolved` as `name = value`. They are sorted if `normalize`, and
-/// otherwise follow the order and spelling of `written`, the options as the source has them.
+/// Prints each option of `resolved`, the parsed options message, as `name = value`. They are sorted
+/// if `normalize`, and otherwise follow the order and spelling of `written`, the options as the
+/// source has them.
 pub(super) fn options(
     resolved: &DynamicMessage,
     written: &[UninterpretedOption],

@@ -17,7 +17,8 @@ const FILES_MIN: usize = 10;
 /// inputs, or [`FILE_BYTES`] bytes of them.
 const FILES_MAX: usize = 100;
 
-/// A data file whose deletes, if it has any, can be applied.
+/// A data file that may be merged or rewritten. If the table has deleted some of its rows, this
+/// sink must be able to tell which.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate {
     /// The same number for files that may be merged with each other. `None` for another writer's

@@ -3,17 +3,21 @@
 //!
 //! A *receipt* is a lock of a worker without a session, its *holder*, and stays valid when the
 //! leader changes. An acknowledgement is *confirmed* once its sender has got a successful response.
+//!
+//! A *step* is the simulation's count of events, and orders them. Leaders, members and holders are
+//! identified by number. In an *ordered* group, records with the same key are delivered one at a
+//! time, in offset order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) type CheckResult = Result<(), String>;
 
-/// A lock, as its owner knows it.
+/// A member's lock on one record, as that member knows it.
 #[derive(Debug, Clone, Copy)]
 struct Claim {
     member: usize,
     until_ms: i64,
-    /// Its acknowledgement has no response yet.
+    /// Whether the member has acknowledged the record and has no response yet.
     is_pending: bool,
     /// Its member has sent an acknowledgement that ends it, so other leaders need not respect it.
     has_ended: bool,
@@ -37,7 +41,7 @@ pub(super) struct DeliveryChecker {
     pub(super) removed: BTreeSet<i64>,
     /// The times before which records are not due.
     pub(super) delays: BTreeMap<i64, i64>,
-    /// Records that a member has rejected, or has had for the last time.
+    /// Records that a member has rejected, or has received in their last allowed delivery attempt.
     pub(super) given_up: BTreeSet<i64>,
     /// The locks, by leader and offset.
     claims: BTreeMap<(usize, i64), Claim>,
@@ -48,6 +52,7 @@ pub(super) struct DeliveryChecker {
     confirmed: BTreeMap<i64, u64>,
     /// The step in which a record was first delivered.
     delivered: BTreeMap<i64, u64>,
+    /// The latest receipt of each record, by offset.
     receipts: BTreeMap<i64, Receipt>,
     /// The records that have a dead letter.
     lettered: BTreeSet<i64>,
@@ -70,12 +75,14 @@ impl DeliveryChecker {
         Self { is_ordered, ..Self::default() }
     }
 
+    /// Whether a member has a lock on the record under this leader.
     fn is_held(&self, leader: usize, offset: i64, now_ms: i64) -> bool {
         self.claims
             .get(&(leader, offset))
             .is_some_and(|claim| claim.is_pending || claim.until_ms > now_ms)
     }
 
+    /// Whether the record needs no delivery, because it was accepted, dead-lettered or removed.
     fn is_resolved(&self, offset: i64) -> bool {
         [&self.accepted, &self.lettered, &self.removed].iter().any(|set| set.contains(&offset))
     }
@@ -229,6 +236,7 @@ impl DeliveryChecker {
         }
     }
 
+    /// Expires the member's locks under this leader.
     pub(super) fn disconnect(&mut self, leader: usize, member: usize) {
         let own = self
             .claims
@@ -253,6 +261,7 @@ impl DeliveryChecker {
         Ok(())
     }
 
+    /// Checks, at the end of a run, that no record still needs delivery.
     pub(super) fn finish(&self) -> CheckResult {
         match self.records.keys().find(|offset| !self.is_resolved(**offset)) {
             Some(offset) => Err(format!("{offset} is neither accepted nor dead-lettered")),

@@ -1,7 +1,7 @@
 //! The APIs of delegation tokens, which all refuse as a Kafka without a token secret does.
 //!
-//! They are listed because clients such as franz-go infer Kafka's version from the listed APIs, and
-//! take a broker without these for one from before 1.1.
+//! ApiVersions lists them because clients such as franz-go infer Kafka's version from the listed
+//! APIs, and take a broker without these for one from before 1.1.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;

@@ -217,6 +217,7 @@ pub(super) async fn alter(
     rows.collect()
 }
 
+/// Proposes the changes of topics and brokers in one command, and returns a result for each.
 async fn propose(
     broker: &Broker,
     resources: Vec<ConfigAlteration>,

@@ -10,13 +10,16 @@ use serde::Serialize;
 /// The kind of a problem, with its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Advice {
+    /// The problem's name for programs, such as `node_down`.
     pub code: String,
     /// `warning`, `degraded` or `impaired`.
     pub severity: &'static str,
+    /// The node that has the problem, if it concerns a single node.
     pub node: Option<NodeId>,
     /// What to do next. It is absent if the problem's own message already says so, or if the
     /// finding comes from a later release and is unknown here.
     pub next: Option<String>,
+    /// A command line that helps with the remedy.
     pub command: Option<&'static str>,
 }
 

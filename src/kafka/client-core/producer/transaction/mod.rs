@@ -4,8 +4,8 @@
 //! - A transaction commits only if every one of its records and offsets was acknowledged.
 //! - Once a commit was requested, the transaction is not aborted: the commit may have succeeded.
 //! - A request that may still be in the network cannot reach the next transaction. Version 2 of the
-//!   protocol raises the epoch after each one; with version 1 the client does so after a retry or a
-//!   failure.
+//!   protocol raises the epoch after each transaction; with version 1 the client does so after a
+//!   retry or a failure.
 
 mod error;
 mod offsets;
@@ -60,6 +60,7 @@ impl TransactionOptions {
     }
 }
 
+/// Where the producer is in the life of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
     Idle,
@@ -68,14 +69,15 @@ enum Phase {
     Committing,
     /// Only an abort can follow.
     Failed(Error),
+    /// The producer cannot be used again, for example because it was fenced.
     Terminated(TransactionError),
 }
 
 /// Sends records in transactions, one transaction at a time. `docs/examples/transactions.rs` has a
 /// complete read-process-write loop.
 ///
-/// If it is dropped with a transaction open, that one is aborted by its timeout or by the next
-/// producer with the same id.
+/// If it is dropped with a transaction open, that transaction is aborted by its timeout or by the
+/// next producer with the same id.
 #[derive(Debug)]
 pub struct TransactionalProducer {
     producer: Producer,
@@ -98,7 +100,7 @@ impl TransactionalProducer {
     }
 
     /// As [`Self::init`]. With the last [`Self::producer_id`] of a previous producer, it replaces
-    /// only that one: the coordinator refuses if another has taken over since (KIP-360).
+    /// only that producer: the coordinator refuses if another has taken over since (KIP-360).
     #[doc(hidden)]
     pub async fn init_after(
         cluster: Arc<Cluster>,
@@ -282,6 +284,8 @@ impl TransactionalProducer {
         }
     }
 
+    /// Marks the transaction as failed. Returns `Fenced` if another producer has taken over, and
+    /// otherwise `Abortable`.
     async fn fail(&mut self, error: Error) -> TransactionError {
         self.phase = Phase::Failed(error.clone());
         // Brokers use the same codes for a timed-out transaction and for a fenced producer. The
@@ -299,6 +303,8 @@ impl TransactionalProducer {
         error
     }
 
+    /// Drops the unsent batches, and aborts the transaction at the coordinator if that may know of
+    /// it.
     async fn roll_back(&mut self) -> Result<(), TransactionError> {
         self.producer.accumulator.fail_transaction(self.session.error("it was aborted"));
         self.flush().await;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Viewer {
     pub(super) revision: u64,
+    /// Tells whether the principal may describe the topic with this name.
     sees: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }
 

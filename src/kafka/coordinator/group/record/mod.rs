@@ -1,5 +1,5 @@
-//! What is stored of groups, in the formats that Kafka has for `__consumer_offsets`: its own tools
-//! read them.
+//! What is stored of groups, in the formats that Kafka has for `__consumer_offsets`, so that
+//! Kafka's own tools can read them.
 //!
 //! A record's key and value each begin with a two-byte version. The key's version gives the kind of
 //! record. A null value is a tombstone.
@@ -96,7 +96,7 @@ pub enum Record {
         /// Epoch and partitions.
         value: Option<CurrentMemberValue>,
     },
-    /// The topics that a consumer group's pattern matches.
+    /// The topics that a consumer group's pattern, a subscription by regular expression, matches.
     Pattern {
         /// The group.
         group: Str,
@@ -116,6 +116,7 @@ impl EncodedRecord {
 
 /// Kinds of keys, by the version that they begin with.
 mod kind {
+    /// An earlier key version of a committed offset, which is read but never written.
     pub(super) const OLD_OFFSET: i16 = 0;
     pub(super) const OFFSET: i16 = 1;
     pub(super) const CLASSIC_GROUP: i16 = 2;

@@ -20,23 +20,27 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(in crate::group) struct StreamsGroup {
+    /// The stored record of the group itself, which has the group epoch.
     pub(super) group_value: GroupValue,
+    /// The epoch and time of the target assignment.
     pub(super) target: TargetValue,
     /// The topology, with its subtopologies sorted by [`order`].
     pub(super) topology: Topology,
     /// The encoded description of the application's processors, which a member uploads for tools.
     pub(super) graph: Option<Bytes>,
     pub(super) members: BTreeMap<Str, Member>,
+    /// An estimate of the memory that the topology takes.
     topology_bytes: usize,
     members_bytes: usize,
 
     // The rest is not stored.
     /// The task and partition counts that follow from the topology and the existing topics.
     pub(super) layout: Layout,
+    /// The hash of the topic ids and partition counts from which `layout` was derived.
     layout_hash: Option<u64>,
     /// The earliest time at which the next target assignment may be computed.
     pub(super) assign_at_ms: i64,
-    /// When to check that the targets are balanced.
+    /// When to check that the members' target assignments are balanced.
     pub(super) balance_check_at_ms: Option<i64>,
     /// A cache of the members' endpoints, with its epoch.
     pub(super) endpoints: Option<(i32, Vec<EndpointPartitions>)>,
@@ -70,6 +74,8 @@ impl StreamsGroup {
         }
     }
 
+    /// The time from which the retention of the group's offsets counts, or `NONE` while it has
+    /// members.
     pub(in crate::group) fn offset_expiry_start(&self) -> TimestampMs {
         if self.is_empty() { self.target.time } else { TimestampMs::NONE }
     }
@@ -100,6 +106,8 @@ impl StreamsGroup {
         if member.current.epoch == epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
     }
 
+    /// Checks that the member `id` may commit offsets. `claim` is what its request states, such as
+    /// its member epoch.
     pub(in crate::group) fn check_commit(
         &self,
         id: &str,
@@ -196,6 +204,7 @@ impl StreamsGroup {
         }
     }
 
+    /// Changes a member, creating it if necessary, and keeps `members_bytes` up to date.
     fn change(&mut self, id: &Str, change: impl FnOnce(&mut Member)) {
         self.members_bytes -= self.members.get(id).map_or(0, Member::bytes);
         let member = self.members.entry(id.detach()).or_default();

@@ -29,6 +29,7 @@ impl QueueWorkload {
 
     /// Redrives the queue's dead letters once, if the cluster supports that.
     pub(super) async fn redrive(&self) -> Result<(), Stopped> {
+        // This flag says that the cluster supports delayed records and redrives.
         if self.share.has_waiting_jobs.load(Ordering::Relaxed)
             && let Some(letters) = DeadLetters::open(
                 self.cluster().await?,

@@ -2,6 +2,10 @@
 //! mirrors the cluster under test, which is the source. For a part of the run, the standby's copy
 //! of the topic with unlimited retention is protected. Meanwhile the copy must keep the records
 //! that clients delete at the source, and afterwards it must apply those deletions.
+//!
+//! The workload's topics are identified by `Role`. `Role::Log` is the topic whose copy is
+//! protected, and `Role::Mixed` is an unprotected one for comparison. A copy *follows* a deletion
+//! by raising its log start.
 
 use super::context::Context;
 use super::operator::TopicOperator;
@@ -26,6 +30,7 @@ const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
 /// Sets, checks and lifts the deletion protection of the standby's copy.
 pub(super) struct Protection {
     context: Context,
+    /// Deletes records at the source.
     operator: TopicOperator,
 }
 
@@ -88,8 +93,8 @@ impl Protection {
         let lift =
             || async { set_protection(&Admin::new(standby.connect().await?), &topic, false).await };
         retry_until(until, RETRY_BACKOFF, lift).await?;
-        // The mirror is resumed, because it stops a protected copy if the source deletes beyond the
-        // copy's end.
+        // The mirror may have stopped, and so is resumed. It stops copying to a protected topic if
+        // the source deletes beyond the copy's end.
         standby.mirror_until("resume", &[], until).await
     }
 
@@ -166,7 +171,8 @@ async fn set_protection(admin: &Admin, topic: &str, is_protected: bool) -> Resul
     Ok(admin.alter_configs(&Resource::Topic(topic.to_owned()), &[change], false).await?)
 }
 
-/// Fails unless every node knows of the protection. One that does not may follow a deletion.
+/// Fails unless every node knows of the protection. A node that does not know of it yet may still
+/// apply the source's deletions.
 async fn expect_protection_everywhere(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
     let request = describe_configs(TOPIC_RESOURCE, &[topic], Some(&[DELETION_PROTECTION.name]));
     for node in cluster.snapshot().brokers.into_keys() {

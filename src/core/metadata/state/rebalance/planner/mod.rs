@@ -38,8 +38,8 @@ pub(in crate::state) struct Item {
 pub(super) struct Capacity {
     /// The usable nodes' shares of the replicas. Empty if they are equal.
     pub(super) shares: BTreeMap<NodeId, u64>,
-    /// The bytes that a node may receive, or `None` for no replica at all. Nodes without an entry
-    /// have no limit.
+    /// The bytes that a node may receive. `None` means that it may receive no replica at all. Nodes
+    /// without an entry have no limit.
     pub(super) free: BTreeMap<NodeId, Option<u64>>,
 }
 
@@ -76,6 +76,7 @@ struct ItemsByNode {
     /// Each node's items, by topic. Searches rotate a queue, so that repeated ones do not scan the
     /// same items first.
     by_topic: Vec<BTreeMap<NodeId, VecDeque<usize>>>,
+    /// Each node's number of items over all topics.
     totals: BTreeMap<NodeId, usize>,
     /// Each node's share. The map is empty if all nodes should have equal numbers.
     shares: BTreeMap<NodeId, i64>,
@@ -150,6 +151,7 @@ impl ItemsByNode {
         self.stays_even(Some(topic), from, to)
     }
 
+    /// Whether moving one item keeps this topic, or the totals for `None`, as even as they are.
     fn stays_even(&self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
         let high = self.excess(topic, from);
         let low = self.excess(topic, to);

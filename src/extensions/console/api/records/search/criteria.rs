@@ -24,6 +24,8 @@ pub(super) struct Criteria {
 }
 
 impl Criteria {
+    /// Reads the conditions from a request. If keys are binary numbers in `key_format`, the wanted
+    /// key is normalised to the way in which that format prints it.
     pub(super) fn parse(
         fields: Fields<'_>,
         key_format: Option<NumberFormat>,

@@ -24,12 +24,14 @@ use value::Value;
 /// limits.
 const PREFILTER_RECORD_BYTES_MAX: usize = 1024 * 1024;
 
+/// A jq filter in the subset of the language that can be evaluated here.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Prefilter(Expression);
 
 impl Prefilter {
-    /// Builds the prefilter for a filter. Parsing has no limit on recursion, so this must run in
-    /// the jq process.
+    /// Builds the prefilter for a filter. Returns `None` if the filter cannot be evaluated here.
+    /// This must run in the jq process, because parsing has no limit on recursion and may overflow
+    /// the stack.
     pub(super) fn of(code: &str) -> Option<Self> {
         let term = jaq_core::load::parse(code, |parser| parser.term())?;
         Expression::of(&term, 0).map(Self)
