@@ -1,5 +1,7 @@
 //! What `purlin cluster rebalance` and a broker exchange, as JSON in a tagged field. A rebalance
-//! moves replicas between nodes to even out their load, and leaves *pinned* partitions alone.
+//! moves replicas between nodes to even out their load, and leaves *pinned* partitions alone, such
+//! as those whose replicas were assigned explicitly. A *drained* node has handed over its
+//! leaderships, and a *cordoned* one gets no new replicas.
 
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -8,7 +10,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
+    /// Asks for the status of the latest rebalance.
     Status,
+    /// Asks what a rebalance would do now.
     Plan,
     /// Lists the topic's pinned partitions.
     Pins {
@@ -25,10 +29,13 @@ pub enum Query {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
+    /// Starts a rebalance. `throttle` limits its copying, in bytes per second and node.
     Start {
         throttle: Option<u64>,
     },
+    /// Cancels the running rebalance.
     Cancel,
+    /// Pins or unpins the topic's partitions.
     Pin {
         topic: String,
         pinned: bool,
@@ -113,6 +120,7 @@ pub struct Status {
     pub done: Work,
     /// The work that is not done yet, which includes `moving`.
     pub remaining: Work,
+    /// The moves that are in progress.
     pub moving: Vec<MoveRow>,
     /// What the rebalance waits for, other than copying.
     pub waiting_for: Option<String>,
@@ -130,7 +138,7 @@ pub struct HealingStatus {
     pub node_timeout_ms: Option<u64>,
     /// The nodes in maintenance, which are not replaced while they are down.
     pub maintenance: Vec<NodeId>,
-    /// The nodes that are down. Only the controller knows them, and likewise `disks` and `racks`.
+    /// The nodes that are down. Only the controller fills in this field, `disks` and `racks`.
     pub down: Vec<DownNode>,
     /// The disks whose usage has passed their threshold.
     pub disks: Vec<FullDisk>,
@@ -171,11 +179,13 @@ pub struct DownNode {
 pub enum DownState {
     /// The node keeps its replicas, because replacement is off.
     Kept,
+    /// The node is not replaced, because it is in maintenance.
     Maintenance,
     /// It is replaced after the node timeout, if nothing else changes.
     Waiting,
     /// The node is not replaced for now, because too many nodes are down together.
     Paused,
+    /// The node's replicas are being rebuilt on other nodes.
     Replacing,
     /// It holds no replica any more.
     Replaced,
@@ -214,9 +224,13 @@ pub struct Blocked {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BlockReason {
+    /// The partition has no leader to copy from.
     NoLeader,
+    /// The partition is pinned to its replicas.
     Pinned,
+    /// Every suitable node already has a replica of the partition.
     NoSpareNode,
+    /// No other node has enough free disk space.
     NoSpace,
     /// The replica must stay until other replicas are in sync, because committed records depend on
     /// it.

@@ -28,6 +28,7 @@ pub(super) type AcceptedSocket = (Socket, Option<Subject>);
 pub(super) struct TlsGate {
     /// The start of the current second, and the handshakes begun in it.
     handshakes: Mutex<Option<(Instant, BTreeMap<IpAddr, u32>)>>,
+    /// Limits how often attempts to join the cluster may fail.
     joins: Throttle,
 }
 
@@ -38,6 +39,7 @@ impl std::fmt::Debug for TlsGate {
 }
 
 impl TlsGate {
+    /// Counts a handshake from `address`, and returns whether it is within the limit.
     fn admit_handshake(&self, address: IpAddr) -> bool {
         let mut window = self.handshakes.lock();
         window.take_if(|(since, _)| since.elapsed() >= Duration::from_secs(1));

@@ -53,10 +53,10 @@
 //! - Segment files hold whole record batches as they were sent, until compaction rewrites them.
 //!   The leader stamps only the base offset, the leader epoch, the largest timestamp if the
 //!   header's was wrong, and the append time if the topic asks for it.
-//! - Indexes and snapshots are hints: whatever they hold, a read gives the right batches or an
-//!   error. Batches are the truth, guarded by their checksums.
-//! - Corruption of flushed batches costs only those that it touches, and their offsets are not
-//!   assigned again.
+//! - Indexes and producer snapshots are hints: whatever they hold, a read gives the right batches
+//!   or an error. Only the batches are authoritative, and their checksums protect them.
+//! - Corruption of flushed batches loses only the batches that it touches, and their offsets are
+//!   not assigned again.
 //! - A failed sync, or a violated assertion, fails the log: it takes no more writes.
 //!
 //! The crate must never serve bytes whose checksum is wrong, wait for another node, or touch a

@@ -3,7 +3,7 @@
 //! mode for a key to stay in its partition.
 //!
 //! The mode is set by `purlin.http.confluent.bytes.enable`, whose default was not always `true`. So
-//! a snapshot stores the effective value, even if no config sets it.
+//! each snapshot of a backup stores the effective value, even if no config sets it.
 
 use super::{Error, Session};
 use purlin_base::protocol::ErrorCode;
@@ -50,7 +50,7 @@ impl KeyBytes {
 }
 
 /// One broker's values of `SETTING` and of `KEPT_SETTINGS`, which lists the configs that an upgrade
-/// has stored. The result is empty if the user may not read them.
+/// has stored. The result is empty if the user may not read the broker's configs.
 pub(super) async fn broker_configs(session: &Session<'_>) -> Result<Described, Error> {
     let describe = async || {
         let brokers = session.admin.describe_cluster().await?.brokers;

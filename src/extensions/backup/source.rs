@@ -44,11 +44,11 @@ pub(super) struct LogState {
 #[derive(Debug)]
 pub(super) enum FetchOutcome {
     Batches(Batches),
-    /// Nothing was requested, and the saved batches match the log.
+    /// The caller gave no offset to fetch from, and the saved batches match the log.
     Unchanged,
     /// The log no longer continues the saved batches: it lost committed records.
     Diverged,
-    /// The offset is outside of the log, which starts here.
+    /// The offset is outside of the log, which starts at the offset in this variant.
     OutOfRange(Offset),
     /// The topic was deleted.
     Deleted,
@@ -56,6 +56,7 @@ pub(super) enum FetchOutcome {
 
 /// One partition of the source cluster.
 pub(super) struct Source<'a> {
+    /// The backup's connection to the source cluster.
     session: &'a Session<'a>,
     topic: &'a Topic,
     index: i32,
@@ -124,6 +125,7 @@ impl<'a> Source<'a> {
         Err(Error::refused(self.operation_name(), ErrorCode::UnknownTopicId, None))
     }
 
+    /// Describes the read for an error message.
     fn operation_name(&self) -> String {
         format!("reading {}-{}", self.topic.name, self.index)
     }

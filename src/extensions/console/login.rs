@@ -1,5 +1,6 @@
 //! The identity of a web console user: the Kafka client that acts as that user, and what the ACLs
-//! allow the user.
+//! allow the user. `Local` has the metadata, config and listeners of the node that serves the
+//! console.
 
 use super::error::Error;
 use super::{Host, Local};
@@ -41,6 +42,7 @@ impl Permissions {
         }
     }
 
+    /// The access rules that are in force, in the form that `Policy` takes.
     pub(super) fn enforced(&self) -> EnforcedRules<'_> {
         EnforcedRules { rules: self.image.state().access(), applies_groups: self.applies_groups }
     }
@@ -50,6 +52,7 @@ impl Permissions {
         self.policy.allows(self.enforced(), &self.session, operation, resource)
     }
 
+    /// Whether the ACLs allow the operation on at least one resource of this type.
     pub(super) fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
         self.policy.allows_any(self.enforced(), &self.session, operation, kind)
     }

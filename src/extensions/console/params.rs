@@ -15,6 +15,7 @@ fn invalid(error: &purlin_http::Error) -> Error {
 }
 
 impl QueryParams {
+    /// Parses the query of `uri`. `known` has the names of the parameters that the route takes.
     pub(super) fn parse(uri: &Uri, known: &[&'static str]) -> Result<Self, Error> {
         let params = Params::parse(uri.query().unwrap_or_default(), known);
         Ok(Self(params.map_err(|error| invalid(&error))?.lenient()))
@@ -65,8 +66,10 @@ impl QueryParams {
     }
 }
 
+/// One page of a list, as the API returns it.
 #[derive(Serialize)]
 pub(super) struct Page<T> {
+    /// The length of the whole list.
     total: usize,
     skip: usize,
     limit: usize,

@@ -1,5 +1,6 @@
 //! The HTTP port's part of the node's memory budget: one pool for request bodies, which is split in
 //! three, and one for responses. Unsent output is the responses that clients have not yet received.
+//! A *write* is a request that produces records, and a *reader* fetches records for a response.
 //!
 //! ```text
 //! http_bodies:     small bodies 1/4 | bytes that have arrived 3/8 | reserve 3/8
@@ -47,7 +48,9 @@ pub struct Memory {
     /// Tracks how much of `responses` is held by unsent output. It is only a counter, and nothing
     /// waits for it.
     unsent: Budget,
+    /// How many requests failed because no memory became free for their bodies.
     refused_bodies: AtomicU64,
+    /// How many requests failed because they waited too long for `responses`.
     refused_responses: AtomicU64,
 }
 
@@ -61,6 +64,7 @@ pub(crate) struct BodyReservation {
 }
 
 impl BodyReservation {
+    /// Whether the body has any memory yet.
     pub(crate) fn is_held(&self) -> bool {
         self.lease.is_some()
     }
@@ -89,6 +93,7 @@ impl BodyReservation {
     }
 }
 
+/// Leases `bytes` from `pool`. Returns `None` if they do not become free within `WAIT_MAX`.
 async fn take(pool: &Budget, bytes: usize) -> Option<Lease> {
     match pool.try_take(bytes) {
         None => Box::pin(timeout(WAIT_MAX, pool.take(bytes))).await.ok(),

@@ -4,7 +4,7 @@
 //! or [`SinkConnector`], and is listed in the module `registry`. The *runner* is the code that runs
 //! a pipeline, and owns topics, transforms, retries and dead letters. An *instance* is one process
 //! that runs the pipeline. *Positions* are the key-value entries in which a source stores its
-//! progress.
+//! progress. A *check* tests a pipeline's connections and permissions without changing anything.
 //!
 //! After an error that names no record, the runner drops the [`Source`] or [`Sink`]. It
 //! opens a new one if the error is [`Error::Outage`].
@@ -37,7 +37,8 @@ pub type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
 pub struct Context {
     /// The pipeline's name: ASCII letters, digits, `.`, `_` and `-`.
     pub pipeline: String,
-    /// The runner rejects larger records. A source need not hold more of one.
+    /// The runner rejects larger records. A source therefore need not buffer more than this of one
+    /// record.
     pub record_bytes_max: usize,
     /// Whether the sink's topic is named after each record's table.
     pub(crate) has_topic_per_table: bool,
@@ -46,7 +47,7 @@ pub struct Context {
     /// Access to the stored record of which pipelines write which tables to which topics. It is set
     /// only when a source is opened.
     pub(crate) captures: Option<Captures>,
-    /// Without a dead-letter topic, a bad record stops the pipeline.
+    /// Whether the pipeline has a dead-letter topic. Without one, a bad record stops the pipeline.
     pub has_dead_letters: bool,
     /// Whether a CSV source leaves its cells as text, because the encoder gives them the types of
     /// its schema later.
@@ -115,8 +116,8 @@ pub(crate) trait SourceConnector: Send + Sync {
 /// An open source. It is read in its own task, ahead of the commits.
 pub(crate) trait Source: Send {
     /// Waits for the next batch, of about `limits::connect::BATCH_BYTES` at most. Returns an empty
-    /// one whenever it has caught up, and may wait for data in the call after that. The future is
-    /// dropped only together with the source.
+    /// batch whenever the source has caught up, and may wait for data in the call after that. The
+    /// future is dropped only together with the source.
     fn read(&mut self) -> Reply<'_, Batch>;
 
     /// The tables whose topics are created at the start, because a sink may wait for all of them.
@@ -294,8 +295,9 @@ pub trait Sink: Send {
     /// The stored position. Called whenever this instance gains the partition.
     fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>>;
 
-    /// Adds records to the next commit. `records` may be empty. `advances` is what a commit right
-    /// after this write would get, for a sink that locks its offsets first.
+    /// Adds records to the next commit. `records` may be empty. `advances` has the offset updates
+    /// that a commit right after this write would get. A sink needs them if it locks its stored
+    /// offsets before it writes.
     fn write<'a>(
         &'a mut self,
         records: &'a [Record],
@@ -345,8 +347,9 @@ pub struct Bookmark {
     pub basis: Option<Basis>,
 }
 
-/// What the runner knew of the log when it stored an offset. It is valid only for that offset, so a
-/// sink must replace or remove the two together.
+/// What the runner knew of the partition's log when it stored an offset, by which it can later tell
+/// whether the sink has missed records. A basis is valid only for that offset, so a sink must
+/// replace or remove the two together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
     /// A leader epoch at whose end the log had all records that the sink has read.

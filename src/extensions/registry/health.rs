@@ -1,4 +1,5 @@
-//! The registry's health findings and metrics.
+//! The schema registry's metrics and its findings, which are the problems that it adds to the
+//! node's health report.
 
 use super::Registry;
 use crate::state::limits::STORE_BYTES_MAX;

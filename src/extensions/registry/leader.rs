@@ -1,7 +1,8 @@
 //! Runs a schema registry request on the registry's leader, and delays the response until the state
 //! that it read is committed.
 //!
-//! `View::confirm` does that waiting. With `true`, it also fails if another node may lead by now.
+//! `View::confirm` does that waiting. A `View` gives access to the registry's state. If the
+//! argument of `confirm` is `true`, it also fails if another node may lead by now.
 
 use crate::body::response_too_large;
 use crate::call::{Call, ForwardResponse};

@@ -12,8 +12,8 @@ pub enum Error {
     /// The schema exceeds a size limit.
     #[error("{0}")]
     TooLarge(String),
-    /// The function that resolves references did not find this one. A caller that can fetch the
-    /// referenced schema does so, and parses again.
+    /// The function that resolves references did not find the schema that this reference names. A
+    /// caller that can fetch the referenced schema does so, and parses again.
     #[error(
         "the reference {} names version {} of the subject {}, which does not exist",
         quoted(&.0.name), .0.version, quoted(&.0.subject)
@@ -42,7 +42,7 @@ pub(super) struct Mismatch {
     cause: String,
     /// The fields and indexes that lead to the mismatch, innermost first.
     path: Vec<String>,
-    /// A limit was reached, so no other union branch is tried.
+    /// Whether a limit was reached. The caller then tries no other branch of a union.
     pub(super) fatal: bool,
 }
 

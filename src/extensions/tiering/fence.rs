@@ -5,7 +5,9 @@
 //! cluster whose metadata has diverged from this one's.
 //!
 //! A *head* is an object that points at a partition's manifest. A *dispute* is an object with which
-//! a copy that has lost the bucket blocks the holder's deletions.
+//! a copy that has lost the bucket blocks the holder's deletions. The *holder* is the copy whose
+//! claim is in the bucket. A `ClaimProof` records when this node last made the claim and last read
+//! it. To *adopt* a head is to take it into this cluster's metadata.
 
 use super::adopt::check_replacement;
 use super::competitors::dispute_name;
@@ -30,7 +32,8 @@ fn is_older(time: Instant, ms: u64) -> bool {
 }
 
 impl Tiering {
-    /// Compares all heads with the metadata, and claims the bucket.
+    /// Compares all heads with the metadata, and claims the bucket. Here and below, an empty
+    /// `commits.submit` is a read barrier, which brings this node's metadata up to date.
     pub(super) async fn verify_and_claim(&self, store: &Store) -> Result<(), Error> {
         let mut proof = self.proof.lock().await;
         *proof = None;
@@ -50,6 +53,8 @@ impl Tiering {
             }
         }
         let stored_claim = read_our_claim(self, store, prefix).await?;
+        // The notice is the time for which this node delays deletions after its claim, so that
+        // another copy of the cluster can write a dispute.
         let notice_ms = self.read_and_raise_notice(store, prefix).await?;
         *proof = Some(claim(self, store, prefix, stored_claim).await?);
         let has_records = !image.state().bucket().deleted().is_empty()
@@ -189,6 +194,8 @@ pub async fn resolve(
     let image = tiering.metadata.image();
     let pointers =
         Vec::from_iter(heads.iter().map(|(partition_id, head)| (*partition_id, head.pointer)));
+    // `adoptions` are the heads to adopt. `unknown` has the bucket's topics that this cluster
+    // lacks, and `unfit` those that are not tiered here or have too few partitions here.
     let Comparison { adoptions, mut effects, unknown, unfit } =
         Comparison::of(image.state(), heads);
     let is_disputed = tiering.read_dispute(&store, prefix).await?;

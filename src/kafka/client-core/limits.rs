@@ -21,7 +21,8 @@ pub const CLIENT_RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of records in one produce request (Kafka's `max.request.size`).
 pub const CLIENT_REQUEST_BYTES_MAX: usize = 1024 * 1024;
 
-/// The milliseconds that a leaving member has to commit and to notify its coordinator.
+/// The milliseconds in which a consumer that leaves its group must commit its offsets and notify
+/// its coordinator.
 pub const CLIENT_LEAVE_MS_MAX: u64 = 10_000;
 
 const _: () = assert!(CLIENT_PARTITION_IN_FLIGHT_MAX < CLIENT_IN_FLIGHT_MAX);

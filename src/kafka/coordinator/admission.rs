@@ -46,8 +46,9 @@ pub enum Shortage {
     None,
     /// Owners that have exceeded `FREE_BYTES` may add no items.
     Short,
-    /// As `Short`, and those owners may also be refused a commit that changes an existing offset's
-    /// metadata, if the offset shared that metadata with others and would need its own copy.
+    /// The rule of `Short` applies, and those owners may also be refused a commit that changes an
+    /// existing offset's metadata. That happens if the offset has shared its metadata with other
+    /// offsets, because the change then needs memory for a separate copy.
     Exhausted,
 }
 
@@ -62,7 +63,9 @@ pub struct Admission {
 #[derive(Debug)]
 struct OwnerUsage {
     bytes: usize,
+    /// When `bytes` was last due to be halved, or when the owner was first seen.
     halved_ms: i64,
+    /// When the owner was last refused.
     refused_ms: Option<i64>,
 }
 

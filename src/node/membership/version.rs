@@ -41,12 +41,14 @@ pub(crate) async fn bootstrap(metadata: &purlin_metadata::Handle) -> Result<(), 
     }
 }
 
-/// The version of a data directory: in `meta.properties`, and in its gate.
+/// The metadata version of a data directory, both on disk (`meta.properties`) and in memory.
 #[derive(Debug, Clone)]
 struct StoredVersion {
     disk: Arc<dyn Disk>,
     root: PathBuf,
+    /// The contents of `meta.properties`, which are written again with each new version.
     identity: MetaProperties,
+    /// Tells the lower layers which version's formats they may write.
     gate: VersionGate,
 }
 
@@ -55,6 +57,8 @@ impl StoredVersion {
         finalized > self.gate.version() && !finalized.needs_migration()
     }
 
+    /// Stores `finalized` if the directory is behind it, and then raises the gate. Fails only if
+    /// the directory is left at a version that needs migration.
     fn raise(&self, finalized: MetadataVersion) -> Result<(), Error> {
         let stored = self.gate.version();
         if !self.is_behind(finalized) {
@@ -106,6 +110,7 @@ impl Recorder {
         self.metadata.image().state().metadata_version()
     }
 
+    /// Whether the cluster's finalised version has yet to be recorded in the directory.
     fn is_pending(&self) -> bool {
         self.stored.is_behind(self.finalized())
     }

@@ -62,8 +62,11 @@ struct AckGap {
 
 #[derive(Debug)]
 struct State {
+    /// The latencies until records are acknowledged.
     acks: Histograms,
+    /// The latencies until records are read.
     reads: Histograms,
+    /// The gaps between acknowledgements, by partition.
     ack_gaps: BTreeMap<i32, AckGap>,
     /// How many seconds belonged to the warm-up, once that is over.
     warm_up: Option<usize>,
@@ -73,15 +76,20 @@ struct State {
 /// The rates and latencies of one second.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SecondStats {
+    /// The rate at which records were written.
     pub(super) written: u64,
+    /// The rate at which records were read.
     pub(super) read: u64,
+    /// The latency until records were acknowledged.
     pub(super) acks: Option<Latency>,
+    /// The latency until records were read.
     pub(super) reads: Option<Latency>,
 }
 
 /// The counters and latencies that all clients of a run update.
 #[derive(Debug)]
 pub(super) struct Meter {
+    /// When the run began. `now_ns` counts from here.
     begun: Instant,
     /// The id that distinguishes this run's records from others.
     pub(super) run: u32,
@@ -143,7 +151,7 @@ impl Meter {
         (number.wrapping_mul(SAMPLE_HASH_MULTIPLIER) >> 32).is_multiple_of(self.every)
     }
 
-    /// A record that was due at `due_ns` is acknowledged now.
+    /// Notes that a record that was due at `due_ns` has just been acknowledged.
     pub(super) fn acknowledged(&self, partition: i32, due_ns: u64) {
         let now_ns = self.now_ns();
         let mut state = self.state.lock();
@@ -161,7 +169,7 @@ impl Meter {
         self.state.lock().acks.now.saturating_record(took_us);
     }
 
-    /// A record that was due at `due_ns` was read now.
+    /// Notes that a record that was due at `due_ns` has just been read.
     pub(super) fn arrived(&self, due_ns: u64) {
         let took_us = self.now_ns().saturating_sub(due_ns) / 1000;
         self.state.lock().reads.now.saturating_record(took_us);

@@ -107,8 +107,8 @@ impl ResponseHeader {
     }
 }
 
-/// Whether this version of an API is flexible (KIP-482). APIs that are not served have no layout
-/// here, and count as not flexible.
+/// Whether this version of an API is flexible (KIP-482). An API that Purlin does not serve counts
+/// as not flexible, because this crate does not know its versions.
 fn is_flexible(api_key: ApiKey, api_version: i16) -> bool {
     served(api_key).is_some_and(|api| api_version >= api.flexible_from)
 }

@@ -18,14 +18,15 @@ pub const PIPELINE_GROUP_PREFIX: &str = "purlin-connect-";
 /// A partition's offsets, as its leader read them at a moment when no transaction was committing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetSnapshot {
+    /// The log start offset.
     pub start: Offset,
     /// The first record of a transaction that is open, or else the end.
     pub stable: Offset,
     pub end: Offset,
 }
 
-/// A copy in the bucket of records that the remote tier lacks. It grows with each restore point,
-/// until a new one replaces it.
+/// A copy, in the bucket, of a partition's records that are not in tiered storage. Each restore
+/// point extends the copy, until a new copy replaces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The location of the manifest that lists the copy's objects. The pointer's `cluster` field

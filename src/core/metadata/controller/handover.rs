@@ -1,7 +1,8 @@
 //! Drains partition leaders before a planned leader change, so that no `acks=1` record is lost. To
 //! drain, a leader seals its log, which pauses writes, until its successor has caught up. A
-//! transfer is the change of one partition's leader. [`Preparation`] decides which leaders to ask,
-//! and this module makes the calls.
+//! transfer is the change of one partition's leader, and a handover is the draining for all
+//! transfers of one proposal. [`Preparation`] decides which leaders to ask, and this module makes
+//! the calls.
 //!
 //! A handover stores nothing until its Raft entry is written. If the controller fails or the
 //! proposal is dropped before that, the seals expire and the leaders take writes again.
@@ -56,10 +57,12 @@ pub(crate) struct Handovers {
     node_id: NodeId,
     publisher: Arc<Publisher>,
     peers: Arc<dyn Peers>,
+    /// This node's replicas, once `attach` has provided them.
     local: OnceLock<Arc<dyn LocalNode>>,
     /// Held from a proposal's last check until its commit, but not while leaders drain.
     commit_lock: Mutex<()>,
-    /// For each successor, the number of entries that its replicas are known to reflect.
+    /// For each successor, the number of metadata entries that it is known to have applied to its
+    /// replicas.
     reconciled: purlin_base::env::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
 }
 
@@ -69,11 +72,13 @@ impl Handovers {
         Self { node_id, publisher, peers, local, commit_lock, reconciled }
     }
 
+    /// Provides access to this node's replicas, so that it can serve handover calls as a leader.
     pub(crate) fn attach(&self, local: Arc<dyn LocalNode>) {
         let _ = self.local.set(local);
     }
 
-    /// Drains the leaders that `proposal` replaces. The caller keeps the guard until the commit.
+    /// Drains the leaders that `proposal` replaces. Returns the transfers that may go ahead, and
+    /// the guard of `commit_lock`, which the caller keeps until the commit.
     pub(crate) async fn prepare(
         &self,
         proposer: &Proposer,
@@ -141,6 +146,8 @@ impl Handovers {
         if *leader == self.node_id {
             return self.serve(applied_count, *request, transfers).await;
         }
+        // `Approach` asks whether the successor is close, without pausing writes. `Drain` seals the
+        // log. `Collect` is a drain on behalf of a successor that is about to stop.
         let call = match (*request, transfers.clone()) {
             (HandoverRequest::Approach, transfers) => {
                 ControlCall::Approach { applied_count, transfers }
@@ -237,8 +244,9 @@ impl Handovers {
         Arc::clone(counts.entry(node).or_default())
     }
 
-    /// Fetches the last records before this node stops, by draining the leaders that it may have to
-    /// succeed when the cluster starts again. It takes at most `collection.within_ms`.
+    /// Lets this node's replicas catch up before it stops, by draining their leaders. This node may
+    /// have to succeed those leaders when the cluster starts again, and then needs their last
+    /// records. It takes at most `collection.within_ms`.
     pub(crate) async fn collect_last_records(&self, collection: Collection) {
         let Collection { transfers, within_ms, must_announce } = collection;
         let announce = async {
@@ -311,8 +319,8 @@ pub(super) async fn elect_preferred(
     Ok(written)
 }
 
-/// The refused partitions that are worth another attempt. Those whose preferred replica leads by
-/// now count as elected, whichever election did that.
+/// Returns the partitions whose preferred election was refused, and is worth another attempt. Those
+/// whose preferred replica leads by now count as elected, whichever election did that.
 fn still_electable(state: &State, results: &mut [ElectionResult]) -> Vec<(String, PartitionIndex)> {
     let mut unmoved = Vec::new();
     for ElectionResult { topic, partition, outcome } in results {

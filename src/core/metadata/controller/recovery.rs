@@ -1,8 +1,9 @@
 //! The controller's task that elects leaders for partitions without an in-sync replica, by
 //! comparing the logs that the replicas report.
 //!
-//! It runs beside the heartbeat loop, so thousands of elections delay no session. An outdated image
-//! is harmless: applying an election checks the epochs that it was based on.
+//! It is a separate task from the heartbeat loop, so even thousands of elections do not delay the
+//! brokers' heartbeats. It may safely decide from outdated metadata, because applying an election
+//! checks the epochs that it was based on.
 
 use super::super::Error;
 use super::super::controller::proposer::{ProposalResult, Proposer};
@@ -24,15 +25,18 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+/// The interval between probes of fenced brokers, and between checks for elections that are due.
 const REPEAT: Duration = Duration::from_millis(REPEAT_MS);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
 
-/// Feeds [`Recovery`] and proposes what it decides.
+/// Passes the replicas' reports to [`Recovery`], and proposes the elections that it decides on.
 #[derive(Debug)]
 pub(super) struct RecoveryElector {
     proposer: Arc<Proposer>,
     clock: Arc<dyn Clock>,
+    /// The moment from which `now_ms` counts.
     began: RunningInstant,
+    /// The reports and timers from which the elections are decided.
     recovery: Mutex<Recovery>,
     /// Wakes the task when a node has reported its logs.
     reported: Notify,
@@ -145,6 +149,7 @@ impl RecoveryElector {
         }
     }
 
+    /// Proposes each election as soon as `Recovery` says that it is due.
     async fn elect_when_due(&self) {
         loop {
             if !self.proposer.leads() {

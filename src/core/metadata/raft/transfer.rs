@@ -1,9 +1,9 @@
 //! A leader hands its role to another voter (decision 020).
 //!
 //! openraft stops the leader's proposals and heartbeats, and announces the successor to the voters.
-//! It would also make the successor campaign without any checks, and wait for that indefinitely.
-//! Here the announcement only ends the lease early, so the election obeys every rule of an ordinary
-//! one.
+//! It would also make the successor campaign without any checks, and wait for that indefinitely. In
+//! Purlin, the announcement only ends the lease early, so the election obeys every rule of an
+//! ordinary one.
 //!
 //! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
 //!
@@ -35,7 +35,8 @@ impl Release {
         self.leader == vote
     }
 
-    /// Whether the member `id`, which has this vote, stands without waiting for its timeout.
+    /// Whether the member `id`, which has this vote, becomes a candidate without waiting for its
+    /// election timeout.
     pub(super) fn names_as_successor(self, id: u64, vote: Vote) -> bool {
         self.ends(vote) && self.successor == id
     }
@@ -48,6 +49,7 @@ impl Release {
 }
 
 /// Whether a voter follows the leader with this vote, and would count in its successor's election.
+/// A voter that is `rolled_back`, having lost entries that it once held, would not.
 pub(super) fn is_supporter(leader: Vote, report: Option<Report>) -> bool {
     report.is_some_and(|report| report.vote == leader && !report.rolled_back)
 }
@@ -126,7 +128,8 @@ impl Voter {
             .is_some_and(|release| release.names_as_successor(self.id, self.log().vote()))
     }
 
-    /// Steps down after a transfer that nobody has completed. openraft cannot cancel one.
+    /// Makes this leader step down whenever no voter has taken over after its release. This is
+    /// needed because openraft cannot cancel a transfer.
     pub(super) async fn end_failed_transfers(&self) {
         let mut releases = self.raft.releases();
         while releases.changed().await.is_ok() {

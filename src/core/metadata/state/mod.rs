@@ -19,13 +19,13 @@
 //! Imports point downwards through three layers:
 //! 1. `proposal`, `validated` and `dispatch` route each entry to its family of commands.
 //! 2. The families (`brokers`, `topics`, `isr`, [`configs`], [`rebalance`] and so on) apply it.
-//! 3. `model` defines [`State`], from parts that know no command's rules.
+//! 3. `model` defines [`State`], from data types that contain none of the commands' rules.
 //!
-//! Start with `model` (the state) and `command` (its inputs).
-//! `brokers` and `isr` lead into
+//! Start with `model` (the state) and `command` (its inputs). `brokers` and `isr` lead into
 //! `election`, which keeps each partition's ISR, ELR and leader. [`recovery`] elects a leader once
-//! an ISR is empty, and [`handover`] prepares a planned change of leader. Commands that depend on a
-//! release's limits or placement pass through `validated` before they are proposed.
+//! an ISR is empty, and [`handover`] prepares a planned change of leader. Commands whose outcome
+//! depends on the running release's limits or on its replica placement pass through `validated`
+//! before they are proposed.
 //!
 //! Invariants:
 //! - [`apply`] is total: every command has a response in every state, and none panics.

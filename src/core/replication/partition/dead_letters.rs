@@ -6,8 +6,8 @@
 use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The offset below which no dead letter is needed. It is not stored, so a replica that has just
-/// opened keeps all its dead letters.
+/// The offset below which no dead letter is needed. It is not stored on disk and starts at 0, so a
+/// replica that has just opened keeps all its dead letters.
 #[derive(Debug, Default)]
 pub struct DeadLetterBound(AtomicI64);
 

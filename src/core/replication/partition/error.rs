@@ -57,7 +57,8 @@ impl From<purlin_storage::Error> for Error {
             purlin_storage::Error::OutOfRange { requested, start, end } => {
                 Self::OffsetOutOfRange { requested, start, end }
             }
-            // The caller looks again and finds the log as it is now.
+            // The log was truncated or deleted during the read. This error makes the caller retry,
+            // and the retry reads the log as it is now.
             purlin_storage::Error::Moved => Self::OffsetNotAvailable,
             error @ purlin_storage::Error::Corrupt { .. } => Self::Corrupt(error.to_string()),
             other => Self::Storage(other.to_string()),

@@ -1,11 +1,13 @@
 //! Decides when the leader proposes to expand or shrink the ISR (Kafka's AlterPartition).
 //!
 //! Only the controller changes the ISR. At most one proposal is pending, and until its outcome is
-//! known commits wait for the members of both sets, because a leader may be elected from either.
+//! known commits wait for the members of both the old and the proposed ISR, because a leader may be
+//! elected from either.
 //!
 //! The ELR holds the eligible leader replicas (KIP-966), which are outside the ISR but have every
 //! committed record. Its members are *retained* if the ISR has its minimum size without them.
-//! Commits then wait for them, until the leader has the controller *release* them from the ELR.
+//! Commits then wait for them, until the leader has the controller *release* them from the ELR. A
+//! *tick* is the leader's periodic check. A `Mutant` is a deliberate bug that only tests switch on.
 
 use super::catch_up::CatchUp;
 use super::{CommitRule, Effect, Leader, Role, State, retained, watermark};
@@ -20,6 +22,7 @@ pub(super) struct Isr {
     pub(super) decided: BTreeSet<NodeId>,
     /// The eligible leader replicas, which may be elected although they are not in sync.
     pub(super) elr: BTreeSet<NodeId>,
+    /// The ISR of the pending proposal, if there is one.
     pub(super) proposed: Option<BTreeSet<NodeId>>,
     pub(super) partition_epoch: PartitionEpoch,
     /// Whether a proposal was refused since the last tick or change of a follower's broker epoch.
@@ -89,6 +92,7 @@ impl Isr {
         self.counted_sets().iter().any(|set| set.is_some_and(|set| set.contains(&node)))
     }
 
+    /// The sets whose members a commit waits for: the decided ISR and the proposed one.
     fn counted_sets(&self) -> [Option<&BTreeSet<NodeId>>; 2] {
         let proposed = self.proposed.as_ref();
         let proposed = proposed.filter(|_| !Mutant::HighWatermarkOverDecidedIsr.is_active());
@@ -114,8 +118,9 @@ pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mu
     }
 }
 
-/// Reconsiders every follower after a metadata change. One that caught up or lost records while a
-/// proposal was pending may not fetch again.
+/// Reconsiders every follower after a metadata change. A follower may have caught up or lost
+/// records while a proposal was pending, and may send no further fetch that would prompt a new
+/// proposal.
 pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
     let log_end = state.log.end;
     let high_watermark = state.high_watermark;
@@ -151,6 +156,7 @@ pub(super) fn consider_loss(state: &mut State, follower: NodeId, effects: &mut V
 pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     tick_catch_ups(state, effects);
     let lag_ms_max = state.settings.lag_ms_max;
+    // A stopping leader keeps lagging followers in the ISR, because one of them must succeed it.
     let keeps_followers = state.keeps_followers;
     let log_end = state.log.end;
     let high_watermark = state.high_watermark;
@@ -225,6 +231,7 @@ pub(super) fn refused(
 }
 
 impl Leader {
+    /// Whether no proposal is pending, and none has just been refused.
     pub(super) fn may_propose(&self) -> bool {
         self.isr.proposed.is_none() && !self.isr.refused
     }
@@ -238,8 +245,8 @@ impl Leader {
     }
 
     /// The followers that could join but will not fetch again, because they have the whole log.
-    /// Reaching the high watermark is not enough here: such a follower may have stopped fetching,
-    /// and just have been removed for it.
+    /// Reaching the high watermark is not enough here: a follower at the high watermark may have
+    /// stopped fetching, and may just have been removed from the ISR for that reason.
     fn idle_joiners(
         &self,
         log_end: Offset,
@@ -287,6 +294,7 @@ fn propose_changes(
     }
 }
 
+/// Proposes `new_isr`, and lists the followers outside it that have lost committed records.
 fn propose(
     leader: &mut super::Leader,
     new_isr: BTreeSet<NodeId>,

@@ -35,6 +35,7 @@ const SLOW_RESPONSE: Duration = Duration::from_millis(250);
 /// The most by which slow responses extend a call's deadline.
 const EXTENSION_MAX: Duration = Duration::from_secs(120);
 
+/// A call that waits for its response.
 struct Call<Resp> {
     id: u64,
     deadline: Instant,
@@ -160,12 +161,14 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
         id
     }
 
+    /// Gives `outcome` to the caller of the call `id`, if it still waits.
     fn finish(&mut self, id: u64, outcome: Result<Resp, RpcError>) {
         if let Some(index) = self.calls.iter().position(|call| call.id == id) {
             let _ = self.calls.swap_remove(index).caller.send(outcome);
         }
     }
 
+    /// Fails a call as timed out, and tells the server to stop working on it.
     fn cancel(&mut self, request_id: u64) {
         // The connection is closed if its write queue is full. A cancelled call no longer counts as
         // in flight while its request stays queued, so the queue could grow without bound.

@@ -35,6 +35,7 @@ const CLOSE: u8 = 4;
 const PING: u8 = 5;
 
 const HEADER_BYTES: usize = 13;
+/// The credit with which each stream starts, and the most that it can have.
 const WINDOW_BYTES: usize = 8 * Pipe::CHUNK_BYTES_MAX;
 /// What one credit frame allows its receiver to send.
 const CREDIT_BYTES: usize = WINDOW_BYTES / 4;
@@ -64,6 +65,7 @@ pub(super) struct Tunnel {
     /// The id of the next stream that this side opens. It also advances when the peer opens one, so
     /// that a change shows that the tunnel was used.
     next_stream: AtomicU64,
+    /// How many ping intervals have begun since the last frame arrived from the peer.
     silent_intervals: AtomicU32,
     close_signal: CloseSignal,
 }
@@ -74,6 +76,7 @@ struct Stream {
     flow: Arc<Flow>,
 }
 
+/// The flow control state of one stream.
 struct Flow {
     /// One permit for each byte that this side may still send.
     credit: Semaphore,
@@ -81,7 +84,8 @@ struct Flow {
     unread: AtomicUsize,
 }
 
-/// Ends a tunnel. That says nothing about the peer's health, so no disconnection is reported.
+/// Ends a tunnel, and marks it as closed by this side. The peer is then not reported as
+/// disconnected, because the end of a tunnel says nothing about its health.
 pub(super) fn close(close_signal: &CloseSignal) {
     close_signal.set(CLOSED_LOCALLY.to_owned());
 }
@@ -103,6 +107,8 @@ impl Tunnel {
         )
     }
 
+    /// Opens a stream, whose open frame carries `opening`. Returns `None` if the tunnel has ended
+    /// or has too many streams, or if `opening` does not fit in a frame.
     pub(super) async fn open(self: &Arc<Self>, opening: Bytes) -> Option<Pipe> {
         let slot = self.outbox.reserve().await.ok();
         let slot = slot.filter(|_| opening.len() <= Pipe::CHUNK_BYTES_MAX)?;
@@ -129,6 +135,7 @@ impl Tunnel {
         close(&self.close_signal);
     }
 
+    /// Sends pings. Returns when the peer has been silent, or the tunnel unused, for too long.
     async fn keep_alive(&self) {
         let mut unused_intervals = 0;
         while unused_intervals < UNUSED_INTERVALS_MAX

@@ -73,7 +73,7 @@ impl Membership {
     }
 }
 
-/// Safe for logs and terminals: names are quoted and escaped.
+/// The names are quoted and escaped, so the text is safe for logs and terminals.
 impl fmt::Display for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "user {:?} in group {:?}", self.user, self.group)
@@ -186,7 +186,8 @@ impl TokenGroups {
         *self == Self::default()
     }
 
-    /// Whether the user may be in groups that are not listed. The Deny of every group then applies.
+    /// Whether the user may be in groups that are not listed. The Deny ACLs of every group then
+    /// apply to the user.
     pub fn is_incomplete(&self) -> bool {
         self.is_incomplete
     }

@@ -1,8 +1,8 @@
 //! Principals, ACL decisions, quotas and the audit log.
 //!
-//! [`Rules`] is the replicated part: ACLs, users, memberships and quotas. [`Policy`] is one node's
-//! settings, and decides requests by those rules. [`Meters`] measures clients against their quotas,
-//! and [`audit`] logs denials, failed logins and changes.
+//! [`Rules`] is the replicated part: ACLs, users, their memberships in access groups, and quotas.
+//! [`Policy`] is one node's settings, and decides requests by those rules. [`Meters`] measures
+//! clients against their quotas, and [`audit`] logs denials, failed logins and changes.
 
 mod accounts;
 mod acl;

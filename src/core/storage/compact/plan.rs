@@ -1,4 +1,6 @@
-//! Plans a round of compaction under the log's lock, so that the round itself can run without it.
+//! Plans a round of compaction under the log's lock, so that the round itself can run without the
+//! lock. A *round* is one pass of compaction over one log. `stable` is the log's last stable
+//! offset.
 
 use super::filter::AbortedTransactions;
 use super::{CompactionLimits, Dirtiness};
@@ -34,6 +36,7 @@ pub(super) struct SourceSegment {
 pub(super) struct Plan {
     pub(super) dir: PathBuf,
     pub(super) disk: Arc<dyn Disk>,
+    /// The resources that all logs of the node share.
     pub(super) shared: Arc<SharedResources>,
     /// The segments to compact, from the log's first on.
     pub(super) sources: Vec<SourceSegment>,
@@ -48,13 +51,18 @@ pub(super) struct Plan {
     pub(super) segment_bytes: u64,
     pub(super) index_interval_bytes: u64,
     pub(super) delete_retention_ms: i64,
+    /// The time against which expiry is checked. It is earlier than the clock's if that may be
+    /// ahead.
     pub(super) now: TimestampMs,
+    /// The log's producer state when the round was planned.
     pub(super) producers: Producers,
+    /// The log's leader epochs when the round was planned.
     pub(super) epochs: Epochs,
     /// The leader epochs, with their start offsets, that batches must have to count as intact.
     pub(super) required_epochs: Vec<(LeaderEpoch, Offset)>,
     /// Records before this offset are committed and flushed.
     pub(super) committed_upto: Offset,
+    /// The aborted transactions within `sources`.
     pub(super) aborted: AbortedTransactions,
     /// Detects that the log's segments were rewritten after the round was planned.
     pub(super) rewrites: RewriteWatch,
@@ -105,8 +113,8 @@ impl Log {
     }
 
     /// Rolls the active segment if its first record is too old, so that an idle log is compacted
-    /// too. It also rolls a segment that has reached `bytes_max`. After `true`, the log needs a
-    /// flush.
+    /// too. It also rolls a segment that has reached `bytes_max`. Returns whether it rolled, in
+    /// which case the log needs a flush.
     ///
     /// # Errors
     /// I/O errors.
@@ -133,7 +141,9 @@ pub struct CompactionPlanner<'a> {
     segments: &'a Segments,
     epochs: &'a Epochs,
     producers: &'a Producers,
+    /// How far earlier rounds have compacted the log.
     compacted: &'a CompactionProgress,
+    /// Counts the rewrites of the log's segments, which make a plan stale.
     rewrites: &'a RewriteCounter,
     is_corrupt: bool,
 }

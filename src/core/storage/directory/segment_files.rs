@@ -36,9 +36,11 @@ const PROBES_SKIPPED_AFTER_MISS: u32 = 64;
 #[derive(Debug)]
 pub(crate) struct SegmentFiles {
     id: u64,
+    /// The segment's base offset.
     pub(crate) base: Offset,
     dir: PathBuf,
     disk: Arc<dyn Disk>,
+    /// The resources that all logs of the data directory share.
     shared: Arc<SharedResources>,
     /// The log file while it is pinned, which means held open outside the cache of open files. It
     /// is pinned from the first write until the segment is sealed and flushed, and again once the
@@ -68,7 +70,8 @@ pub(crate) struct SegmentFiles {
 }
 
 impl Drop for SegmentFiles {
-    /// Closes the files. A removed log file is handed over to have its disk space freed in steps.
+    /// Closes the files. A removed log file is handed to a background job, which frees its disk
+    /// space in steps.
     fn drop(&mut self) {
         let removed = self.pinned().filter(|_| self.is_removed());
         self.close();
@@ -210,6 +213,8 @@ impl SegmentFiles {
         self.shared.space.can_preallocate(bytes)
     }
 
+    /// Whether the disk has so much free space that small appends may be queued without a
+    /// reservation.
     pub(crate) fn has_ample_space(&self) -> bool {
         self.shared.space.is_ample()
     }
@@ -248,6 +253,7 @@ impl SegmentFiles {
         *self.pinned.lock() = None;
     }
 
+    /// Returns the file from the cache of open files, and opens it with `mode` if it is not there.
     fn cached(&self, kind: FileKind, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.shared.open_files.get((self.id, kind), || self.disk.open(&self.path(kind), mode))
     }
@@ -339,9 +345,10 @@ impl SegmentFiles {
         }
     }
 
-    /// Removes the files, the log file first and by a step of its own, so that a crash leaves
-    /// either a whole segment or one that is known to be gone. Reads in progress continue with
-    /// their open handles, and the disk space is free when the last of them ends.
+    /// Removes the files, and makes the log file's removal durable before it removes the indexes,
+    /// so that a crash leaves either a whole segment or one that is known to be gone. Reads in
+    /// progress continue with their open handles, and the disk space is free when the last of them
+    /// ends.
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.shared.open_files.forget(self.id);
         // If the file cannot be kept open, its space is freed at once.
@@ -349,7 +356,8 @@ impl SegmentFiles {
         self.is_being_removed.store(true, Ordering::Release);
         ignore_not_found(self.disk.remove_file(&self.path(FileKind::Log)))?;
         self.disk.sync_dir(&self.dir)?;
-        // The flag is set only now, because a file that a power cut can bring back must be whole.
+        // The flag is set only after the sync, because it lets `drop` truncate the file. Before the
+        // sync, a power cut can bring the file back, and it must then be whole.
         self.is_removed.store(true, Ordering::Relaxed);
         for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
             ignore_not_found(self.disk.remove_file(&self.path(kind)))?;

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 struct Barrier {
     participants: usize,
+    /// How many participants have not arrived yet.
     pending_count: Mutex<usize>,
+    /// Notified when the last participant arrives.
     complete: Condvar,
 }
 

@@ -1,4 +1,5 @@
-//! When the tombstones and markers that compaction has kept become removable.
+//! Tracks when the tombstones and transaction markers that compaction has kept become removable.
+//! That time is a batch's *delete horizon* (KIP-534).
 
 use purlin_base::types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
@@ -8,6 +9,7 @@ use std::ops::Range;
 /// compactions.
 const EXPIRY_TIMES_MAX: usize = 256;
 
+/// The delete horizons of one log's batches.
 #[derive(Debug, Default)]
 pub(crate) struct DeleteHorizons {
     /// For each delete horizon (KIP-534), the offset after the last batch that carries it.
@@ -38,7 +40,8 @@ impl DeleteHorizons {
         }
     }
 
-    /// An offset, at most `horizon`, that is above every kept tombstone below `horizon`.
+    /// Returns an offset, at most `horizon`, that is above every kept tombstone below `horizon`.
+    /// This `horizon` is not a time, but the offset below which tombstones may be removed.
     pub(crate) fn tombstones_below(&self, horizon: Offset) -> Offset {
         let last = self.tombstones.iter().rfind(|(_, range)| range.start < horizon);
         last.map_or(Offset::ZERO, |(_, range)| range.end.min(horizon))

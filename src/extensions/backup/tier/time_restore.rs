@@ -4,7 +4,9 @@
 //! A *restore point* has the offsets of all saved partitions as of one moment, and names
 //! *snapshots*, the records that were uploaded for it. A *head* says what a tiered partition has
 //! uploaded, and a *retired* head is one from before a deletion. Deleted data stays in the bucket
-//! for the *grace period*.
+//! for the *grace period*. A point's *cut* is the offsets that it has for a partition, and its
+//! `cut_ms` is the time when they had all been read. The *source* is the cluster that wrote the
+//! bucket.
 //!
 //! A compacted topic ends where it ended at that time, because later records would replace its
 //! values. Any other topic also gets all later records, so one restore has everything that was
@@ -33,8 +35,11 @@ use purlin_settings::{SingleLayer, topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+/// The reported cause for missing records that the bucket should once have had.
 const GONE: &str = "their grace period is over, or they were deleted before an upload, or are lost";
+/// The reported cause for records that compaction removed before they reached the bucket.
 const COMPACTED: &str = "some were compacted before an upload";
+/// The reported cause for records that have not reached the bucket.
 const NOT_UPLOADED: &str = "they are not uploaded";
 
 /// One restore with `--at`: a request for the topics as they were at an earlier time.
@@ -42,14 +47,18 @@ pub(super) struct TimeRestore<'a> {
     pub(super) at: TimestampMs,
     /// The `--later` option. With `All`, compacted topics also get their later records.
     pub(super) later: Later,
+    /// The restore points of each topic, and the retired heads of each partition.
     pub(super) past: &'a BucketHistory,
-    /// `None` if the source is another cluster.
+    /// The current offsets in the running source, or `None` if the restore goes to another cluster.
     pub(super) live: Option<&'a LiveOffsets>,
+    /// What the bucket has of the selected topics.
     pub(super) contents: &'a Contents<'a>,
+    /// Collects the restore's progress and warnings.
     pub(super) meter: &'a Meter<'a>,
 }
 
 impl TimeRestore<'_> {
+    /// Returns the extent of each partition, and a report of what the bucket lacks.
     pub(super) async fn extents(
         &self,
         filter: &TopicFilter,
@@ -99,7 +108,7 @@ impl TimeRestore<'_> {
         Ok((extents, missing))
     }
 
-    /// The latest restore point up to the time that has one of the topics.
+    /// The time of the latest restore point, up to the requested time, that has one of the topics.
     pub(super) fn point_ms(&self) -> Option<TimestampMs> {
         let first = |id: &TopicId| Some(self.past.states_from(*id, self.at).first()?.moment.cut_ms);
         self.contents.topics.keys().filter_map(first).filter(|point_ms| *point_ms <= self.at).max()
@@ -119,6 +128,8 @@ fn saved(state: &TopicAtPoint, index: PartitionIndex) -> Saved {
     state.topic.partitions.get(index.0 as usize).copied().unwrap_or_default()
 }
 
+/// Picks the last of each run of entries that name the same snapshot. A snapshot grows with each
+/// point, so that entry has the most of it. The pointer's `cluster` is the snapshot's id.
 fn last_of_each_snapshot(saved_states: &[Saved]) -> impl Iterator<Item = &Saved> {
     let id = |saved: &Saved| saved.snapshot.map(|snapshot| snapshot.pointer.cluster);
     saved_states.chunk_by(move |earlier, next| id(earlier) == id(next)).filter_map(<[_]>::last)
@@ -127,14 +138,17 @@ fn last_of_each_snapshot(saved_states: &[Saved]) -> impl Iterator<Item = &Saved>
 /// One partition's restore points around the requested time.
 struct Timeline<'a> {
     restore: &'a TimeRestore<'a>,
+    /// Where the partition's objects are in the bucket.
     source: Source<'a>,
+    /// The topic's name, partition count and configs.
     facts: &'a TopicFacts,
     /// The last point up to the requested time.
     before: Option<&'a TopicAtPoint>,
     /// The later points, for as long as they continue the same log.
     later: &'a [TopicAtPoint],
-    /// The partition has since got other records at the same offsets.
+    /// Whether the partition has since got other records at the same offsets.
     is_forked: bool,
+    /// The records that were found to be missing from the bucket.
     missing: Vec<Missing>,
     /// The warnings that all partitions of a topic share.
     warnings: Vec<String>,
@@ -217,7 +231,8 @@ impl<'a> Timeline<'a> {
         Ok(scan.compacted())
     }
 
-    /// The partition's offsets in the running source, unless those are of another history.
+    /// The partition's offsets in the running source, unless the partition has since got other
+    /// records at the same offsets.
     fn live(&self) -> Option<Range<Offset>> {
         self.restore
             .live?
@@ -266,6 +281,7 @@ impl<'a> Timeline<'a> {
         }
     }
 
+    /// Reports the gaps within `needed` as missing, and returns the assembled extent.
     fn finish(&mut self, assembler: RangeAssembler<'_>, needed: Range<Offset>) -> Extent {
         for gap in assembler.gaps_in(&needed) {
             self.record_missing(gap.start, Some(gap.end), GONE);
@@ -455,7 +471,8 @@ impl<'a> Timeline<'a> {
     }
 }
 
-/// Reads the batches from `from` on, up to the first that is left out.
+/// Reads the batches from `from` on, up to the first that was written after the requested time, or
+/// whose timestamp does not tell. Returns that batch's position, if there is one.
 async fn find_stop(
     assembler: &RangeAssembler<'_>,
     from: Offset,

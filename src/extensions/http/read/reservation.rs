@@ -40,12 +40,15 @@ impl Reservation {
         }
     }
 
+    /// The bytes that the reader should hold now, at most the whole pool of responses.
     fn needed(&self) -> usize {
-        // These bytes count twice, because a large record is also copied into the output.
+        // The excess and the decompressed bytes count twice, because a large record is also copied
+        // into the output.
         let bytes = self.base_bytes + 2 * (self.excess_bytes + self.decompressed_bytes);
         bytes.min(self.memory.responses().bytes())
     }
 
+    /// Grows the lease to what is needed, without waiting. Returns false if too little is free.
     pub(crate) fn try_reserve(&mut self) -> bool {
         if self.is_held() && self.needed() <= self.requested_bytes {
             return true;
@@ -59,6 +62,7 @@ impl Reservation {
         true
     }
 
+    /// Releases the current lease, and waits for a new one.
     pub(crate) async fn reserve(&mut self) -> Result<(), Error> {
         self.release();
         self.lease = Some(self.memory.for_records(self.needed()).await?);
@@ -75,6 +79,7 @@ impl Reservation {
         *self = Self::new(Arc::clone(&self.memory), self.base_bytes);
     }
 
+    /// Notes that a fetch exceeded its limit by `bytes`, so that the next reservation covers that.
     pub(crate) fn record_excess(&mut self, bytes: usize) {
         self.excess_bytes = self.excess_bytes.max(bytes);
     }

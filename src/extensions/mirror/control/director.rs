@@ -1,6 +1,9 @@
 //! The director, which is the controller's task for one mirror. It runs rounds, which are periodic
 //! passes that copy everything except records from the source cluster. It also carries out
-//! cut-overs, which end the copying and make topics writable. A promotion is a planned cut-over.
+//! cut-overs, which end the copying and make topics writable. A promotion is a planned cut-over. An
+//! `Item` tells how one topic, group, ACL or the like compares with the source, and a *gap* is an
+//! item that could not be copied. The `sections` of a mirror's progress are the latest items of
+//! each `DirectorJob`, which is one part of the director's work.
 
 use super::cutover;
 use crate::api::items::Item;
@@ -21,19 +24,23 @@ use std::cell::RefCell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// The pause between two checks while the director waits, or before it retries a cut-over step.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The state that the controller's loops for one mirror share.
 pub(crate) struct Director {
+    /// The mirror's name, and the node on which it runs.
     pub(crate) task: Task,
     /// A round holds this lock, and so does a promotion while it copies from the source. A slow
     /// round could otherwise overwrite the promotion's newer data.
     pub(crate) round_lock: tokio::sync::Mutex<()>,
     /// This lock is held while schemas are copied.
     pub(crate) registry: tokio::sync::Mutex<()>,
+    /// When each source topic's end offsets were seen to move.
     pub(crate) end_offset_history: RefCell<EndOffsetHistory>,
 }
 
+/// Runs all of the director's loops for one mirror.
 pub(crate) async fn run(task: Task) {
     task.with_progress(|mirror_progress| {
         (mirror_progress.problems, mirror_progress.sections) = Default::default()
@@ -108,6 +115,7 @@ fn next_round(began: Instant) -> Instant {
 }
 
 impl Director {
+    /// Replaces the problems that the mirror's status shows for `job`, and logs when they begin.
     fn record_problems(&self, job: DirectorJob, outcome: Result<Vec<String>>) {
         let mut problems = outcome.unwrap_or_else(|error| vec![error.0]);
         problems.truncate(ROWS_MAX);
@@ -125,6 +133,7 @@ impl Director {
         self.task.mirror(&self.task.node.image()).is_ok_and(wanted)
     }
 
+    /// Runs a round whenever one is due or requested.
     async fn rounds(&self) {
         let task = &self.task;
         let mut connected = None;
@@ -132,6 +141,8 @@ impl Director {
             let began = Instant::now();
             let rounds_requested =
                 task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
+            // The mirror's `intake` is `Closing` while all of its topics are being promoted, and
+            // `Closed` once the whole mirror is cut over.
             let is_open = self.mirror_matches(|mirror| mirror.intake != Intake::Closed);
             let mut next = began + ROUND_INTERVAL;
             if self.mirror_matches(|mirror| !mirror.is_paused)
@@ -215,6 +226,7 @@ impl Director {
         source.confirm().await
     }
 
+    /// Copies the schemas periodically, in rounds that are independent of the other ones.
     async fn schema_rounds(&self) {
         let task = &self.task;
         let mut connected = None;
@@ -291,6 +303,7 @@ impl Director {
         }
     }
 
+    /// Carries out each promotion that the metadata asks for, and restarts one that fails.
     async fn promotions(&self) {
         loop {
             let image = self.task.node.image();

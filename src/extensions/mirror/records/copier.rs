@@ -1,7 +1,8 @@
 //! Copies records from a mirror's source cluster, for the partitions that this node leads.
 //!
 //! A slot is the state of copying one partition, and a checkpoint is its progress as stored in the
-//! metadata. To copy a partition afresh is to discard its log and start again.
+//! metadata. To copy a partition afresh is to discard its log and start again. A fetcher fetches
+//! from one of the source's brokers, and a topic's link is its mirroring state in the metadata.
 
 use super::compare::{self, Difference};
 use super::fetcher::{self, FetcherContext};
@@ -29,9 +30,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// The unit of the pauses in the copier's loops.
 const TICK: Duration = Duration::from_millis(100);
 
+/// Copies the records of one mirror on this node.
 struct Copier {
+    /// The slots and the settings, which the copier shares with its fetchers.
     shared: FetcherContext,
     /// The source's brokers that have a fetcher.
     fetching: RefCell<BTreeSet<NodeId>>,
@@ -67,6 +71,7 @@ fn would_lose_protected(image: &Image, topic: &Topic, slot: &Slot) -> bool {
 }
 
 impl Copier {
+    /// Keeps the slots, the size of fetches and the reported progress up to date.
     async fn follow_metadata(&self) {
         let FetcherContext { task, slots, fetch_bytes } = &self.shared;
         let mut slots_applied_count = None;
@@ -190,6 +195,8 @@ impl Copier {
         }
     }
 
+    /// Commits the checkpoints with urgent changes and, if `is_due`, also those with ordinary
+    /// progress. It also carries out the requests to copy a partition afresh.
     async fn save_checkpoints(&self, is_due: bool) -> Result<()> {
         let task = &self.shared.task;
         let image = self.shared.task.node.image();
@@ -219,6 +226,9 @@ impl Copier {
             }
             let old = link.checkpoints.get(&partition_id.partition).unwrap_or(&no_checkpoint);
             let new = slot.follower.checkpoint();
+            // `skipped` has the offsets that the source deleted before they were copied.
+            // `is_doubted` means that the copy must be compared with the source. `tail.0` is the
+            // source's epoch of the last copied batch.
             let is_urgent = old.stopped != new.stopped
                 || old.skipped != new.skipped
                 || old.is_doubted != new.is_doubted
@@ -265,6 +275,8 @@ impl Copier {
         task.commit(Step::Identify(source_ids.into_iter().collect())).await
     }
 
+    /// Raises the copies' log starts towards the source's, for the topics that follow its
+    /// deletions.
     async fn raise_log_starts(&self) -> Result<()> {
         let node = &self.shared.task.node;
         let bounds = |PartitionId { topic_id: topic, partition: index }: PartitionId| {

@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) type TopicsByGroup<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// Copies the configs of the groups that read any topic in `copying`, and returns a report item for
-/// each config that is not copied. With a `preview` of a mirror that does not exist yet, it changes
-/// nothing.
+/// each config that is not copied. `preview` is a mirror that does not exist yet. If it is given,
+/// nothing is changed.
 pub(crate) async fn copy(
     task: &Task,
     source: &Source,
@@ -97,6 +97,7 @@ pub(crate) async fn copy(
     Ok(items)
 }
 
+/// The values that the mirror has set for `group`, according to the current metadata.
 fn copied(task: &Task, group: &str) -> ConfigMap {
     let image = task.node.image();
     task.mirror(&image)

@@ -4,7 +4,9 @@
 //! A *copy* is the local topic that mirrors a source topic, and its *link* is its mirroring state.
 //! A *cut-over* ends the copying and opens the copy for writes, by a planned promotion or by a
 //! failover. An `Item` is one line of the mirror's readiness report. A *gap* is an item that this
-//! cluster lacks, which blocks a promotion unless the operator waives it.
+//! cluster lacks, which blocks a promotion unless the operator waives it. A source topic is
+//! *retired* if its copy was deleted here after the cut-over. A partition's *fork* is the offset at
+//! which it was cut over.
 
 use super::configs::{self, Configs};
 use crate::api::Lineage;
@@ -36,6 +38,8 @@ pub(crate) struct SourceTopics {
     source: String,
     /// The topics that the mirror has, or is to create.
     pub(crate) selected: Topics,
+    /// The configs of the selected topics, by topic name. A topic has no entry if they are
+    /// unreadable.
     pub(crate) configs: BTreeMap<String, Configs>,
     /// For each topic of the source, the clusters that it was mirrored from earlier.
     pub(crate) lineages: BTreeMap<TopicId, Lineage>,
@@ -55,8 +59,9 @@ impl SourceTopics {
         let mut source_topics = source_topics?;
         let image = task.node.image();
         let mut hidden = readiness::failure_as_gap(source, "topics", hidden).await?;
-        // A topic is hidden if the mirror's user may not see it. If it has a copy, its gap is
-        // dropped here: either it is cut over, or `unmatched` has reported it as gone.
+        // A topic is hidden if the mirror's user may not see it. A hidden topic that has a copy
+        // needs no gap here, because either the copy is cut over, or `unmatched` has already
+        // reported the topic as gone.
         hidden.retain(|gap| {
             !image
                 .state()
@@ -101,8 +106,8 @@ impl SourceTopics {
             local.is_none()
         });
         let configs = configs::read(source, &selected, image.state()).await?;
-        // Topics whose id has changed meanwhile are dropped. Configs are read by name, so they may
-        // be those of a recreated topic.
+        // Configs are read by name, so they may belong to a topic that was recreated after the
+        // first listing. Topics whose id has changed since then are therefore dropped.
         let later = source.topics(None).await?;
         selected.retain(|name, topic| later.get(name).is_some_and(|later| later.id == topic.id));
         Ok(Self { source: source.id.clone(), selected, configs, lineages, items, cycle })
@@ -114,6 +119,7 @@ impl SourceTopics {
         missing.map(|name| gap(name, "it has no copy yet; see purlin mirror describe")).collect()
     }
 
+    /// The gaps for the selected topics' configs that cannot be read or copied.
     fn config_gaps(&self) -> Vec<Item> {
         let denied =
             ["its configs are not copied: the mirror's user needs DescribeConfigs on it"
@@ -127,6 +133,8 @@ impl SourceTopics {
         gaps.collect()
     }
 
+    /// The configs for a new copy: the source's or, if those are unreadable, ones that delete no
+    /// records.
     fn configs_of(&self, name: &str) -> ConfigMap {
         self.configs
             .get(name)
@@ -147,7 +155,8 @@ impl SourceTopics {
                 .map(|partition| partition.leader_epoch)
                 .fold(LeaderEpoch::ZERO, Ord::max),
             // If the source's configs are unreadable, the copy gets placeholder configs that delete
-            // no records. They are not listed here, so that clients may change them.
+            // no records. The placeholders are not listed as copied, because clients could then not
+            // change them.
             config_keys: self
                 .configs
                 .get(&source_topic.name)

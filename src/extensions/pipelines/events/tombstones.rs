@@ -2,8 +2,8 @@
 //! from the table's key columns.
 //!
 //! A tombstone has only the record's key. If a row with the `id` 1 came under the key `user-1`, its
-//! tombstone would delete no row, or another one. Such rows alone are fine, so the sink only notes
-//! that it has seen one.
+//! tombstone would delete no row, or the wrong row. Such rows do no harm until a tombstone arrives,
+//! so at first the sink only notes that it has seen one.
 
 use super::Truncations;
 use crate::origin::Origin;
@@ -42,10 +42,12 @@ impl Tombstones {
         }
     }
 
-    /// Whether a tombstone is to be applied. An error is the record's fault, and changes nothing.
+    /// Whether a tombstone is to be applied. An error means that the tombstone is a bad record, and
+    /// leaves `marks` unchanged.
     pub fn admit(self, marks: &mut Truncations, tombstone: &Record) -> Result<bool, String> {
         let Some((topic, partition)) = tombstone.origin.partition() else { return Ok(true) };
         let evidence = self.evidence(marks, topic);
+        // A `Mapped` key was derived by the pipeline's `tombstone_key`, so it does name a row.
         let Some(row) = evidence.filter(|_| tombstone.key_history != KeyHistory::Mapped) else {
             return Ok(true);
         };

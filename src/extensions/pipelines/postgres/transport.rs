@@ -1,8 +1,9 @@
 //! Opens the socket to a PostgreSQL server and sets up TLS, for both SQL and replication
 //! connections.
 //!
-//! tokio-postgres has no replication mode. It logs in over a stream that adds the parameter
-//! `replication` to its startup message, and the caller then takes that stream back.
+//! tokio-postgres has no replication mode. It is therefore given a stream that adds the parameter
+//! `replication` to the startup message. After the login, the caller takes that stream back and
+//! speaks the replication protocol on it.
 
 use super::tls::{self, Mode};
 use crate::error::Error;
@@ -34,7 +35,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 pub(super) struct Endpoint {
     pub(super) host: String,
     pub(super) port: u16,
+    /// The connection's `sslmode`.
     pub(super) mode: Mode,
+    /// The file with the CA certificates that verify the server, if one is given.
     pub(super) root_file: Option<String>,
 }
 
@@ -107,11 +110,12 @@ impl Transport {
         Ok((Self { io, binding, requests_replication: false, startup: Bytes::new() }, config))
     }
 
-    /// Makes the login that follows one for logical replication.
+    /// Makes the next login on this stream ask for a logical replication connection.
     pub(super) fn request_replication(&mut self) {
         self.requests_replication = true;
     }
 
+    /// Writes what is left of the changed startup message.
     fn poll_startup(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.startup.is_empty() {
             match ready!(Pin::new(&mut self.io).poll_write(context, &self.startup))? {

@@ -18,6 +18,7 @@ pub(super) fn refuse(code: &str) -> Result<(), String> {
     search(code, &tokens)
 }
 
+/// Splits `tokens` into expressions and checks each, including those in brackets and strings.
 fn search(code: &str, tokens: &[Token<&str>]) -> Result<(), String> {
     // Each open `if` is an operand of the expression around it, which continues after its `end`.
     let mut outer: Vec<Vec<&str>> = Vec::new();

@@ -10,17 +10,22 @@ use jaq_core::{Compiler, Ctx, Filter, Lut, Vars};
 use jaq_json::Val;
 use std::collections::BTreeSet;
 
+/// A jq program that is ready to run.
 pub struct Compiled {
     filter: Filter<Data>,
+    /// The field names that the program mentions.
     names: FieldNames,
 }
 
 /// Tells jaq the types of values, and of the data that functions get.
 pub(super) struct Data;
 
+/// The data that jaq passes to functions while a program runs.
 #[derive(Clone)]
 pub(super) struct Context<'a> {
+    /// jaq's look-up table of the program's compiled terms.
     lut: &'a Lut<Data>,
+    /// Purlin's operators on numbers, for this program and the current record.
     pub(super) rules: NumberRules<'a>,
 }
 
@@ -37,7 +42,8 @@ impl<'a> HasLut<'a, Data> for Context<'a> {
 
 /// Compiles a program, or says what is wrong with it.
 pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, String> {
-    // The program is first compiled without rewriting, so that errors refer to its author's text.
+    // The program is rewritten below, to use Purlin's operators on numbers. It is first compiled as
+    // it is, so that errors refer to its author's text.
     compile_with_definitions(Vec::new(), code, variables)?;
     ambiguity::refuse(code)?;
     let call = if variables.is_empty() {
@@ -57,7 +63,8 @@ fn bodies(code: &str) -> impl Iterator<Item = &str> {
     [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]))
 }
 
-/// The constants by which a valid program may look up the columns of a row or of a change event.
+/// Returns the constant names in a valid program that it may use to look up columns, in a table's
+/// row or in a database's change event.
 pub fn member_names(code: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     if let Some(mut body) = bodies(code).find_map(|body| load::parse(body, |parser| parser.term()))

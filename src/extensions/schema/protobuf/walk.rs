@@ -1,5 +1,5 @@
-//! Validates an encoded Protobuf message without decoding it, which would take up to 200 times its
-//! size in memory.
+//! Validates an encoded Protobuf message without decoding it, because the decoded message (the
+//! *tree*) could take up to 200 times the encoded size in memory.
 
 use super::payload::RequiredFields;
 use crate::WorkBudget;
@@ -12,8 +12,9 @@ use prost_reflect::prost::encoding::{
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
 
-/// The estimated memory of a decoded message with up to 11 fields, and of any other value.
+/// The estimated memory of a decoded message with up to 11 fields.
 const MESSAGE_BYTES: usize = 700;
+/// The estimated memory of any other decoded value.
 const VALUE_BYTES: usize = 96;
 
 /// The most memory that one byte decodes to.
@@ -30,6 +31,7 @@ pub(super) struct WalkSummary {
     pub(super) has_unknown_fields: bool,
 }
 
+/// Checks that `payload` is a well-formed message of the type `descriptor`.
 pub(super) fn walk(
     descriptor: &MessageDescriptor,
     mut payload: &[u8],
@@ -45,15 +47,19 @@ pub(super) fn walk(
 }
 
 struct Walk<'a> {
+    /// The required fields of each message type, by its full name.
     required: &'a RequiredFields,
+    /// Limits the work. The walk stops early when it is used up.
     budget: &'a WorkBudget<'a>,
     summary: WalkSummary,
 }
 
+/// What the walk needs to know about a declared field or an extension.
 struct Field {
     number: u32,
     kind: Kind,
     is_list: bool,
+    /// Whether the field is a proto2 group, which is framed by tags instead of a length.
     is_group: bool,
 }
 
@@ -82,6 +88,7 @@ impl From<DecodeError> for Mismatch {
     }
 }
 
+/// Takes a length-prefixed value from the start of `rest`.
 fn delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Mismatch> {
     let length = usize::try_from(decode_varint(rest)?).unwrap_or(usize::MAX);
     rest.split_off(..length).ok_or_else(|| Mismatch::new("it is cut short"))

@@ -2,8 +2,8 @@
 //! order for floats that older readers refuse.
 //!
 //! An Iceberg table gets new files by commits that keep its rows. The files in a `parquet` sink's
-//! folder are replaced under their names, each atomically. Either can be interrupted at any time,
-//! and continues when it is run again.
+//! folder are replaced under their names, each atomically. Both kinds of rewrite can be interrupted
+//! at any time, and continue when they are run again.
 
 use super::inventory::FileInventory;
 use super::open_files::{Destination, OpenFile, OpenFiles};
@@ -22,6 +22,7 @@ const FILES_MAX: usize = 100;
 /// How many commits in a row may conflict with other writers.
 const CONFLICTS_MAX: u32 = 10;
 
+/// Rewrites the outdated files that `pipeline` wrote to the Iceberg table at `location`.
 pub(super) async fn table(
     location: &Location,
     policy: &TablePolicy,
@@ -47,8 +48,8 @@ pub(super) async fn table(
         summary.examined += batch.len() as u64;
         (request.progress)(&summary);
     }
-    // Only the files that this pipeline wrote are rewritten, because a file's name says which
-    // pipeline's rows it has.
+    // A file's name says which pipeline's rows it has, and new files get this pipeline's names. So
+    // only the files that this pipeline wrote are rewritten. Only their names yield a `label`.
     let inventory = FileInventory::of(&table);
     let items = inventory.data.iter().filter(|item| outdated.contains(&item.file.path));
     let items =
@@ -86,6 +87,7 @@ fn warn_of_skipped_files(table: &Table, inventory: &FileInventory, outdated: &BT
     }
 }
 
+/// Replaces this pipeline's `outdated` files with new ones, in as many commits as it takes.
 async fn replace_all(
     table: &mut Table,
     outdated: &BTreeSet<String>,
@@ -150,6 +152,7 @@ impl Destination for InPlace<'_> {
     }
 }
 
+/// Rewrites the outdated files in the folder `url` of a `parquet` sink.
 pub(super) async fn folder(
     store: &Store,
     url: &str,
@@ -206,7 +209,7 @@ async fn replace(store: &Store, mut file: LiveFile, is_dry_run: bool) -> Result<
     file.rows = (0..footer.row_groups()).map(|group| footer.rows(group)).sum();
     let name = file_name(&file.path);
     let directory = file.path[..file.path.len() - name.len()].trim_end_matches('/');
-    // An interrupted run leaves a part of the new file.
+    // An earlier run that was interrupted may have left a part of the new file, which is removed.
     store.remove_unfinished(directory, &|unfinished| unfinished == name).await?;
     let in_place = InPlace { store, url: &file.path };
     let mut output = OpenFile::new(&in_place, FileWriter::new(&layout, in_place.codec()), "", 0);

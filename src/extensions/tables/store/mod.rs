@@ -1,8 +1,9 @@
-//! Files by URL, in buckets and local directories. A write that has returned is durable.
+//! Reads and writes the files of a table sink by URL, in buckets and local directories. A write
+//! that has returned is durable.
 //!
 //! As in Iceberg's metadata, the path of a URL is literal: `%20` is three characters of a name. A
-//! failed request gives `Error::Outage`, which the pipeline retries, because an operator can repair
-//! even a refusal while the pipeline waits.
+//! failed request gives `Error::Outage`, which the pipeline retries, even if the store denied it.
+//! An operator can then correct the permissions while the pipeline waits.
 
 mod upload;
 
@@ -25,7 +26,7 @@ pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 /// How long a failing request is repeated before the pipeline reports an outage.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The most clients that are cached. Each renewal of credentials makes a new one.
+/// The most clients that are cached. Each renewal of credentials adds a client.
 const CLIENTS_MAX: usize = 8;
 
 /// Settings of a store, under the names of their environment variables.
@@ -34,7 +35,7 @@ pub(crate) type Variables = Vec<(String, String)>;
 /// Selects files by their URL.
 pub(crate) type Filter<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
-/// A catalog that hands out credentials.
+/// An Iceberg catalog that hands out credentials for its tables' files.
 pub(crate) trait CredentialVendor: Send + Sync {
     /// The current settings for the file at `url`.
     fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables>;
@@ -43,8 +44,10 @@ pub(crate) trait CredentialVendor: Send + Sync {
 /// Reads and writes files by URL. Clones share their connections.
 #[derive(Clone)]
 pub(crate) struct Store {
+    /// Whether credentials may come from the machine's metadata service.
     instance_credentials: bool,
     vendor: Option<Arc<dyn CredentialVendor>>,
+    /// The cached clients, by the URL of their bucket and by their settings.
     clients: Arc<Mutex<BTreeMap<(String, Variables), Bucket>>>,
 }
 

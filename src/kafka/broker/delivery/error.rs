@@ -1,4 +1,5 @@
-//! Why a share-partition did not serve a request.
+//! Why a share-partition (also called a queue) did not serve a request. A share-partition is one
+//! share group's delivery state for one partition.
 
 use super::state::AckError;
 use crate::limits::delivery::SHARE_PARTITIONS_MAX;
@@ -9,17 +10,18 @@ use purlin_replication::partition;
 /// The errors of a share-partition, divided by what the caller should do next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
-    /// Refresh the metadata.
+    /// The caller should refresh the metadata.
     #[error("this node does not lead the partition")]
     NotLeader,
-    /// Load the share-partition again. Its record locks are lost.
+    /// The caller should load the share-partition again. Its record locks are lost.
     #[error("the delivery state was reset, or another leader has taken it over")]
     Fenced,
     #[error("the group has no state for this partition; join the group and subscribe to the topic")]
     NoState,
-    /// Try again soon. The outcome of a write is unknown.
+    /// The caller should try again soon. The outcome of a write is unknown.
     #[error("the delivery state is not available now; try again")]
     Unavailable,
+    /// The records are in tiered storage, and their download has not finished.
     #[error("records are being downloaded from the bucket; try again")]
     Downloading,
     #[error("the coordinator cannot store more delivery state; delete unused share groups")]
@@ -31,6 +33,7 @@ pub(crate) enum Error {
     TooManyQueues,
     #[error("the partition cannot be read: {0}")]
     Storage(String),
+    /// An acknowledgement of records was refused.
     #[error(transparent)]
     Ack(#[from] AckError),
 }

@@ -5,7 +5,8 @@
 //! that replica is up, the client learns the current leader from it; if not, the client returns.
 //!
 //! A *stand-in leader* is the replica that a Metadata response names as a partition's leader in
-//! this mode, although it may not be the elected one.
+//! this mode, although it may not be the elected one. A *referral* names another replica as the
+//! stand-in to one connection. The *local end* is the end of the records that this node can serve.
 //!
 //! Invariants:
 //! - No leader epoch is raised, so the majority's metadata always wins in a client.
@@ -75,9 +76,9 @@ impl ReadOnly {
     }
 }
 
-/// Holds a new client's Metadata request until the controller responds or read-only mode starts.
-/// A frozen leader accepts connections, so a client that was sent there would wait out its own
-/// timeout.
+/// Holds a new client's Metadata request until the controller responds or read-only mode starts. An
+/// earlier response could name a leader that is frozen. Such a node still accepts connections, so
+/// the client would wait there until its own timeout.
 pub(super) async fn wait_for_outage_decision(broker: &Broker, call: &Call) {
     if call.referrals.opened_while_outage_pending.swap(false, Ordering::Relaxed) {
         let mut is_outage_pending = broker.hooks.read_only.is_outage_pending.subscribe();
@@ -111,8 +112,8 @@ pub(super) fn is_without_quorum(broker: &Broker) -> bool {
     current(broker).is_some_and(|outage| *outage != Outage::PeerDown)
 }
 
-/// Waits until this node is without a quorum. Requests that wait for long race against it, so that
-/// their clients can look for the majority.
+/// Waits until this node is without a quorum. A request that waits for long also waits for this,
+/// and ends early, so that its client can look for the majority.
 pub(super) async fn quorum_lost(broker: &Broker) {
     let mut is_quorum_lost = broker.hooks.read_only.is_quorum_lost.subscribe();
     // The sender lives as long as the broker.
@@ -172,6 +173,7 @@ impl<'a> ReadOnlyMode<'a> {
         self.is_without_quorum() && !self.context.metadata.has_caught_up()
     }
 
+    /// Whether `node` is this node, or one that responds during the outage.
     fn reaches(&self, node: NodeId) -> bool {
         match &*self.outage {
             _ if node == self.context.node_id => true,
@@ -310,15 +312,18 @@ pub(super) fn other_replica(
 pub(super) struct Referrals {
     /// Limits how often this connection is offered a follower to read from (KIP-392).
     pub(super) offers: FollowerOffers,
+    /// Whether this node had no quorum when the connection opened.
     opened_without_quorum: bool,
     /// Whether the connection opened while read-only mode was about to start. The first Metadata
     /// request clears it.
     opened_while_outage_pending: AtomicBool,
+    /// The counter behind `ReadOnlyMode::next_rotation`.
     request_count: AtomicUsize,
     /// The referral state of each partition. The replicas on this node bound its size.
     partitions: Mutex<BTreeMap<TopicPartition, Entry>>,
 }
 
+/// One connection's referral state for one partition.
 #[derive(Debug, Default)]
 struct Entry {
     /// The local end, and since when the client has been fetching there.
@@ -328,6 +333,7 @@ struct Entry {
     rotation: usize,
 }
 
+/// Whether the client is being sent to another replica of a partition.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Referral {
     #[default]

@@ -1,4 +1,6 @@
-//! Reads and commits the offsets of many consumer groups, for backups and mirrors.
+//! Reads and commits the offsets of many consumer groups, for backups and mirrors. `Bulk::retrying`
+//! repeats a step after transient errors, and refreshes the metadata of the given topics before
+//! each repetition.
 
 use super::shares::is_share_group;
 use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently, omitted};
@@ -47,6 +49,7 @@ pub struct GroupOffset {
     pub metadata: String,
 }
 
+/// Describes the read of a group's offsets for an error message.
 fn describe_read(name: &str) -> String {
     format!("reading the offsets of group '{name}'")
 }
@@ -170,7 +173,8 @@ impl Bulk {
 
     async fn read_group(&self, name: &str) -> Result<Group, Error> {
         let coordinator = Coordinator::new(Arc::clone(&self.cluster), name);
-        // Without `require_stable`, an open transaction leaves the previous offset in place.
+        // The request does not set `require_stable`. So if an open transaction has committed an
+        // offset, the broker returns the previous one instead of an error.
         let request = requests::offset_fetch(&[name]);
         let code = |response: &OffsetFetchResponse| {
             response.groups.first().map_or(response.error_code, |group| group.error_code)

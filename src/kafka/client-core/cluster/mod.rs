@@ -83,12 +83,14 @@ pub struct Cluster {
     options: ClusterOptions,
     security: Security,
     state: Mutex<State>,
+    /// Lets a method that has only `&self` give an `Arc` of the cluster to a task.
     weak_self: std::sync::Weak<Self>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     snapshot: Snapshot,
+    /// When the last metadata response was merged into `snapshot`.
     refreshed: Option<Instant>,
     /// The pooled connection for each broker and purpose. A cell is empty until its connection has
     /// opened.
@@ -97,7 +99,7 @@ struct State {
     any: Option<Connection>,
     /// The broker that most recently failed to respond. Others are tried before it.
     unresponsive: Option<Address>,
-    /// When a search for a broker with a quorum last failed.
+    /// When the client last failed to find a broker that is in touch with the metadata quorum.
     quorum_search_failed_at: Option<Instant>,
     /// The bootstrap address that replaces a single node's unreachable advertised address.
     detour: Option<detour::Detour>,
@@ -233,8 +235,8 @@ impl Cluster {
     }
 
     async fn find_topic(&self, name: &str, create: bool) -> Result<Arc<TopicInfo>, Error> {
-        // This broker may not know a new topic yet, and one that it creates on demand appears only
-        // in a later response.
+        // The request is repeated, because the broker may not know a new topic yet. A topic that it
+        // creates on demand appears only in a later response.
         let attempts = if create { 50 } else { 3 };
         let mut backoff = self.backoff();
         for _ in 0..attempts {
@@ -355,6 +357,7 @@ impl Cluster {
         self.connection(node, Purpose::Control).await
     }
 
+    /// Returns the pooled connection to `node` for `purpose`, and opens it if necessary.
     pub async fn connection(&self, node: NodeId, purpose: Purpose) -> Result<Connection, Error> {
         let (slot, address) = {
             let mut state = self.lock();

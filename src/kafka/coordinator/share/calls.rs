@@ -2,7 +2,8 @@
 //! `__share_group_state`), on this node or another.
 //!
 //! A node has one call in flight per shard. Operations that arrive meanwhile form the next call,
-//! which the shard appends as one batch.
+//! which the shard appends as one batch. A *share-partition* is one group's delivery state for one
+//! partition. It has a *backlog* if its members do not keep up.
 
 use super::Shares;
 use crate::limits::share::{LISTED_BYTES_MAX, LISTING_WAIT_MS_MAX, RETRY_MS, STEP_BYTES};
@@ -49,6 +50,7 @@ impl Queues {
         let mut operations = Vec::new();
         let mut replies = Vec::new();
         let mut bytes = 0;
+        // `STEP_BYTES` bounds what a shard appends as one batch.
         while bytes < STEP_BYTES
             && let Some((operation, reply)) = queue.pop_front()
         {
@@ -66,7 +68,8 @@ impl Queues {
     }
 }
 
-/// Frees a shard's queue if its task ends early, so that the next operation starts another.
+/// Frees a shard's queue if its task ends early, so that the next operation starts a new task. The
+/// shard is set to `None` when the task ends normally.
 struct QueueGuard<'a>(&'a Queues, Option<PartitionIndex>);
 
 impl Drop for QueueGuard<'_> {
@@ -100,6 +103,8 @@ impl Shares {
         timeout_at(deadline, attempts).await.unwrap_or(Err(StateError::Unavailable))
     }
 
+    /// Queues an operation for the next call to `shard`, and waits for its outcome. It does not
+    /// retry.
     pub(super) async fn submit(
         self: &Arc<Self>,
         shard: PartitionIndex,
@@ -125,6 +130,7 @@ impl Shares {
         outcome.await.unwrap_or(Err(StateError::Unavailable))
     }
 
+    /// Sends the shard's queued operations, one call at a time, until none is left.
     async fn send_queued(self: Arc<Self>, shard: PartitionIndex) {
         let mut guard = QueueGuard(&self.queues, Some(shard));
         // Lets the other partitions of the same request join the first call.
@@ -139,6 +145,7 @@ impl Shares {
         guard.1 = None;
     }
 
+    /// Makes one call to the shard's leader. Returns `None` if the call as a whole failed.
     async fn send(&self, shard: PartitionIndex, operations: Vec<Operation>) -> Option<Outcomes> {
         let local = &self.runtime.local;
         let leader = || {
@@ -179,7 +186,8 @@ impl Shares {
         self.runtime.loaded_shard(shard).await.ok()?.call(batch).await.ok()
     }
 
-    /// The share-partitions in the shards of `node` whose partitions this node leads.
+    /// Asks `node` for the share-partitions in its shards, but only for those whose topic partition
+    /// this node leads.
     pub(super) async fn list_from(&self, node: NodeId) -> Vec<ListedPartition> {
         let leader = self.runtime.local.node_id;
         if node == leader {

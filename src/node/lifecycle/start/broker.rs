@@ -1,4 +1,5 @@
-//! Creates the parts of a broker: its registration, its shared handles and its reconciler.
+//! Creates the parts of a broker: its registration, the handles that its tasks share, and its
+//! reconciler, which opens and closes partitions as the metadata assigns them to this node.
 
 use super::join::Membership;
 use super::startup::Startup;
@@ -24,7 +25,7 @@ use purlin_storage::flush::Flusher;
 use purlin_storage::{SharedBounds, SharedResources, WalBounds, checkpoint};
 use std::sync::Arc;
 
-/// Threads that sync for all logs of the node.
+/// The number of threads that fsync the node's logs.
 const FLUSH_THREADS: usize = 4;
 
 /// Creates the broker, which is not registered yet.
@@ -33,8 +34,8 @@ pub(super) fn create_broker(
     membership: &Membership,
 ) -> Result<Arc<Broker>, Error> {
     let _runtime_guard = startup.control.enter();
-    // The clean-shutdown mark is read and removed here, once the metadata can no longer refuse the
-    // start, and before any partition opens.
+    // The clean-shutdown mark is read and removed here, before any partition opens. It is not
+    // removed earlier, because a start that the metadata's checks refuse would then lose it.
     let clean_shutdown = checkpoint::take_clean_shutdown(&startup.disk, &startup.dir.logs_dir())
         .map_err(|error| Error::Corrupt(error.to_string()))?;
     let registration = registration(startup, clean_shutdown);
@@ -75,7 +76,8 @@ pub(super) fn create_handles(
     }
 }
 
-/// Creates the reconciler, which opens and holds the partitions.
+/// Creates the reconciler, which opens and owns the partitions. Also returns the receiver of the
+/// partitions' notifications.
 pub(super) fn create_reconciler(
     startup: &Startup,
     core: &Arc<Core>,

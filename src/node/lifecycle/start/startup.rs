@@ -23,9 +23,9 @@ use tokio::runtime::Runtime;
 /// What a node runs in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Host {
-    /// A process of its own, so it reports to systemd and handles signals.
+    /// The node has a process of its own, so it reports to systemd and handles signals.
     Process,
-    /// A test, or `purlin dev`.
+    /// The node runs inside another program: a test, or `purlin dev`.
     Program,
 }
 
@@ -35,8 +35,9 @@ pub(super) enum Outcome {
     Interrupted,
 }
 
-/// A process that has taken its directory and bound its ports.
+/// The resources of a starting node that has taken its data directory and bound its ports.
 pub(super) struct Startup {
+    /// The id that distinguishes this run of the node from its earlier ones.
     pub(super) incarnation: IncarnationId,
     pub(super) listeners: Listeners,
     /// `None` on a plaintext node.
@@ -49,14 +50,17 @@ pub(super) struct Startup {
     pub(super) addresses: [SocketAddr; 3],
     pub(super) config: NodeConfig,
     pub(super) disk: Arc<dyn Disk>,
+    /// Tracks the running and the finished operations of `disk`.
     pub(super) disk_activity: Arc<Activity>,
     pub(super) clock: Arc<dyn Clock>,
     /// The same clock as `clock`, with its concrete type.
     pub(super) checked_clock: Arc<CheckedClock>,
     pub(super) dir: DataDir,
+    /// When the start began.
     pub(super) started: Instant,
     pub(super) host: Host,
-    /// Present if the node has listened for signals during a migration.
+    /// The listener for process signals, if a migration of an older release's data has already set
+    /// it up.
     pub(super) signals: Option<Signals>,
     /// The runtime that serves metadata, other nodes and probes.
     pub(super) control: Runtime,
@@ -65,10 +69,12 @@ pub(super) struct Startup {
 }
 
 impl Startup {
+    /// The node's `admin.properties`, or `None` on a plaintext node.
     pub(super) fn admin_file(&self) -> Option<AdminFile> {
         Some(self.security.as_ref()?.admin_file(&self.config.broker, &self.listeners.endpoints()))
     }
 
+    /// The node's certificate and the CAs that verify other nodes, or `None` on a plaintext node.
     pub(super) fn trust(&self) -> Option<Arc<Trust>> {
         self.security.as_ref().map(Security::trust)
     }

@@ -1,6 +1,7 @@
 //! Looks for two processes with one node id, which shows that a data directory was copied. A node
 //! that starts at a new address asks its seeds and the peers in its stored metadata who they are,
-//! in rounds, and a [`CopyCheck`] judges the responses.
+//! in rounds, and a [`CopyCheck`] judges the responses. The seeds are the configured addresses
+//! through which a node finds its cluster.
 
 use futures::future::join_all;
 use purlin_base::types::{ClusterId, NodeId};
@@ -12,7 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long silent seeds get to start, if they may be other copies.
+/// How long the search waits for seeds that do not respond. Such a seed may be another copied node
+/// that is still starting.
 const SEEDS_WAIT: Duration = Duration::from_secs(1);
 /// The most rounds of queries before the node starts voting in Raft. Later rounds run while it
 /// registers as a broker.
@@ -25,10 +27,13 @@ const LATER_PAUSE: Duration = Duration::from_millis(500);
 /// One process's search for duplicates.
 pub(super) struct Search {
     cluster_id: ClusterId,
+    /// This process's node id and incarnation.
     own: Process,
     check: CopyCheck,
     seeds: Vec<String>,
+    /// The other nodes' addresses in this node's stored metadata.
     peers: Vec<String>,
+    /// The certificates for TLS between nodes, or `None` on a plaintext node.
     trust: Option<Arc<Trust>>,
     /// Who responded where in the latest round.
     responses: Vec<(String, Process)>,
@@ -72,6 +77,7 @@ impl Search {
         }
     }
 
+    /// Runs one round: asks all seeds and peers who they are.
     async fn query(&mut self) -> Round {
         let mut addresses = BTreeSet::new();
         addresses.extend(self.seeds.iter().chain(&self.peers));
@@ -96,6 +102,7 @@ impl Search {
         round
     }
 
+    /// Says, for an error message, where other processes with the id `node` responded.
     fn evidence(&self, node: NodeId) -> String {
         let others = self
             .responses

@@ -72,12 +72,14 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     }
 }
 
+/// What `purlin cluster describe` prints.
 #[derive(Serialize)]
 struct Description {
     cluster: String,
     controller: Option<i32>,
-    /// The Raft term of the metadata quorum. `metadata_end` is the quorum's high watermark.
+    /// The Raft term of the metadata quorum.
     term: Option<i32>,
+    /// The high watermark of the metadata quorum.
     metadata_end: Option<i64>,
     brokers: Vec<NodeRow>,
     topics: usize,

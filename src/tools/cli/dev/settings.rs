@@ -31,6 +31,7 @@ const IGNORED_PREFIXES: &[&str] = &[
     "transaction.state.log.load.", "unclean.leader.election.interval.", "unstable.", "zookeeper.",
 ];
 
+/// The `--set` values that have an effect, sorted by where they apply.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     /// The settings of each node, as `KEY=VALUE`. The nodes check these, and suggest a name for one
@@ -96,8 +97,8 @@ fn protocols(value: &str) -> Result<String, String> {
     Ok(value)
 }
 
-/// Whether a key can be ignored. One that is close to a setting of Purlin's is not, because it is
-/// probably a misspelling.
+/// Whether a key can be ignored. A key whose spelling is close to one of Purlin's settings is not
+/// ignored, because it is probably a misspelling.
 fn has_no_effect(key: &str) -> bool {
     let mut names = definitions().map(Setting::name).chain([REBALANCE_PROTOCOLS]);
     IGNORED_PREFIXES.iter().any(|start| key.starts_with(start))

@@ -4,6 +4,7 @@
 /// A line's number, from 1, and its text.
 type Line<'a> = (usize, &'a str);
 
+/// A piece of shell text, and the number of the line on which it starts.
 pub(super) struct Snippet {
     pub(super) line: usize,
     pub(super) text: String,
@@ -113,6 +114,7 @@ fn single_commands(lines: &[Line<'_>], command: fn(&str) -> Option<&str>) -> Vec
     snippets
 }
 
+/// Whether the line `next` is a continuation of `command`.
 fn continues(command: &str, next: &str) -> bool {
     next.starts_with("> ") || command.ends_with(['\\', '|']) || command.ends_with("&&")
 }

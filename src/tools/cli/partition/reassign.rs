@@ -66,14 +66,17 @@ pub(crate) struct ReassignArgs {
     cluster: ClusterArgs,
 }
 
+/// Parses a node id from the command line.
 fn node(text: &str) -> Result<NodeId, &'static str> {
     text.trim().parse().map(NodeId).map_err(|_| "write node ids, such as 1,2,3")
 }
 
+/// One partition's move, as `partition reassign` prints it.
 #[derive(Serialize)]
 struct Row {
     topic: String,
     partition: i32,
+    /// The partition's replicas before this command.
     from: Vec<NodeId>,
     /// The replicas of `from`, without those that a move in progress is adding.
     #[serde(skip)]
@@ -296,6 +299,7 @@ pub(crate) struct ListArgs {
     cluster: ClusterArgs,
 }
 
+/// A move in progress, as `partition reassignments` prints it.
 #[derive(Serialize)]
 struct MovingRow {
     topic: String,

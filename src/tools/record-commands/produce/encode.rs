@@ -59,6 +59,7 @@ impl SchemaArgs {
         cluster: &Arc<Cluster>,
         topic: &str,
     ) {
+        // `outside` is a registry other than the cluster's own, if the user has configured one.
         let Ok(outside) = self.registry.outside(connect) else { return };
         let registry = outside.unwrap_or_else(|| Registry::through(cluster));
         let subject = format!("{topic}-value");
@@ -70,6 +71,7 @@ impl SchemaArgs {
         }
     }
 
+    /// Refuses `--schema-registry` unless keys or values are encoded with a schema.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.registry.is_given() && !self.is_used() {
             let message = "--schema-registry needs --schema SUBJECT or --key-schema SUBJECT";

@@ -38,9 +38,12 @@ pub(super) struct RecordSettings {
     pub(super) topic: Arc<str>,
     /// Whether each line is a JSON object that describes a whole record (`-i jsonl`).
     pub(super) json: bool,
+    /// How to read the input as CSV, if it is CSV.
     pub(super) csv: Option<purlin_records::typed::csv::Options>,
+    /// How the input is split into frames.
     pub(super) framing: Framing,
     pub(super) key_delimiter: Option<Vec<u8>>,
+    /// The key of the records that have none in the input.
     pub(super) key: Option<Bytes>,
     pub(super) headers: Vec<Header>,
     /// Whether empty keys and values become null.
@@ -51,7 +54,9 @@ pub(super) struct RecordSettings {
     pub(super) timestamp_ms: Option<i64>,
     /// Set if records that are too old for the topic are refused.
     pub(super) expiry: Option<Expiry>,
+    /// The flags that schedule the records' delivery, which become headers.
     pub(super) schedule: super::schedule::Schedule,
+    /// Encode keys and values by a schema or a number format.
     pub(super) encoders: Encoders,
     /// How many records to skip at the start, because an earlier run has sent them.
     pub(super) skipped: u64,
@@ -271,6 +276,7 @@ impl<'a> Pass<'a> {
         is_accepted
     }
 
+    /// Builds the record of `frame` and adds it to the chunk, which is delivered once it is full.
     fn add(
         &mut self,
         lines: &mut Lines<'_>,
@@ -417,6 +423,7 @@ impl RecordSettings {
     }
 }
 
+/// The index of the first `delimiter` in `bytes`, at or after `from`.
 fn position(bytes: &[u8], delimiter: &[u8], from: usize) -> Option<usize> {
     let relative =
         bytes.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter);

@@ -1,5 +1,7 @@
 //! Runs a [`Scenario`] of the torture test: several faults in a fixed order, with checks between
-//! them. The victim is the one node of a run whose storage, clock or settings are made faulty.
+//! them. The victim is the one node of a run whose storage, clock or settings are made faulty. The
+//! bucket is the object store of tiered storage, and a finding is a problem in the cluster's health
+//! report.
 //!
 //! Invariants, which keep a run inside the fault model:
 //! - Storage faults of all scenarios of a run hit the same node, because corruption can stay
@@ -23,7 +25,9 @@ use tokio::time::sleep;
 #[derive(Debug)]
 pub(super) struct Scenarios {
     victim: Victim,
+    /// Injects the scenarios in which a node is absent for a long time.
     absences: AbsenceScenarios,
+    /// Injects the scenario that cuts network links between nodes.
     links: LinkFaults,
 }
 
@@ -49,8 +53,9 @@ impl Scenarios {
             progress(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
-        // A bucket fault may overlap only some scenarios. The excluded ones are bucket faults
-        // themselves, or have deadlines for reads or for health that need a working bucket.
+        // A bucket fault may overlap only the usual scenarios, which are those that run by default.
+        // The two that are excluded here are bucket faults themselves, or have deadlines for reads
+        // or for health that need a working bucket.
         if scenario.is_usual() && !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority)
         {
             testbed.overlap_bucket_fault(progress);

@@ -1,7 +1,8 @@
 //! The cluster under test, with the operations and queries that all families of faults build on.
 //!
 //! A node's number is its position in the test cluster, from 1. A replacement keeps the number, but
-//! has a new node id. A finding is a failure that is recorded in the run's history.
+//! has a new node id. A finding is a failure that is recorded in the run's history. A bucket fault
+//! affects the object store of tiered storage.
 
 use super::bucket::BucketFaults;
 use super::{FaultKind, FaultTarget, Scenario};
@@ -45,6 +46,7 @@ const OVERLAP_CHANCE: u64 = 50;
 pub(crate) struct Plan {
     /// The single faults. [`FaultKind::lacks`] must report no missing requirement for them.
     pub(crate) kinds: Vec<FaultKind>,
+    /// The sequences of several faults that may be run.
     pub(crate) scenarios: Vec<Scenario>,
     /// Routine maintenance to perform instead of faults, and the runner for its commands.
     pub(crate) routine: Option<(Routine, CommandRunner)>,
@@ -59,12 +61,15 @@ pub(crate) struct Plan {
 #[derive(Debug)]
 pub(crate) struct Testbed {
     pub(crate) test_cluster: TestCluster,
+    /// The state that the run's workloads share, which also creates clients.
     pub(super) world: Arc<World>,
+    /// Writes the run's history.
     pub(super) recorder: Arc<Recorder>,
     /// The random generator of the next or current fault.
     pub(super) rng: Seeded,
     pub(super) plan: Plan,
-    /// A bucket fault may overlap a fault of any other family.
+    /// The bucket's faults. They are kept here, because one may overlap a fault of any other
+    /// family.
     pub(super) bucket: BucketFaults,
 }
 
@@ -110,7 +115,8 @@ impl Testbed {
         self.test_cluster.on_disks(nodes, |disk| disk.slow_syncs(delay));
     }
 
-    /// Kills the nodes. Half of the time they also lose unsynced writes, if their disks can.
+    /// Kills the nodes. Half of the time they also lose unsynced writes, if their disks can
+    /// simulate a power cut.
     pub(super) async fn crash(&mut self, nodes: &[usize]) -> Result<(), Error> {
         self.restart_exited_nodes().await?;
         if self.rng.chance(50) {

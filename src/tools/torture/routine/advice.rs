@@ -6,8 +6,8 @@
 const IGNORED_COMMANDS: [&str; 6] =
     ["node init", "node join", "node start", "node recover", "--unclean", "acknowledge"];
 
-/// The advised commands, without `purlin`: those in backticks, and those that follow `try:`.
-/// The placeholder `N` becomes `replicas`.
+/// Returns the commands that the error message `refusal` advises, without the word `purlin`: those
+/// in backticks, and those that follow `try:`. The placeholder `N` becomes `replicas`.
 pub(super) fn commands(refusal: &str, replicas: usize) -> Vec<String> {
     let quoted = refusal.split('`').skip(1).step_by(2);
     let next = refusal.split_once("try: ").map_or("", |(_, next)| next);

@@ -1,6 +1,7 @@
 //! The torture workload `compact`, which overwrites a few record keys in a compacted topic. The set
-//! of keys being written rotates, so that the last value of a key gets compacted too. The history
-//! models each key as a register, a variable that must hold its last written value in the end.
+//! of keys being written rotates, so that a key rests for long enough that its last value goes
+//! through compaction too. The run's recorded history models each key as a register, a variable
+//! that must hold its last written value in the end.
 
 use super::options::{RETRY_BACKOFF, producer_options};
 use super::{Workload, World};
@@ -20,7 +21,7 @@ const BURST: u64 = 50;
 /// How long some keys are written before others are.
 const KEY_ROTATION_PERIOD: Duration = Duration::from_secs(3);
 
-/// Bytes of a record's value: segments should fill within a run.
+/// The size of a record's value, which is large enough for segments to fill within a run.
 const VALUE_BYTES: usize = 2_000;
 
 /// The register of a record key.

@@ -16,7 +16,8 @@ pub(super) struct Entry {
     disk: Arc<dyn Disk>,
     /// The mode for reopening the file, which never creates or truncates it.
     mode: OpenMode,
-    /// Locked for reading during every operation, so that none is in flight when it is closed.
+    /// Locked for reading during every operation, so that none is in flight when the file is
+    /// closed.
     file: RwLock<State>,
     /// The file's path, or `None` once it is removed. It is locked during a reopen or a rename.
     pub(super) name: Mutex<Option<Arc<Path>>>,
@@ -24,9 +25,11 @@ pub(super) struct Entry {
     is_removed: AtomicBool,
     /// Whether the owner has dropped its handle. It changes only under the registry's lock.
     is_dropped: AtomicBool,
+    /// The value of the cache's `clock`, which counts opens, when the file was last used.
     last_used: AtomicU64,
-    /// Completed writes, and how many of them a sync has covered.
+    /// How many writes have completed.
     writes: AtomicU64,
+    /// How many of those writes a sync has covered.
     synced: AtomicU64,
     /// The error of the sync that ran when the cache closed the file. The owner did not see that
     /// sync, so each of its later syncs returns this error.
@@ -35,6 +38,7 @@ pub(super) struct Entry {
 
 enum State {
     Open(Arc<dyn DiskFile>),
+    /// The cache has closed the file. Its identity shows whether a reopen finds the same file.
     Closed(Option<FileIdentity>),
 }
 
@@ -189,6 +193,7 @@ impl Handle {
         self.entry.with(&self.cache, operation)
     }
 
+    /// Runs an operation that writes, and marks the file as needing a sync.
     fn change(&self, change: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
         self.with(|file| {
             let result = change(file);

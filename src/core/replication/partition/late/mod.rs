@@ -7,7 +7,8 @@
 //! - Once the producer has used a newer connection, an older one is [`LateRequest::Superseded`].
 //! - Where this node may not have seen the newer connection, it refuses a request until the client
 //!   repeats it, which only a live client does. Until then the request is
-//!   [`LateRequest::Unproven`]. So is the first offset commit after an abort.
+//!   [`LateRequest::Unproven`]. The first offset commit after an abort must be repeated in the same
+//!   way.
 //! - If the first write after an abort was late all the same, the producer's real first write has
 //!   different contents. The real write is refused as [`LateRequest::Contradicted`], so the
 //!   transaction cannot commit.
@@ -17,8 +18,8 @@
 //! commit.
 //!
 //! Each coordinator shard and each partition validates its own requests, so a client may use
-//! several connections to one node. The rules are pure; only [`Connection`] and [`Moment::now`] are
-//! not.
+//! several connections to one node. The rules are pure functions. Only [`Connection`] and
+//! [`Moment::now`] have side effects.
 
 mod connection;
 mod contents;
@@ -36,18 +37,22 @@ use purlin_base::types::mutant::Mutant;
 /// Why a request must have no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LateRequest {
-    /// Close its connection. A live client reconnects, and is then the newest.
+    /// The producer has used a newer connection. The caller closes the request's connection. A live
+    /// client reconnects, and its connection is then the newest.
     Superseded,
-    /// Respond with an error that clients retry.
+    /// The client has not shown that it is alive by repeating the request. The caller responds with
+    /// an error that clients retry.
     Unproven,
-    /// Respond with an error after which clients abort.
+    /// The write differs from the one that was accepted as the first after an abort. The caller
+    /// responds with an error after which clients abort.
     Contradicted,
 }
 
 /// What is known of a request's connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sender {
-    /// When it was accepted. No two connections share this.
+    /// When the connection was accepted. This identifies it, because no two connections get the
+    /// same moment.
     pub opened: Moment,
     /// When a coordinator last acted on a request of the connection, or else `opened`.
     pub confirmed: Moment,
@@ -65,6 +70,7 @@ pub struct RetryChallenge {
 }
 
 impl RetryChallenge {
+    /// Challenges the clients that were last known to be alive before `moment`.
     pub fn before(moment: Moment) -> Self {
         Self { before: moment, requested: None }
     }

@@ -1,5 +1,6 @@
 //! Translates the `KAFKA_*` variables of Apache's, Confluent's and Bitnami's container images into
-//! the settings of a node.
+//! the settings of a node. A `Layer` is the settings from one source, by key. `ClusterProvisioning`
+//! receives what is not a setting, such as the preferred node id and the topics to create.
 
 mod addresses;
 mod file;
@@ -61,6 +62,7 @@ impl KafkaVariables {
         }
     }
 
+    /// Whether there is no variable other than `CLUSTER_ID`.
     pub(super) fn is_empty(&self) -> bool {
         self.0.iter().all(|(name, _)| name == CLUSTER_ID)
     }
@@ -131,6 +133,7 @@ impl KafkaVariables {
     }
 }
 
+/// Removes `node.id` and `broker.id` from `layer`, and returns the node id that they give.
 fn take_id(layer: &mut Layer, problems: &mut Problems) -> Option<NodeId> {
     let [node, broker] = ["node.id", "broker.id"].map(|key| layer.remove(key));
     let setting = node.or(broker)?;
@@ -164,6 +167,7 @@ fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<TopicToCreate>
     topics
 }
 
+/// Parses `NAME:PARTITIONS:REPLICAS`, which a colon and a cleanup policy may follow.
 fn topic(entry: &str) -> Option<TopicToCreate> {
     let mut parts = entry.splitn(4, ':').map(str::trim);
     let name = TopicName::new(parts.next()?).ok()?.to_string();

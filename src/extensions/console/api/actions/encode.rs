@@ -28,8 +28,10 @@ pub(super) const FIELDS: [&str; 8] = [
 
 /// Encodes the key and the value of one record, and collects warnings.
 pub(super) struct PartEncoder<'a> {
+    /// The console request that is being served, with its user's permissions.
     call: &'a Call<'a>,
     registry: &'a Registry,
+    /// The fields of the request's body.
     fields: Fields<'a>,
     warnings: Vec<String>,
 }

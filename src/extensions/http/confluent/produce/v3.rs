@@ -40,6 +40,7 @@ fn malformed() -> Error {
 
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     super::clusters::check_id(&call)?;
+    // This is the request's idempotency key, if it has one, and not a record's key.
     let mut key = Key::of(&call, call.name(1))?;
     let target = Target::open(call.caller(), call.name(1)).await?;
     if call.header("transfer-encoding").is_some() && key.is_none() {
@@ -82,13 +83,16 @@ struct Upload {
     body: BodyStream,
     /// How the body ended, once it has.
     end: Option<Result<(), Error>>,
+    /// The bytes that have arrived, and have not been taken as objects yet.
     buffer: BytesMut,
+    /// Finds where each JSON object in `buffer` ends.
     scanner: Scanner,
-    /// The reservation for the buffer.
+    /// The memory that is reserved for `buffer`.
     reservation: BodyReservation,
 }
 
 impl Upload {
+    /// Serves a chunked request: as one group if it ends promptly, and otherwise as a stream.
     async fn respond(call: Call, target: Target) -> Result<Response, Error> {
         let body = call.body_stream()?;
         let buffer = BytesMut::new();
@@ -170,6 +174,8 @@ impl Upload {
         Ok(Some(text))
     }
 
+    /// Waits for a whole object, and returns those that have arrived, up to one group. The list is
+    /// empty at the end of the body.
     async fn next_objects(&mut self) -> Result<Vec<Bytes>, Error> {
         let mut objects = Vec::new();
         let mut deadline = Instant::now() + OBJECT_TIME_MAX;

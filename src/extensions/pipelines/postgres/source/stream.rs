@@ -4,7 +4,10 @@
 //! stream runs up to a new snapshot, from which the copy resumes. Until then, only changes to rows
 //! that the topic already holds become events, because the snapshot has the other rows in their
 //! newer state. If the copy only repeats an earlier one, the topic holds all rows, so all changes
-//! become events. A table is *stale* if it was altered, and must be copied again.
+//! become events. A table is *stale* if it was altered, and must be copied again. The *catalog* is
+//! PostgreSQL's system catalog, and a *partition* is one of a partitioned table. A table's
+//! *identity* is its replica identity, the columns of an old row that the WAL has. A *digest* is a
+//! hash that stands for a row.
 
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
@@ -32,8 +35,10 @@ use std::ops::Range;
 /// A slot that is being read.
 pub(super) struct Stream {
     slot_reader: SlotReader,
+    /// The messages that were received, and are not decoded yet.
     messages: std::vec::IntoIter<Bytes>,
     parser: LogicalReplicationParser,
+    /// The tables that the stream has described, by OID.
     relations: HashMap<u32, Relation>,
     /// The partitioned table that a Relation message has described since the last change, and the
     /// partition that was described after it. The next change belongs to that partition.
@@ -48,6 +53,7 @@ pub(super) struct Stream {
 
 /// A table as it was at this point of the WAL.
 struct Relation {
+    /// The columns of the table's rows, with the JSON that its events share.
     layout: Layout,
     /// The name that its rows were copied under.
     label: String,
@@ -58,6 +64,7 @@ struct Relation {
     has_full_identity: bool,
     /// Whether it is going to be copied again, since `table` has other columns or values.
     is_stale: bool,
+    /// The table's partitions whose replica identity is not full.
     partitions: PartitionIdentities,
     /// The columns as the stream has described them.
     columns: Vec<ColumnInfo>,
@@ -68,6 +75,7 @@ struct Relation {
 /// The batch in progress.
 struct Output<'a> {
     source_context: &'a SourceContext,
+    /// How far the source has read, which is committed with the batch.
     position: &'a mut Position,
     events: &'a mut Events,
     /// The ranges of records that belong to the partly copied table, each with its row's key.
@@ -239,12 +247,15 @@ impl Stream {
                     }
                 }
             }
-            // Unwanted tables, types and origins. The other messages need options that are off.
+            // Type and Origin messages are not needed. The server sends the other messages only
+            // with options that are off.
             _ => {}
         }
         Ok(())
     }
 
+    /// Handles a Relation message for a table whose copy has started, and notes whether the table
+    /// has become stale. `is_full` says whether its replica identity is full.
     async fn describe(
         &mut self,
         oid: u32,
@@ -293,7 +304,8 @@ impl Stream {
         self.end.map_or(Lsn(lsn), |end| end.min(Lsn(lsn)))
     }
 
-    /// Counts a change. `None` if it was published before a restart.
+    /// Numbers the next change of the open transaction, and returns its metadata. Returns `None` if
+    /// the change was already published before a restart.
     fn count(
         &mut self,
         lsn: u64,
@@ -414,6 +426,7 @@ impl Relation {
         }))
     }
 
+    /// Notes a partition's replica identity. Fails if that does not cover the table's key.
     fn describe_partition(&mut self, partition: &Partition) -> Result<(), Error> {
         let is_new = self.partitions.describe(partition);
         let (Some(identity), sql) = (&partition.identity, &partition.sql) else { return Ok(()) };
@@ -432,6 +445,7 @@ impl Relation {
         Ok(())
     }
 
+    /// The salted hash of the row's key, or of the whole row if the table has no key.
     fn digest(&self, salt: &Salt, row: &[ColumnData]) -> Digest {
         match self.key.as_ref().filter(|key| !key.is_empty()) {
             Some(key) => salt.digest(key.iter().map(|&column_index| row[column_index].as_bytes())),
@@ -519,6 +533,7 @@ impl Relation {
 }
 
 impl Output<'_> {
+    /// Adds the events of one change to the batch.
     fn push(
         &mut self,
         relation: &Relation,
@@ -604,7 +619,8 @@ impl Output<'_> {
         Ok(())
     }
 
-    /// Records what a change tells about the partitions of its table.
+    /// Records a change for the later verification of its table's partitions. That is needed
+    /// because the WAL may omit some changes, such as the truncation of a partition.
     fn watch(&mut self, relation: &Relation, xid: u32, change: Change<'_>) {
         let label = &relation.label;
         let alterations = &mut self.position.alterations;

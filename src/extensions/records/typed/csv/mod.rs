@@ -26,7 +26,9 @@ use table::Table;
 /// The most bytes up to the end of the row after the header, and in any row that `produce` reads.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// The size of one read from a stream.
 const READ_BYTES: usize = 128 * 1024;
+/// The delimiters that can be detected in a file.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// How many lines end in `text`, with LF, CRLF or CR.
@@ -77,14 +79,18 @@ pub struct Reader {
 
 #[derive(Default)]
 struct Warnings {
+    /// The warnings that the caller has not taken yet.
     pending: Vec<String>,
     /// Whether each [`WarningKind`] has been raised.
     raised: [bool; 3],
 }
 
 enum WarningKind {
+    /// The point in a number such as 1.234 may separate either decimals or thousands.
     Number,
+    /// A tab-separated file has doubled backslashes, which may be escapes.
     Escapes,
+    /// A quoted cell seems to contain rows, which two stray quotes may have joined.
     Quotes,
 }
 
@@ -115,8 +121,8 @@ impl Reader {
         }
     }
 
-    /// A reader that only checks rows. It leaves [`Row::json`] empty, unless that might reach
-    /// `bytes_min` bytes.
+    /// A reader that only checks rows. It leaves [`Row::json`] empty, unless the row's JSON might
+    /// reach `bytes_min` bytes.
     pub fn checking(options: Options, bytes_min: usize) -> Self {
         Self { json_bytes_min: bytes_min, ..Self::new(options) }
     }
@@ -226,8 +232,8 @@ impl Reader {
                     format!("the row exceeds {ROW_BYTES_MAX} bytes, or a quote is never closed");
                 return Err(format!("line {}: {cause}", self.line));
             }
-            // An unfinished row is parsed again from its start, so a long one must double before
-            // the next attempt.
+            // An unfinished row is parsed again from its start, which is slow for a long row. The
+            // buffered input must therefore double before the next attempt.
             let wanted = if raw.len() > READ_BYTES { 2 * raw.len() } else { raw.len() + 1 };
             while !is_last && raw.len() < wanted {
                 match from.read(&mut buffer) {

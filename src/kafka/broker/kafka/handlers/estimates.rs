@@ -4,8 +4,8 @@
 //!
 //! A request waits for the estimated memory, and only then is its response built, on a separate
 //! thread. So an estimate builds nothing and copies no state. It first removes repeated names from
-//! the request, which Kafka would answer again. A response that turns out larger than its estimate
-//! is charged once it is encoded, as the responses of the other APIs are.
+//! the request, whereas Kafka would answer each repetition. A response that turns out larger than
+//! its estimate is charged once it is encoded, as the responses of the other APIs are.
 
 use super::describe_configs::{merge_repeats, resource_bytes};
 use super::repeats::{NamedPartitions, keep_first};
@@ -195,6 +195,7 @@ pub(in crate::kafka) fn describe_user_scram_credentials(
     let image = broker.context.metadata.image();
     let rules = image.state().access();
     let rows = match request.users.as_ref().map_or(0, Vec::len) {
+        // With this tag, the request lists the users' memberships in access groups instead.
         _ if request.unknown_tagged_fields.get(MEMBERSHIP_TAG).is_some() => {
             rules.memberships().len()
         }
@@ -250,7 +251,8 @@ fn offsets_bytes(broker: &Broker, group: &str, topic: &str, indexes: &[Partition
     bytes_of(Size { rows: 1 + indexes.len(), bytes })
 }
 
-/// The groups' state may be on another node, so this assumes one group that reads every partition.
+/// The groups' state may be on another node, where this estimate cannot measure it. It therefore
+/// assumes one group that reads every partition.
 pub(in crate::kafka) fn describe_share_group_offsets(
     broker: &Broker,
     _: &Call,
@@ -269,6 +271,7 @@ pub(in crate::kafka) fn describe_share_group_offsets(
     (request.groups.len() + rows + partitions) * ROW_BYTES
 }
 
+/// Removes repeated group names, and estimates the descriptions of those groups' members.
 fn groups_bytes(broker: &Broker, names: &mut Vec<Str>) -> usize {
     keep_first(names, Str::clone);
     let sizes = broker.context.coordinators.sizes();

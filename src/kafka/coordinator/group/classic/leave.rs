@@ -8,6 +8,8 @@ use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 impl ClassicGroups<'_> {
+    /// Removes the request's members, and returns the outcome for each. `step` collects the records
+    /// that the coordinator appends together.
     pub(in crate::group) fn leave_classic_group(
         &mut self,
         step: &mut Step<'_>,

@@ -38,7 +38,8 @@ pub(super) struct CurrentAssignment {
     pub(super) assigned: Partitions,
     /// The partitions that the member may still own, and must revoke.
     pub(super) revoking: Partitions,
-    /// For each partition of those two sets, the oldest epoch that may commit it (KIP-1251).
+    /// For each partition in `assigned` and `revoking`, the oldest member epoch that may commit its
+    /// offset (KIP-1251).
     pub(super) held_since: BTreeMap<PartitionId, i32>,
 }
 
@@ -60,6 +61,7 @@ impl CurrentAssignment {
         }
     }
 
+    /// Converts `partitions` to their stored form, each with its epoch from `held_since`.
     fn with_epochs(&self, partitions: &Partitions) -> Vec<TopicPartitions> {
         let mut rows = to_record(partitions);
         for row in &mut rows {
@@ -120,12 +122,12 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Whether no record of it is left.
+    /// Whether none of the member's stored records is left.
     pub(super) fn is_gone(&self) -> bool {
         !self.is_known && self.target.is_none() && self.current.is_none()
     }
 
-    /// Its epoch.
+    /// The member epoch, or 0 before the first assignment.
     pub(super) fn epoch(&self) -> i32 {
         self.current.as_ref().map_or(0, |current| current.epoch)
     }

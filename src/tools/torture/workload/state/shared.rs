@@ -1,4 +1,5 @@
-//! The topics of the workload `state`, and what its processes know of them.
+//! The topics of the torture workload `state`, and what its processes (simulated clients) know of
+//! them.
 
 use super::standby_cluster::Standby;
 use super::{CommandRunner, Swarm};
@@ -58,6 +59,7 @@ impl Topic {
 pub(crate) struct State {
     /// The features and topic settings that the run's seed has drawn.
     pub(super) swarm: Swarm,
+    /// Runs `purlin` commands against the cluster.
     pub(super) tools: CommandRunner,
     /// The next id of a write, a transaction or an offset commit.
     pub(super) ids: AtomicU64,
@@ -67,15 +69,18 @@ pub(crate) struct State {
 /// What the workload's clients have learned or changed so far.
 #[derive(Debug, Default)]
 pub(super) struct KnownState {
-    /// The current topic of each role. One is missing while it is being recreated.
+    /// The current topic of each role. A role has no entry while its topic is being recreated.
     pub(super) topics: BTreeMap<Role, Topic>,
-    /// Groups that commit outside transactions, and those that commit within.
+    /// The groups that commit offsets outside transactions.
     pub(super) groups: BTreeSet<String>,
+    /// The groups that commit offsets within transactions.
     pub(super) transactional_groups: BTreeSet<String>,
     /// Acknowledged tombstones that have not yet been seen to expire, by id.
     pub(super) tombstones: BTreeMap<u64, Tombstone>,
-    /// Each wiped node with its successor, in order.
+    /// Each node whose data was wiped, with the node that replaced it, in the order of the
+    /// replacements.
     pub(super) replaced: Vec<(NodeId, NodeId)>,
+    /// Whether any write has been acknowledged.
     pub(super) has_written: bool,
     /// The second cluster, which mirrors the topics. It is stored here between the end of the load
     /// and the final reads.

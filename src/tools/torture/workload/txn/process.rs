@@ -2,7 +2,8 @@
 //!
 //! A process is a simulated client of the torture run. A slot is one transactional id, which a
 //! succession of processes holds. Its counter is a group offset that some transactions raise by
-//! one.
+//! one. A step is one send or read of a transaction. The history records each result as a `Kind`:
+//! `Ok` if it took effect, `Fail` if it did not, and `Info` if that is unknown.
 
 use super::{SLOTS, Slot, TIME_OUT_EVERY, TIMEOUT};
 use crate::check::UNFENCED;
@@ -60,6 +61,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
+    /// Writes the result to the history, and to the slot's counter.
     pub(super) fn record(self, slot: &Slot) {
         if let Some(count) = self.count {
             slot.counter.record(&slot.world, self.kind, count);
@@ -76,6 +78,7 @@ impl Outcome {
     }
 }
 
+/// The producer and the consumer of one process.
 pub(super) struct Client {
     world: Arc<World>,
     process: Process,
@@ -103,7 +106,8 @@ impl Client {
         Ok(Self { world, process, rng, producer, consumer, is_done: false })
     }
 
-    /// Runs transactions. Returns the last one, unrecorded, if its commit is in doubt.
+    /// Runs transactions. If a commit is in doubt, it stops and returns that transaction, whose
+    /// result is not yet in the history.
     pub(super) async fn run(mut self, slot: &mut Slot) -> Option<Outcome> {
         let rate = u32::try_from(self.world.load.rate).unwrap_or(u32::MAX).max(1);
         let period = Duration::from_secs(1) * SLOTS * RECORDS_PER_TRANSACTION / rate;
@@ -128,6 +132,7 @@ impl Client {
         None
     }
 
+    /// Runs one transaction with random steps and a random ending.
     async fn transact(&mut self, slot: &mut Slot) -> Outcome {
         let ending = self.pick_ending(slot);
         let steps = self.pick_steps(ending);
@@ -245,6 +250,7 @@ impl Client {
         Ok(())
     }
 
+    /// Ends the transaction as `ending` says.
     async fn finish(&mut self, slot: &mut Slot, ending: Ending) -> Result<Kind, TransactionError> {
         match ending {
             Ending::Commit => self.producer.commit().await.map(|()| Kind::Ok),

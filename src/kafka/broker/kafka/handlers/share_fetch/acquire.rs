@@ -24,7 +24,8 @@ use purlin_base::types::PartitionId;
 /// How long a fetch waits for memory, if it asked for no longer wait itself.
 const MEMORY_WAIT_MS: u64 = 1_000;
 /// How long a `FetchKind::Watch` fetch that found records delays waking the next waiting fetch.
-/// This gives its sender time to acquire them, so that it is not always behind other members.
+/// This gives the watching client time to acquire the records, which other members would otherwise
+/// always take first.
 const WATCH_TURN_MS: u64 = 20;
 
 /// How a fetch relates to the records that it finds.
@@ -48,8 +49,8 @@ impl FetchKind {
     }
 
     /// Whether the fetch retries `error` itself, because Kafka's clients treat a coordinator's
-    /// error in a fetch as fatal. With receipts it does not, since an empty response must mean that
-    /// there are no jobs.
+    /// error in a fetch as fatal. A fetch with receipts never retries. It could end with an empty
+    /// response, which must mean that there are no jobs.
     fn retries(self, error: &Error) -> bool {
         matches!(
             (self, error),
@@ -76,6 +77,7 @@ pub(super) struct AcquireParams {
 /// One partition of a fetch.
 pub(super) struct PartitionFetch {
     pub(super) id: PartitionId,
+    /// The acquired records or the error, or `None` while there is nothing to report.
     pub(super) outcome: Option<Result<FetchedRecords, Refusal>>,
     kind: FetchKind,
     /// Whether the partition is new to the session. The group's offsets may have been reset while
@@ -84,11 +86,13 @@ pub(super) struct PartitionFetch {
     is_new: bool,
     /// The partition's queue once it is loaded, and this fetch's place among its waiters.
     queue: Option<(Arc<Queue>, Waiting)>,
+    /// Whether the last call of `prepare` found records to deliver.
     has_records: bool,
     /// Whether the fetch must poll, because nothing will wake it for this partition.
     needs_poll: bool,
-    /// Why the last attempt acquired no records although there may be some. It does not end the
-    /// fetch, or clients would spin through an outage of the bucket.
+    /// Why the last attempt acquired no records although there may be some. This error does not end
+    /// the fetch early. Clients would otherwise retry in a tight loop while the object store with
+    /// tiered records is down.
     unreadable: Option<Error>,
 }
 
@@ -148,6 +152,7 @@ impl PartitionFetch {
         Ok(has_records)
     }
 
+    /// Makes `error` the partition's outcome, unless this kind of fetch retries it.
     fn fail(&mut self, scope: &ShareRequest<'_>, error: Error) {
         if self.kind.retries(&error) {
             self.needs_poll = true;
