@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The last step matters because a socket's buffer can take a whole response that its client never
-//! reads. The peer's acknowledgement is not awaited: proxies reset a connection after a complete
-//! response, and such a response would never count as delivered.
+//! reads. The peer's acknowledgement is not awaited: some proxies reset the connection after a
+//! complete response, and that response would then never count as delivered.
 
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
@@ -106,6 +106,7 @@ pub(super) struct FlushedDeliveries {
     buffered: BufferedDeliveries,
     /// The deliveries that wait for the kernel to send the rest of their bytes.
     waiting: Vec<Delivery>,
+    /// The bytes that the kernel had yet to send at the last check.
     unsent_bytes: usize,
     /// The next check, and the pause before it.
     timer: Option<(Pin<Box<Sleep>>, Duration)>,

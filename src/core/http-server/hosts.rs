@@ -1,7 +1,7 @@
 //! The names by which a port without a login may be addressed.
 //!
 //! A web page can point its own name at any address (DNS rebinding). The browser then takes the
-//! port for the page's own origin, and only the request's `Host` tells the two apart.
+//! port for the page's own origin, and only the request's `Host` header reveals that.
 
 use axum::http::{HeaderMap, header};
 use purlin_settings::broker::HTTP_ALLOWED_HOSTS;

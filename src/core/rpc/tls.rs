@@ -1,4 +1,5 @@
-//! TLS on the rpc port, for both ends. `purlin_security::trust` decides which certificates count.
+//! TLS on the rpc port, for both ends. `purlin_security::trust` decides which certificates are
+//! trusted.
 
 use purlin_base::metrics;
 use purlin_security::tls::Failure;
@@ -13,8 +14,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 
 /// The prefix of an extra ALPN entry in which the caller states its rpc address. The server never
-/// selects that entry. It is unauthenticated, and lets a proxy between the nodes tell callers
-/// apart.
+/// selects that entry. The address is unauthenticated, and lets a proxy between the nodes tell
+/// callers apart.
 pub const FROM_PREFIX: &str = "purlin-from/";
 
 /// A connection, with or without TLS.
@@ -79,7 +80,7 @@ pub(super) async fn connect(
     TlsConnector::from(config).connect(name, socket).await
 }
 
-/// Requires a client certificate, except of a node that asks to join.
+/// Accepts a TLS connection. It requires a client certificate, except of a node that asks to join.
 pub(super) async fn accept(
     socket: TcpStream,
     credentials: &Credentials,

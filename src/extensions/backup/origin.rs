@@ -14,7 +14,7 @@ pub(super) trait Origin {
     /// such as a chunk.
     fn pieces(&self, topic: &Topic, index: PartitionIndex) -> Vec<(Offset, TimestampMs)>;
 
-    /// Begins the phase in which the partitions are loaded.
+    /// Tells the progress meter that the loading of partitions begins.
     fn begin_loading(&self, meter: &Meter<'_>, summary: &Summary);
 
     /// Loads one partition. `restored` is the end of the target's log.

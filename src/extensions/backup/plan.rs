@@ -25,8 +25,8 @@ use purlin_settings::topic::{self, REMOTE_STORAGE_ENABLE};
 use purlin_settings::{Key, SingleLayer};
 use std::collections::BTreeMap;
 
-/// The configs that are in force while a topic is loaded. Nothing expires or is compacted, the log
-/// start can be set, and an acknowledged batch is on disk.
+/// The configs that are in force while a topic is loaded. With them, nothing expires or is
+/// compacted, the log start can be set, and an acknowledged batch is on disk.
 const LOADING_CONFIGS: [(&str, &str); 4] = [
     (topic::CLEANUP_POLICY.name, "delete"),
     (topic::RETENTION_BYTES.name, "-1"),
@@ -63,8 +63,8 @@ pub(super) struct RestoreJob<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) options: &'a RestoreOptions,
     /// Identifies this restore, as the common part of each [`topic_marker`]. For a backup it has
-    /// the snapshot's number and id, and also the topic's id if that is renamed. For a tier it
-    /// names the source cluster.
+    /// the snapshot's number and id, and also the topic's id if the topic is restored under another
+    /// name. For a tier it names the source cluster.
     pub(super) marker: String,
     /// The defaults that the snapshot's topics had in their cluster.
     pub(super) source_defaults: Configs,
@@ -85,9 +85,12 @@ pub(super) struct TargetTopics<'a> {
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     pub(super) target_topics: TargetTopics<'a>,
+    /// The target's cluster id.
     pub(super) target_cluster: String,
     pub(super) brokers: Brokers,
+    /// The config changes for resources other than topics.
     pub(super) configs: Vec<Change>,
+    /// The access control entries to add to the target.
     pub(super) access: super::access::Additions<'a>,
     pub(super) warnings: Vec<String>,
 }
@@ -101,8 +104,8 @@ pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic
 }
 
 /// A topic's *marker*: the value of `purlin.restore`, which says which restore is loading it. An
-/// attached topic's marker has its id, because in a live tier a name may mean another topic by the
-/// next run.
+/// attached topic's marker has its id, because the source cluster may still be running, and may
+/// give the name to another topic before the restore is resumed.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
     let content_hash =
         topic.content_hash.map(|content_hash| format!(":{content_hash:08x}")).unwrap_or_default();
@@ -112,6 +115,7 @@ pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
     }
 }
 
+/// The configs that override a topic's own while it is loaded.
 fn loading_configs(topic_configs: &Configs) -> Configs {
     let has_uploads_disabled = has_flag(topic_configs, REMOTE_STORAGE_ENABLE)
         && has_flag(topic_configs, topic::REMOTE_LOG_COPY_DISABLE);
@@ -124,7 +128,8 @@ fn loading_configs(topic_configs: &Configs) -> Configs {
 }
 
 impl Session<'_> {
-    /// Refuses a target that would reject every tiered topic.
+    /// Refuses a target that would reject every tiered topic, because it has no object store. The
+    /// error names `needed_by`, and gives the advice `next`.
     pub(super) async fn require_bucket(&self, needed_by: &str, next: &str) -> Result<(), Error> {
         let mut configs = loading_configs(&Configs::new());
         configs.insert(REMOTE_STORAGE_ENABLE.name.to_owned(), true.to_string());
@@ -292,6 +297,7 @@ impl<'a> RestoreJob<'a> {
         self.session.retrying(None, read).await
     }
 
+    /// Whether every partition in the target has reached its end in the snapshot.
     async fn is_loaded(&self) -> Result<bool, purlin_client_core::Error> {
         let ends = self.ends(&self.snapshot.topics.iter().collect::<Vec<_>>()).await?;
         Ok(self.snapshot.partitions().all(|(topic, index, partition)| {
@@ -379,6 +385,8 @@ impl<'a> RestoreJob<'a> {
         self.is_replication_reduced(topic, brokers) && !brokers.can_raise_replication
     }
 
+    /// Whether the target has too few brokers for the topic's replication factor, and the options
+    /// set no other.
     fn is_replication_reduced(&self, topic: &Topic, brokers: Brokers) -> bool {
         self.options.replication_factor.is_none() && brokers.count < topic.replication_factor
     }

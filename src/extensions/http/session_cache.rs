@@ -19,7 +19,8 @@ pub type Slot<S> = Arc<OnceCell<Arc<S>>>;
 /// Which sessions may leave the cache when it is full, or when they are idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Eviction {
-    /// A session stays while anything holds it. If all are held, a new caller is refused.
+    /// A session stays while anything outside the cache holds a reference to it. If all are held, a
+    /// new caller is refused.
     UnlessHeld,
     /// Any session may leave, so no caller is refused. Those who hold it can go on using it.
     Always,
@@ -31,6 +32,7 @@ struct Entry<S> {
 }
 
 impl<S> Entry<S> {
+    /// Whether anything outside the cache has a reference to the slot or its session.
     fn is_held(&self) -> bool {
         Arc::strong_count(&self.slot) > 1
             || self.slot.get().is_some_and(|session| Arc::strong_count(session) > 1)
@@ -41,6 +43,7 @@ impl<S> Entry<S> {
 pub struct SessionCache<K, S> {
     entries: Mutex<HashMap<K, Entry<S>>>,
     capacity: usize,
+    /// How long a session may go unused before `close_idle` drops it.
     idle_max: Duration,
     eviction: Eviction,
 }

@@ -1,6 +1,6 @@
 //! Tracks which offsets in a partition's tiered storage have batches from HTTP writes with an
-//! `Idempotency-Key`, and how old those keys are. A restore then downloads only the ranges with
-//! keys that have not expired.
+//! `Idempotency-Key`, and how old those keys are. A restore from tiered storage then downloads only
+//! the ranges with keys that have not expired.
 //!
 //! Invariant: each key lies in a span whose `newest` is not before the time of the key.
 
@@ -8,6 +8,7 @@ use purlin_base::types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
+/// The most spans of a partition. Beyond that, two neighbours are merged.
 const SPANS_MAX: usize = 32;
 
 /// A range of offsets with idempotency keys. The order of fields is the stored format.

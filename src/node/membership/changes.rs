@@ -14,7 +14,7 @@ use purlin_settings::broker::PUBLISHED_DEFAULTS;
 use purlin_settings::{BROKER, listed};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Follows the metadata until the shutdown.
+/// Logs each change of the metadata until the shutdown.
 pub(crate) async fn log(metadata: purlin_metadata::Handle, node: NodeId, mut shutdown: Shutdown) {
     let mut updates = metadata.subscribe();
     let mut before = metadata.image();
@@ -34,7 +34,8 @@ struct Update<'a> {
     node: NodeId,
     before: &'a Image,
     after: &'a Image,
-    /// Changes so far, by kind.
+    /// The number of changes seen in this update, by kind. Only the first `LOGGED_CHANGES_MAX` of a
+    /// kind are logged.
     counts: BTreeMap<&'static str, usize>,
 }
 

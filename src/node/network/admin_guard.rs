@@ -1,4 +1,4 @@
-//! TLS on the admin port of a secure node.
+//! TLS on the admin port of a secure node, which is one that requires TLS and logins.
 
 use purlin_http_server::Tls;
 use purlin_security::tls;
@@ -8,6 +8,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::sync::{Arc, OnceLock};
 
+/// The response to a client that speaks plain HTTP.
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
     content-length: 37\r\nconnection: close\r\n\r\nthis port requires TLS; use https://\n";
 
@@ -47,6 +48,7 @@ impl Guard {
         Ok(Self { config: Arc::new(config), allows_plaintext })
     }
 
+    /// Converts this to the HTTP server's TLS settings for the port.
     pub(crate) fn into_tls(self) -> Tls {
         Tls {
             name: "admin",

@@ -41,13 +41,14 @@ pub(crate) struct QuorumMonitor {
     metadata: purlin_metadata::Handle,
     broker: Arc<Broker>,
     reconciler: Arc<Reconciler>,
-    /// How long no controller has responded. Counted in checks, so that a paused process does not
-    /// take its own pause for an outage.
+    /// How long no controller has responded. The time is summed from the checks that have run, so
+    /// that a paused process does not take its own pause for an outage.
     silent_ms: AtomicU64,
     /// The other nodes that responded to the last probe.
     reachable: watch::Sender<BTreeSet<NodeId>>,
+    /// The node's read-only mode, which this monitor switches on and off.
     pub(crate) read_only: Arc<ReadOnly>,
-    /// Whether the client port accepts connections. Never cleared.
+    /// Whether the client port accepts connections. Once set, it is never cleared.
     pub(crate) accepts_clients: watch::Sender<bool>,
 }
 
@@ -166,6 +167,8 @@ async fn probe(quorum: &QuorumMonitor) {
     }
 }
 
+/// Keeps read-only mode up to date. If the node has started without a quorum, this also opens its
+/// partitions for reading and lets clients in.
 async fn switch_read_only(quorum: &QuorumMonitor) {
     let mut was_lost = false;
     let mut seen_alive = BTreeSet::new();
@@ -190,8 +193,8 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
         }
         // A node that never registered does not open for reading, because it holds no partitions.
         let has_served = image.broker(quorum.broker.node_id()).is_some();
-        // Nor does a node whose metadata version needs a migration. Only a quorum can migrate it,
-        // and no client may read it before that.
+        // A node also stays closed if its metadata version needs a migration. Only a quorum can
+        // migrate it, and no client may read it before that.
         let is_current = !image.state().metadata_version().needs_migration();
         let is_due = is_lost && has_served && is_current && !*quorum.accepts_clients.borrow();
         // A node whose metadata has failed stays closed, because it may hold another history than
@@ -223,12 +226,15 @@ async fn release_waiting(quorum: &QuorumMonitor) {
                 });
             };
             spawn::blocking("lease", release).await;
-            // This pause bounds the cost with many partitions.
+            // The pause grows with the time that the pass took, which bounds the cost with many
+            // partitions.
             sleep((began.elapsed() * 20).min(Duration::from_secs(1))).await;
         }
     }
 }
 
+/// The current outage, if any: the controller does not respond, or the other node of a two-node
+/// cluster is down.
 fn outage(quorum: &QuorumMonitor) -> Option<Outage> {
     if quorum.is_controller_silent() {
         return Some(Outage::NoQuorum {
@@ -277,7 +283,9 @@ pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: 
 /// active. It counts rounds of [`WATERMARKS_MS_MIN`].
 #[derive(Debug, Default)]
 struct WriteBackoff {
+    /// The number of rounds to wait before the next write.
     pause: u64,
+    /// The number of rounds since the last write.
     waited: u64,
 }
 

@@ -60,6 +60,7 @@ impl<T: Send + 'static> BackgroundQueue<T> {
 
     fn run_worker(&self) {
         while let Some(item) = self.next() {
+            // `in_parallel` is used only because it catches and counts a panic.
             spawn::in_parallel(self.name, 1, vec![item], &self.work);
         }
     }

@@ -19,7 +19,7 @@ pub struct LogBounds {
     /// since each is stored as its own metadata record.
     #[serde(skip)]
     pub tier: Option<Tier>,
-    /// The latest commit of an older epoch's records.
+    /// The latest time that a leader committed records of an older leader epoch; see `Commit`.
     #[serde(skip)]
     pub commit: Option<Commit>,
     /// The latest truncation that a mirror decided.
@@ -54,8 +54,9 @@ pub enum Writers {
     Upstream,
 }
 
-/// Says that a leader committed records of an older epoch. It replaces the no-op entry that a Raft
-/// leader would append to outrank the epochs in between (decision 010).
+/// Says that a leader committed records of an older epoch. A Raft leader would append a no-op
+/// entry, so that its log beats those of the epochs in between in later elections. This record in
+/// the metadata has that effect instead (decision 010).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Commit {
     pub leader_epoch: LeaderEpoch,

@@ -11,12 +11,13 @@ pub const RESTORE_CONFIG: &str = "purlin.restore";
 pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 
 /// The topic config that names the topics whose offsets a restored topic continues. DescribeConfigs
-/// returns it only when asked for it, so a restored topic shows the configs of its original.
+/// returns it only when asked for it, so that a restored topic lists the same configs as its
+/// original.
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
 /// The topic config that tells when a mirrored topic last had all records of its source. It is not
-/// stored: DescribeConfigs returns it when asked for it by name, so that a backup can exclude the
-/// time since then from the records' retention.
+/// stored: DescribeConfigs returns it when asked for it by name, so that a backup does not count
+/// the time since then toward the age at which records expire.
 pub const COPY_SYNCED_CONFIG: &str = "purlin.mirror.synced.ms";
 
 /// The topic configs that Purlin keeps for itself, and that backups and mirrors copy.
@@ -69,8 +70,8 @@ impl Ancestor {
         value.split(';').map_while(parse).collect()
     }
 
-    /// The config value of a topic restored from this one, whose own value was `inherited`. The
-    /// oldest ancestors are left out if it would exceed `bytes_max`.
+    /// The config value of a topic restored from this ancestor. `inherited` is the ancestor's own
+    /// config value. The oldest ancestors are left out if it would exceed `bytes_max`.
     pub fn value(&self, inherited: &str, bytes_max: usize) -> String {
         let ends: Vec<String> = self.ends.iter().map(|end| end.0.to_string()).collect();
         let mut value = format!("{}:{}", self.id, ends.join(","));

@@ -10,11 +10,11 @@
 //!
 //! The module is pure: each input comes with a monotonic time. The controller's event loop carries
 //! out the outputs, and reports what was applied with [`Input::Registered`]. Outputs are repeated
-//! until it does, so a lost proposal costs only time.
+//! until the event loop reports them as applied, so a lost proposal costs only time.
 //!
 //! Every broker but the previous controller gets a whole session at the start of a term, and the
-//! controller's own stalls do not count against it. A broker is unfenced only once it has applied
-//! its own registration. Heartbeats of another registration change nothing.
+//! controller's own stalls do not count against a broker's session. A broker is unfenced only once
+//! it has applied its own registration. Heartbeats of another registration change nothing.
 //!
 //! No safety rule depends on this module: a wrong guess costs availability, never data.
 
@@ -53,7 +53,7 @@ pub struct BrokerView {
     pub incarnation: IncarnationId,
     /// Whether it is fenced.
     pub fenced: bool,
-    /// Whether it hands over and is about to stop.
+    /// Whether it hands over its leaderships and is about to stop.
     pub in_controlled_shutdown: bool,
     /// The Raft index of the state from which this view was taken. A broker is not unfenced before
     /// it has applied this much.
@@ -82,7 +82,7 @@ pub struct SessionHeartbeat {
 pub enum ProbeOutcome {
     /// Nobody listens there: the process is gone.
     Refused,
-    /// This process responds.
+    /// The process with this incarnation id responds.
     Alive(IncarnationId),
     /// The probe timed out, or was inconclusive.
     Unknown,
@@ -128,7 +128,7 @@ pub enum FenceReason {
     Replaced,
 }
 
-/// An action for the controller. All outputs of one step fit into one command.
+/// An action for the controller. All outputs for one input fit into one metadata command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Propose to fence the broker.
@@ -172,7 +172,8 @@ pub struct SessionHeartbeatResponse {
     pub fenced: bool,
     /// Whether it may stop now, because every partition that can move has moved.
     pub shutdown_granted: bool,
-    /// Whether the registration is not the current one: it has to register again.
+    /// Whether the registration in the heartbeat is not the current one, so that the broker has to
+    /// register again.
     pub unknown: bool,
 }
 

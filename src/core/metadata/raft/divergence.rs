@@ -1,9 +1,11 @@
 //! Detects a fork of the metadata: two members that have applied different entries, for example
 //! because the voters were restored from old copies and went on from there (decision 021). A
-//! history is one side of such a fork. This module is pure, and `history` and `voter` act on it.
+//! history is one side of such a fork. This module is pure, and the modules `history` and `voter`
+//! act on its verdicts.
 //!
-//! openraft assumes that every leader holds all that a member has applied. It would merge two
-//! histories without a sign.
+//! openraft assumes that every leader has every entry that a member has applied. Without these
+//! checks, it would silently merge two histories. A `Mutant` is a deliberate bug that only tests
+//! can switch on.
 
 use super::super::state::State;
 use super::rules::{self, Report};
@@ -14,7 +16,8 @@ use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 use std::collections::BTreeMap;
 
 impl History {
-    /// Whether two voters must not support each other.
+    /// Whether two voters must not vote for each other, because the election of one would undo
+    /// entries that the other has applied.
     pub(super) fn conflicts_with(&self, other: &Self) -> bool {
         self.would_undo(other) || other.would_undo(self)
     }
@@ -47,12 +50,13 @@ pub(super) struct LocalView {
     pub(super) applied: Option<LogId>,
     /// Whether the member belongs to a working quorum.
     pub(super) has_quorum: bool,
+    /// Whether the member has lost state, and has not caught up yet.
     pub(super) is_recovering: bool,
 }
 
 impl LocalView {
-    /// Whether to compare histories with a voter before counting its report. Logs that end under
-    /// one leader agree, so an ordinary failover needs no call.
+    /// Whether to compare histories with a voter before counting its report. Two logs whose last
+    /// entries are from the same leader agree, so an ordinary failover needs no comparison.
     pub(super) fn must_verify_voter(&self, report: &Report) -> bool {
         let leader = |last: Option<LogId>| last.map(|id| id.leader_id);
         !self.is_recovering
@@ -81,9 +85,9 @@ impl LocalView {
         Some((applied, entries.find(|entry| rules::diverge(applied, *entry))?))
     }
 
-    /// When a leader of an earlier term calls, returns the index of this member's entry to compare
-    /// with that leader's `committed` entry. The leader's quorum may have gone on without this
-    /// member after a fork, and this member's higher term must then not depose it.
+    /// When a leader of an earlier term contacts this member, returns the index of this member's
+    /// entry to compare with that leader's `committed` entry. The leader's quorum may have gone on
+    /// without this member after a fork, and this member's higher term must then not depose it.
     pub(super) fn index_to_compare(&self, sender: Vote, committed: LogId) -> Option<u64> {
         let is_checked =
             sender < self.vote && !self.has_quorum && !Mutant::EarlierLeaderDeposed.is_active();
@@ -137,11 +141,13 @@ impl LocalView {
     }
 }
 
-/// What one applied state says about the starts of nodes, and about the node that gets a snapshot.
+/// What one applied state says about the brokers' registrations, and about the node that receives a
+/// snapshot.
 #[derive(Debug, Default)]
 pub(super) struct RegistrationHistory {
+    /// The latest registration of each broker.
     pub(super) registrations: BTreeMap<NodeId, (BrokerEpoch, IncarnationId)>,
-    /// The broker epoch with which the snapshot's receiver last served.
+    /// The broker epoch with which the snapshot's receiver was last unfenced.
     pub(super) served: Option<BrokerEpoch>,
     /// Whether the snapshot's receiver is recorded as diverged.
     pub(super) is_diverged: bool,
@@ -160,10 +166,15 @@ impl RegistrationHistory {
 /// The evidence that a snapshot is of another history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ForeignSnapshot {
+    /// The snapshot records this node as diverged.
     #[error("this node has reported another history before")]
     Reported,
+    /// This node was unfenced with the broker epoch `served`, but the snapshot knows only the
+    /// earlier `known`.
     #[error("this node served with broker epoch {served}, but the controller knows only {known}")]
     ForgottenRun { served: BrokerEpoch, known: BrokerEpoch },
+    /// The snapshot has a registration at an index that this node has applied, but this node does
+    /// not know it.
     #[error("the controller's metadata entry {0} is a registration that this node's is not")]
     UnknownRegistration(BrokerEpoch),
 }

@@ -13,7 +13,7 @@ use purlin_rpc::limits::METADATA_ENTRY_BYTES_MAX;
 /// Version of the record's value.
 pub(super) const VERSION: u8 = 2;
 
-/// Bytes that a batch may unpack to: an entry, and what the record around it takes.
+/// The largest decoded size of a batch, which leaves room for an entry and its record's overhead.
 const RECORD_BYTES_MAX: usize = 2 * METADATA_ENTRY_BYTES_MAX;
 
 /// The offset of the entry with this index.
@@ -29,7 +29,7 @@ pub(super) fn index(offset: Offset) -> u64 {
     u64::try_from(offset.0).expect("invariant: offsets in a log are not negative")
 }
 
-/// The batch for an entry. Terms beyond 2^31 are an error: leader epochs count no further.
+/// The batch for an entry. Terms beyond 2^31 are an error, because a leader epoch is an `i32`.
 pub(super) fn encode(entry: &Entry, now: TimestampMs) -> Result<Bytes, String> {
     let value = codec::encode(VERSION, entry);
     let term = entry.log_id.leader_id.term;

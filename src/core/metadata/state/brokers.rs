@@ -1,7 +1,8 @@
 //! Broker registration and fencing, and the elections that follow from them.
 //!
-//! Invariant: a new incarnation starts fenced and outside every ISR. Its broker epoch is the Raft
-//! index of its registration, so the requests of an earlier incarnation can be refused.
+//! Invariant: a new incarnation (one run of a broker's process) starts fenced and outside every
+//! ISR. Its broker epoch is the Raft index of its registration, so the requests of an earlier
+//! incarnation can be refused.
 
 use super::command::{ChangeFencing, FencingChange, RegisterBroker};
 use super::delta::Delta;
@@ -44,6 +45,7 @@ pub(super) fn register(
         rack: command.rack,
         directories: command.directories,
         features: command.features,
+        // A `Mutant` is a deliberate bug that only tests can switch on.
         fenced: !Mutant::RegistrationKeepsIsr.is_active(),
         in_controlled_shutdown: false,
         registered_at: command.now,
@@ -54,10 +56,10 @@ pub(super) fn register(
     Ok(epoch)
 }
 
-/// Takes a new incarnation out of the ISRs, because it has yet to show what it holds. If its last
-/// stop was `unclean`, it may have lost unsynced records, so it also leaves the eligible leader
-/// replicas (ELR) of topics with `write.caching`. Its offline replicas count as online again; the
-/// broker later reports those that it still cannot open.
+/// Takes a new incarnation out of the ISRs, because it has yet to show which records it still has.
+/// If its last stop was `unclean`, it may have lost unsynced records, so it also leaves the
+/// eligible leader replicas (ELR) of topics with `write.caching`. Its offline replicas count as
+/// online again; the broker later reports those that it still cannot open.
 fn reset_replicas(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delta) {
     let statuses = BrokerStatuses::of(state);
     let is_affected = |partition: &Partition| {
@@ -75,6 +77,7 @@ fn reset_replicas(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delt
     });
 }
 
+/// Refuses a broker that does not support every feature level that the cluster uses.
 fn check_features(state: &State, command: &RegisterBroker) -> Result<(), Refusal> {
     for (name, level) in state.features() {
         let supported = command
@@ -136,6 +139,8 @@ fn change_one(
     broker.fenced = change.fenced;
     broker.in_controlled_shutdown = change.in_controlled_shutdown;
     state.brokers.insert_mut(change.node_id, Arc::new(broker));
+    // `served` keeps the epoch in which each broker was last unfenced. An `OldRule` is a behaviour
+    // of an earlier release, which still applies to some entries.
     if !change.fenced && !state.old_rules().has(OldRule::ServedEpochsForgotten) {
         state.served.insert_mut(change.node_id, change.broker_epoch);
     }

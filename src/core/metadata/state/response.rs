@@ -155,8 +155,8 @@ pub enum RefusalKind {
     /// INVALID_UPDATE_VERSION (95): the partition epoch is outdated, or the metadata version cannot
     /// be finalised.
     InvalidUpdateVersion,
-    /// INELIGIBLE_REPLICA (107): a broker that is fenced, stopping, of another registration or
-    /// without storage can't be in sync (KIP-841, KIP-903).
+    /// INELIGIBLE_REPLICA (107): a broker that is fenced, stopping, named with an old broker epoch
+    /// or without storage cannot join the ISR (KIP-841, KIP-903).
     IneligibleReplica,
     /// ELECTION_NOT_NEEDED (84).
     ElectionNotNeeded,

@@ -49,6 +49,7 @@ pub struct AuditReads<'a> {
 }
 
 impl Partition {
+    /// Gives access to this replica for an audit in the leader epoch `epoch`.
     pub fn audit(&self, epoch: LeaderEpoch) -> AuditReads<'_> {
         AuditReads { partition: self, epoch }
     }
@@ -102,6 +103,7 @@ impl AuditReads<'_> {
         Ok(Chunk { batches, aborted: aborted.map_err(|error| self.to_audit_error(error))? })
     }
 
+    /// Converts a storage error. If it reports corruption, that is recorded for the partition.
     fn to_audit_error(&self, error: purlin_storage::Error) -> AuditReadError {
         self.partition.integrity().record_corruption(&error);
         match error {
@@ -117,6 +119,8 @@ impl AuditReads<'_> {
 }
 
 impl Inner {
+    /// The log, if the replica is running, has no known corruption and is in the leader epoch
+    /// `epoch`.
     fn audited_log(&self, epoch: LeaderEpoch) -> Result<&Log, AuditReadError> {
         let unavailable = |reason: &str| Err(AuditReadError::Unavailable(reason.to_owned()));
         let log = self.log.as_ref().filter(|_| self.condition.is_usable());

@@ -1,8 +1,8 @@
 //! How much of a replica's log counts towards a commit.
 //!
-//! Normally that is what it has flushed. With `write.caching` it is what it has appended, except
-//! that transaction markers must be flushed: if an abort marker were lost, its transaction's
-//! records would become part of the producer's next commit.
+//! Normally the records that the replica has flushed count. With `write.caching`, all that it has
+//! appended count, except that transaction markers must be flushed: if an abort marker were lost,
+//! its transaction's records would become part of the producer's next commit.
 
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
@@ -46,7 +46,8 @@ impl CommitRule {
         if self.awaits(flushed) { flushed } else { end }
     }
 
-    /// How far a member of the ISR lets the high watermark go.
+    /// How far a member of the ISR lets the high watermark go, given its log end and its flushed
+    /// offset.
     pub(crate) fn counted(self, end: Option<Offset>, flushed: Option<Offset>) -> Option<Offset> {
         let below_markers = end.min(self.is_cached.then_some(self.markers.from));
         self.reached(end, flushed).max(below_markers)

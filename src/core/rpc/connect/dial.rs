@@ -81,8 +81,7 @@ pub(crate) fn anonymous_hello(incarnation: IncarnationId, rpc: &str) -> Hello {
 
 /// Connects and shakes hands, within `RPC_CONNECT_MS_MAX`.
 ///
-/// # Errors
-/// All of them mean that nothing was sent but the hello.
+/// # Errors Every error means that nothing was sent but the hello.
 pub(crate) async fn dial(
     address: &str,
     class: Class,
@@ -92,7 +91,8 @@ pub(crate) async fn dial(
     dial_by(address, class, hello, trust, None).await
 }
 
-/// The relay to connect through; `None` to connect directly.
+/// The relay (a third node that forwards the connection) to connect through; `None` to connect
+/// directly.
 type RelayRoute<'a> = Option<(&'a Relay, RelayRequest)>;
 
 /// As [`dial`], optionally through a relay. A relayed connection gets twice the time.
@@ -116,10 +116,12 @@ type HelloOutcome = (Socket, Result<Welcome, Refusal>);
 /// Why a hello got no response.
 enum HelloError {
     Connect(io::Error),
-    /// The connection ended during the TLS handshake, as that of a plaintext node does.
+    /// The connection ended during the TLS handshake, which happens if the other node speaks only
+    /// plaintext.
     Closed(io::Error),
     /// TLS failed, or the certificate does not match the node. The text says why.
     Untrusted(String),
+    /// The hello was sent, but no valid response came back.
     Response(NoResponse),
 }
 
@@ -270,8 +272,8 @@ fn describe_versions((oldest, newest): (u16, u16)) -> String {
     if oldest == newest { oldest.to_string() } else { format!("{oldest} to {newest}") }
 }
 
-/// Verifies the welcome against the hello, because the caller does not rely on the other node's
-/// checks.
+/// Verifies the welcome against the hello, because the dialling node does not rely on the other
+/// node's checks.
 fn check_welcome(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Error> {
     let address = || address.to_owned();
     let (oldest, newest) = hello.versions;
@@ -346,8 +348,8 @@ pub async fn who_responds(address: &str, trust: Option<&Trust>) -> Option<Identi
     Some(probe_stage(address, trust).await?.identity)
 }
 
-/// As [`who_responds`], but also returns the release and migration stage that the process's
-/// protocol versions show.
+/// As [`who_responds`], but also returns the process's release, and the stage of an upgrade that
+/// its protocol versions show.
 pub async fn probe_stage(address: &str, trust: Option<&Trust>) -> Option<ProbedNode> {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);

@@ -20,6 +20,7 @@ pub struct Throttle(Mutex<Buckets>);
 
 #[derive(Debug, Default)]
 struct Buckets {
+    /// The limiters, by the address that `origin` returns.
     by_origin: HashMap<Option<IpAddr>, Limiter>,
     /// When the limiters whose failures are all forgotten were last removed.
     swept_at: Option<Instant>,
@@ -62,6 +63,7 @@ impl Throttle {
         buckets.by_origin.get(&key).map_or(Duration::ZERO, |limiter| limiter.delay(now))
     }
 
+    /// Counts a failed login from `address`.
     pub fn failed(&self, address: IpAddr) {
         let mut buckets = self.0.lock();
         let now = tokio::time::Instant::now().into_std();

@@ -36,8 +36,8 @@ impl Image {
         {
             defaults.push(default("advertise", "localhost:0"));
         }
-        // Only a new node reads Kafka's variables. An existing one has ignored them so far, and a
-        // leftover retention setting would delete its records.
+        // Only a new node reads Kafka's variables. An existing node has ignored them so far. If it
+        // began to read them, a forgotten retention variable could delete its records.
         if self.is_new {
             defaults.push(default(KAFKA_VARIABLES_ENABLE.name, "true"));
         }

@@ -35,8 +35,8 @@ pub(super) fn swap_marker_path(dir: &Path, base: Offset) -> PathBuf {
 
 impl Editor<'_> {
     /// Puts a finished segment in the place of those that it was made from, if they are unchanged.
-    /// `rewrites` detects whether the log was rewritten since compaction was planned. The result is
-    /// a new such watch, which this replacement has not triggered.
+    /// `rewrites` detects whether the log was rewritten since compaction was planned. The
+    /// replacement itself triggers that watch, so this returns a fresh one.
     pub(super) fn replace_segments(
         &mut self,
         finished: CompactedSegment,
@@ -102,8 +102,8 @@ impl Editor<'_> {
     }
 
     /// Renames what is left of the old segments, so that recovery does not take it for a part of
-    /// the log. Returns the renamed files, for the caller to delete. The names of the new segment
-    /// must be durable.
+    /// the log. Returns the renamed files, for the caller to delete. The renames of the new
+    /// segment's files must already be durable.
     pub(super) fn rename_replaced(&mut self) -> Result<Vec<PathBuf>, Error> {
         let Some(replaced) = &self.replaced else { return Ok(Vec::new()) };
         let mut deleted_paths = Vec::new();
@@ -136,8 +136,9 @@ impl Editor<'_> {
         }
     }
 
-    /// Ends a replacement synchronously. It must precede a truncation, a removal or a close: files
-    /// of old segments would otherwise come back, or take a new one's name.
+    /// Ends a replacement synchronously. It must precede a truncation, a removal or a close.
+    /// Otherwise the files of the old segments could come back, or clash with the name of a new
+    /// segment.
     pub(crate) fn finish_replacement(&mut self) -> Result<(), Error> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
         let remove_replaced = || {
@@ -235,7 +236,7 @@ fn invalidate_txn_index(
 }
 
 impl Segment {
-    /// A segment that compaction has written, and whose files have their names now.
+    /// A segment that compaction has written, and whose files now have their final names.
     fn replacing(dir: &LogDir, written: CompactedSegment, created: TimestampMs) -> Self {
         let files = SegmentFiles::new(dir, written.base);
         let mut segment = Self::with_files(files, written.size, created);

@@ -79,6 +79,7 @@ pub(super) fn offsets(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, Er
     })
 }
 
+/// Dumps a property file, with one entry for each key.
 pub(super) fn properties(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, Error> {
     let lines = match lines(file, path)? {
         Ok(lines) => lines,

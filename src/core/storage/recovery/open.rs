@@ -40,8 +40,9 @@ const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
 
 impl Listing {
     /// The base offset of the first segment, if it is gone and retention cannot have removed it.
-    /// With `has_peers`, an uncertain case counts as a loss, because this replica could otherwise
-    /// become leader and make intact replicas delete up to its log start.
+    /// `has_peers` says that the partition has other replicas. In that case, an uncertain case
+    /// counts as a loss, because this replica could otherwise become leader and make intact
+    /// replicas delete up to its log start.
     pub(crate) fn missing_first(
         &self,
         hints: &OpenHints,
@@ -54,9 +55,9 @@ impl Listing {
         let base = match durable {
             _ if first <= start => None,
             Some(durable) => (has_peers || durable.flushed > start).then_some(durable.first_base),
-            // The log has no entry in `durable-offsets`, but a power loss may have undone a new
-            // one. So the recorded start or a leftover index file counts as evidence of a lost
-            // segment.
+            // The log has no entry in `durable-offsets`, but a power loss may have undone a
+            // recently written entry. So the recorded start or a leftover index file counts as
+            // evidence of a lost segment.
             None if has_peers => Some(self.offsets_of(FileKind::Index).fold(start, Ord::min)),
             // A leftover index file shows a loss only after a clean stop. Otherwise the log start
             // checkpoint may lag behind retention.
@@ -101,6 +102,7 @@ impl Log {
         let durable = shared.durable.get(partition_id)?;
         let offset_gaps = match hints.redundancy {
             Redundancy::Sole | Redundancy::Replicated if !config.compact => OffsetGaps::Impossible,
+            // The full layout adds Purlin's own files, such as gap indexes, to Kafka's.
             Redundancy::Replicated if partition_id.is_some() && shared.has_full_layout() => {
                 OffsetGaps::InGapIndex
             }
@@ -157,7 +159,10 @@ pub(crate) struct Recovery {
     pub(crate) hints: OpenHints,
     /// The log's entry in `durable-offsets` before the recovery.
     pub(crate) durable: Option<DurableOffsets>,
+    /// What is known about the log apart from its files, against which recovery checks its batches.
     pub(crate) evidence: Evidence,
+    /// The leader epochs of a checkpoint that recovery discarded, because the batches contradict
+    /// it.
     pub(crate) contradicted: ContradictedEpochs,
     pub(crate) report: RecoveryReport,
 }
@@ -246,6 +251,8 @@ impl Recovery {
         }
     }
 
+    /// Removes leftover files, opens the listed segments and rebuilds missing indexes. `is_old`
+    /// says that the log is marked as older than `durable-offsets`.
     fn load_segments(&mut self, listing: Listing, is_old: bool) -> Result<(), Error> {
         // Only a log that records its start before each deletion can tell retention from a loss.
         let records_start = self.log.dir.has_full_layout() && !is_old;

@@ -100,6 +100,8 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
     }
 }
 
+/// The body of `GET info`: this node and its cluster, the logged-in user, and what that user may
+/// do.
 fn info(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
     let listener = login::listener(&call.local, call.caller.login.is_some());

@@ -4,7 +4,9 @@ use crate::Error;
 use axum::http::StatusCode;
 use purlin_records::schema_client;
 
+/// The consumer instance that the request names does not exist.
 pub(super) const INSTANCE_NOT_FOUND: u32 = 40403;
+/// A record does not fit the format that the consumer asks for.
 pub(super) const WRONG_FORMAT: u32 = 40601;
 pub(super) const INSTANCE_EXISTS: u32 = 40902;
 pub(super) const ILLEGAL_STATE: u32 = 40903;

@@ -1,9 +1,9 @@
 //! The old source's part in a failback. Its topics were cut over to the cluster that mirrored them.
-//! It now truncates them to the records that both clusters have, and mirrors them back.
+//! The old source now truncates them to the records that both clusters have, and mirrors them back.
 //!
 //! A partition's fork is the offset at which the other cluster's copy ended. Its tier is its
 //! records in object storage, which a manifest lists. A partition that keeps no records is copied
-//! afresh.
+//! afresh. A `Split` describes where the two clusters' topics forked.
 
 use super::{add, check_creation, report, settled_ends};
 use crate::api::Command;
@@ -51,8 +51,9 @@ impl OldLog {
     /// The offset at which to truncate the log, so that it keeps only records that the other
     /// cluster has too.
     fn kept_below(self) -> Offset {
-        // A tiered log is also cut below the transactions that the failover aborted. An upload
-        // fixes their outcome, so the abort markers that are copied back could not change it.
+        // A tiered log is also cut below the transactions that the failover aborted. An uploaded
+        // segment records how its transactions ended, and the abort markers that are copied back
+        // could not change that record.
         let end = match (self.uploaded, self.differs_from) {
             (Some(_), Some(offset)) => offset.min(self.fork),
             (Some(uploaded), None) if uploaded > self.fork => Offset::ZERO,
@@ -70,6 +71,7 @@ impl OldLog {
     }
 }
 
+/// Decides where to truncate each partition of the topics in `split`.
 fn plan(image: &Image, split: &Split, log_ends: &TopicOffsets) -> Vec<Truncation> {
     let plan_topic = |topic: &Topic, forks: &[Offset]| {
         let name = topic.name.to_string();
@@ -116,6 +118,8 @@ pub(crate) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
     plan(&image, split, &ends.collect_tree())
 }
 
+/// Fails if the topic belongs to another mirror, or if the other cluster (`source`) hides it or has
+/// fewer partitions of it.
 fn check(
     image: &Image,
     source: &Source,
@@ -154,6 +158,7 @@ pub(crate) async fn run(
     let listed = source.topics(None).await?;
     let (acls, users, group_configs) =
         source.send_command(&task.name, Command::Access).await?.unwrap_or_default();
+    // The new mirror takes over the ACLs, users and group configs that the old mirror had copied.
     let inherited = Mirror { acls, users, group_configs, ..Mirror::default() };
     let truncations = if dry_run {
         preview(task, split).await
@@ -196,6 +201,8 @@ pub(crate) async fn run(
     Ok(afresh)
 }
 
+/// Truncates the topics in `returns` and creates the mirror, in one metadata change. It writes the
+/// truncated manifests first, and makes up to `ATTEMPTS_MAX` attempts.
 async fn truncate(
     task: &Task,
     source: &Source,
@@ -267,6 +274,7 @@ async fn shorten_tiers(
     Ok(())
 }
 
+/// Runs `work` with this node's tiered storage.
 async fn with_tiering<T: Send + 'static, F>(
     task: &Task,
     work: impl FnOnce(Arc<Tiering>) -> F,

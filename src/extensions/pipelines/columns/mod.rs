@@ -4,10 +4,12 @@
 //! altered table again: it sends a truncate event and then all rows. Record headers let a sink
 //! follow that without knowing the table's history:
 //!
-//! - Events between the alteration and the copy have `SUPERSEDED_HEADER`, and are left out.
+//! - Events between the alteration and the copy have `SUPERSEDED_HEADER`. Sinks leave them out.
 //! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
-//! - They also have a `Repetition`, by which a sink that only adds rows leaves them out.
-//! - Where no copy follows, the rows have `GONE_HEADER`, at which only transforms stop.
+//! - They also have a `Repetition`, which marks them as sent before. A sink that only adds rows
+//!   leaves them out.
+//! - Where no copy follows, the rows have `GONE_HEADER`, which lists the removed columns. Only
+//!   transforms stop at it.
 //! - A registered schema holds the [`Description`] of the table that its events come from.
 
 mod alteration;

@@ -23,8 +23,8 @@ use purlin_base::env::spawn;
 use std::io;
 use std::path::Path;
 
-/// The error for a failed file operation. A full or failing disk may recover; the rest needs an
-/// operator.
+/// The error for a failed file operation. A full or failing disk may recover, so its error is an
+/// outage, which is retried. A wrong path, permission or content is fatal.
 fn failure(action: &str, path: &Path, error: &io::Error) -> Error {
     use io::ErrorKind::{
         InvalidData, InvalidFilename, InvalidInput, IsADirectory, NotADirectory, PermissionDenied,

@@ -31,11 +31,12 @@ pub(super) struct Database {
     config: Config,
     endpoint: Endpoint,
     user: String,
+    /// The database's name.
     name: String,
 }
 
 impl Database {
-    /// Reads `url` and `password`.
+    /// Reads the pipeline's settings `url` and `password`.
     pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
         let url = settings.secret("url")?;
         let password = settings.secret("password")?;
@@ -190,6 +191,7 @@ fn percent_decode(text: &str) -> Option<String> {
 /// A SQL connection. Dropping it closes the socket, even during a query.
 pub(super) struct Connection {
     client: Client,
+    /// The task that does the client's socket I/O.
     _driver: Task,
 }
 

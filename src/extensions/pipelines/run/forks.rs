@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 /// copying.
 const NO_LIMIT: Offset = Offset(i64::MAX);
 
-/// Where a sink is in a partition, and how that is known.
+/// A sink's offset in a partition, with the evidence that the offset is still valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SinkPosition {
     pub(super) offset: Offset,
@@ -38,9 +38,9 @@ pub(super) struct SinkPosition {
 pub(super) enum OffsetEvidence {
     /// The sink has read nothing under this topic id.
     NotNeeded,
-    /// An earlier release has stored the offset without a leader epoch.
+    /// An earlier release of Purlin has stored the offset without a leader epoch.
     Missing,
-    /// The log had all records that the sink has read at the end of this leader epoch.
+    /// Every record that the sink has read was written in this leader epoch or an earlier one.
     Epoch(LeaderEpoch),
 }
 
@@ -60,12 +60,15 @@ struct LogState {
 #[derive(Debug, PartialEq, Eq)]
 enum ResumeAction {
     Continue,
+    /// Go back to this fork, because the records that the sink has read from there on were
+    /// replaced.
     Rewind(Offset),
     /// The offset is past this fork, but has no leader epoch. It is valid only if it was stored
     /// after the failover or failback.
     Unverified(Offset),
     /// A mirror has yet to copy the records before the offset.
     Wait,
+    /// The offset is past the log's end, or records were deleted before the sink read them.
     OutOfRange,
 }
 
@@ -74,6 +77,8 @@ impl SinkPosition {
     fn epoch_to_validate(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.evidence {
             OffsetEvidence::Epoch(epoch) if reader::needs_validation(epoch, current) => Some(epoch),
+            // A mirror's epochs are `EPOCH_GAP` above its source's, and `EPOCH_JUMP` is half of
+            // that. The result is therefore an epoch from before the failover.
             OffsetEvidence::Missing if current.0 >= EPOCH_GAP => {
                 Some(LeaderEpoch(current.0 - EPOCH_JUMP))
             }
@@ -81,6 +86,7 @@ impl SinkPosition {
         }
     }
 
+    /// Compares the offset with the log. `skips_deleted` lets the sink pass over deleted records.
     fn resume_action(self, log: LogState, skips_deleted: bool) -> ResumeAction {
         let is_past_end = log.end.is_some_and(|end| self.offset > end);
         match log.fork {
@@ -100,8 +106,9 @@ impl SinkPosition {
         }
     }
 
-    /// Returns the epoch to store with the offset. Metadata may lag, and an epoch before that of
-    /// the last record would later show a false fork.
+    /// Returns the epoch to store with the offset. It keeps the stored epoch if `current` is
+    /// slightly lower, because the client's metadata may lag. An epoch before that of the last
+    /// record would later show a false fork.
     fn next_epoch(self, current: LeaderEpoch) -> LeaderEpoch {
         match self.evidence {
             OffsetEvidence::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => {
@@ -111,9 +118,10 @@ impl SinkPosition {
         }
     }
 
-    /// Whether the change from `old` is worth a commit without records. A first position is,
-    /// because only a stored offset shows later that records were deleted unread. So is an epoch
-    /// from after a failover or failback, because a mirror remembers only the last of those.
+    /// Whether the change from `old` is worth a commit without records. The first position in a
+    /// partition is worth one, because only a stored offset shows later that records were deleted
+    /// unread. So is an epoch from after a failover or failback, because a mirror remembers only
+    /// its latest failover or failback.
     pub(super) fn supersedes(self, old: Self) -> bool {
         match (self.evidence, old.evidence) {
             _ if self.offset != old.offset => true,
@@ -159,6 +167,7 @@ pub(super) async fn validate_positions(
     positions: &BTreeMap<i32, SinkPosition>,
 ) -> Result<BTreeMap<i32, (SinkPosition, LeaderEpoch)>, Error> {
     let mut results = BTreeMap::new();
+    // The offsets that the pipeline has committed to its consumer group, fetched on first use.
     let mut published = None;
     for (index, log) in describe_logs(attempt.cluster, topic, positions).await? {
         let position = positions[&index];

@@ -1,8 +1,8 @@
 //! What the cluster has recorded about the additions of partitions to a topic.
 //!
-//! At each addition, it stores the end offsets of the existing partitions in the topic's configs. A
-//! pipeline uses these *recorded ends* to give its sink the records of a key in order, although the
-//! addition has moved the key to another partition.
+//! At each addition, the cluster stores the end offsets of the existing partitions in the topic's
+//! configs. A pipeline uses these *recorded ends* to give its sink the records of a key in order,
+//! although the addition has moved the key to another partition.
 
 use crate::error::Error;
 use crate::topics;
@@ -15,6 +15,7 @@ use purlin_client_core::Cluster;
 /// read the topic's configs.
 #[derive(Debug, Default)]
 pub(super) struct PartitionAdditions {
+    /// The recorded ends of each addition.
     ends: FormerEnds,
     /// When partitions were last added. Older releases recorded this time, but not the ends.
     last_at: Option<TimestampMs>,
@@ -29,7 +30,8 @@ pub(super) struct LayoutPeriod {
     pub(super) starts: Vec<Offset>,
     /// Where it ends in each partition, unless it is the last.
     pub(super) ends: Option<Vec<Offset>>,
-    /// Whether a recorded addition explains that a key is in two of its partitions.
+    /// Whether the period comes after a recorded addition, which explains why a key may appear in
+    /// two partitions.
     pub(super) follows_addition: bool,
     /// Whether the period covers all unread records, because the sink has already read past a
     /// recorded end.
@@ -74,7 +76,7 @@ impl PartitionAdditions {
     }
 
     /// Returns the oldest period with unread records. The recorded ends are capped at the log's
-    /// ends, because a copy of a topic may be shorter than the original.
+    /// ends, because a mirrored or restored topic may be shorter than the original.
     pub(super) fn period(&self, partitions: &[PartitionOffsets]) -> LayoutPeriod {
         let count = partitions.len();
         let of_all = |ends: &[Offset]| {

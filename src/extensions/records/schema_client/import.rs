@@ -5,9 +5,9 @@
 //! from giving out an id for which it has no schema. An *export* is the list of all contents, which
 //! only a Purlin registry offers.
 //!
-//! A plan is the difference between the two, so a second run continues or updates the first. It
-//! finds conflicts before anything is changed. The target is in import mode meanwhile, so that no
-//! client can take an id that is yet to come.
+//! A plan is the difference between the source and the target, so a second run continues or updates
+//! the first. Planning finds conflicts before anything is changed. The target is in import mode
+//! while a plan is applied, so that no client can take an id that is yet to be copied.
 
 use super::error::optional;
 use super::follow::{self, Ids, UNKNOWN_GUID, id_of};
@@ -21,7 +21,7 @@ use purlin_schema::{Guid, Level, Policy};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Bytes of schemas that an import holds of one registry.
+/// The most bytes of one registry's schemas that an import keeps in memory.
 const IMPORT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// Whether an import copies this config setting. It copies only those that Purlin supports.
@@ -69,6 +69,7 @@ pub struct Contents {
     versions: BTreeMap<SubjectVersion, Version>,
     /// The configs by subject or context. The key `None` holds the registry's global config.
     configs: BTreeMap<Option<String>, Config>,
+    /// The number of subjects, soft-deleted ones included.
     subjects: usize,
     /// What the registry refused to show, by subject.
     unreadable: BTreeMap<Option<String>, Error>,
@@ -123,6 +124,8 @@ impl Contents {
         Ok(contents)
     }
 
+    /// Returns the value of a read. If the registry refused it, this records `scope` as unreadable
+    /// and returns `None`.
     fn record_if_refused<T>(
         &mut self,
         scope: &Option<String>,
@@ -166,8 +169,8 @@ impl Contents {
         Ok(())
     }
 
-    /// The highest id of each context, where it is above all listed ones and permanently deleted.
-    /// Records may still name such ids.
+    /// The highest permanently deleted id of each context, if it is above the ids of all listed
+    /// versions. Records may still name such ids.
     async fn deleted_ids(&self) -> Result<Vec<(String, i32)>, Error> {
         let mut versions: Vec<_> = self.versions.values().collect();
         versions.sort_dyn_by_key(|version| version.id);
@@ -198,6 +201,7 @@ pub struct Plan {
     pub versions: Vec<Version>,
     /// Soft deletions, each before those of its references.
     pub deletions: Vec<Version>,
+    /// The configs to set, by subject or context. `None` stands for the global config.
     pub configs: Vec<(Option<String>, Config)>,
     /// The number of versions that the target has already.
     pub present: usize,
@@ -222,7 +226,8 @@ pub struct Plan {
     /// The target's versions that the source has replaced. Unlike `deletions`, they are deleted
     /// permanently, and before anything is registered. Each comes before its references.
     removals: Vec<Version>,
-    /// Subjects whose configs are dropped first.
+    /// The subjects whose configs in the target are dropped before `configs` are set, because they
+    /// have keys that the source lacks.
     resets: Vec<String>,
     /// The reservations, as entries in the format of an export.
     reservations: Vec<Value>,
@@ -244,6 +249,7 @@ pub(super) fn reservation(context: &str, id: i32, guid: Guid) -> Value {
     json!({ "schema": { "context": context, "id": id, "guid": guid.to_string(), "content": null } })
 }
 
+/// Names the subject, or the whole registry, that a config belongs to, for a message.
 fn owner(scope: &Option<String>) -> String {
     scope.as_ref().map_or("the registry".to_owned(), |subject| format!("'{subject}'"))
 }
@@ -476,8 +482,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Records a conflict where the mode of a subject or context would block the plan, since it
-    /// overrides the registry's import mode.
+    /// Records a conflict where the mode of a subject or context would block the plan, because such
+    /// a mode overrides the registry's import mode.
     async fn check_modes(&mut self, target: &Registry) -> Result<(), Error> {
         let changed = self
             .deletions

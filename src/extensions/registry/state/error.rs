@@ -9,6 +9,7 @@ pub mod code {
     pub const NO_ROUTE: u32 = 404;
     pub const WRONG_METHOD: u32 = 405;
     pub const BODY_TIMEOUT: u32 = 408;
+    /// The request's content type is not supported.
     pub const MEDIA_TYPE: u32 = 415;
     pub const UNPROCESSABLE: u32 = 422;
     pub const THROTTLED: u32 = 429;
@@ -29,13 +30,15 @@ pub mod code {
     pub const INVALID_CONFIG: u32 = 42203;
     pub const INVALID_MODE: u32 = 42204;
     pub const NOT_PERMITTED: u32 = 42205;
+    /// The version cannot be deleted, because another schema refers to it.
     pub(crate) const REFERENCED: u32 = 42206;
     pub const INVALID_SUBJECT: u32 = 42208;
     pub const TOO_LARGE: u32 = 42209;
-    /// A write may or may not have been stored.
+    /// A write to the registry's log failed. It may or may not have been stored.
     pub const STORE: u32 = 50001;
     pub const TIMEOUT: u32 = 50002;
-    /// The leader may or may not have acted.
+    /// Forwarding the request to the registry's leader failed. The leader may or may not have
+    /// acted.
     pub const FORWARDING: u32 = 50003;
     /// No leader could serve the request, and nothing was changed.
     pub const NO_LEADER: u32 = 50004;

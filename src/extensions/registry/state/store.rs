@@ -6,6 +6,9 @@
 //!
 //! An entry is a schema, a version, or the config or mode of a *scope*: a subject, a context or the
 //! whole registry. An entry's *serial* is its position in the order of creation.
+//!
+//! A *context* is a namespace of subjects and schema ids, as in Confluent's registry. A *GUID* is a
+//! hash that identifies a schema's content in any context.
 
 use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, StoredEntry, VersionEntry};
 use super::subject::{self, Name, context_of, qualify};
@@ -34,10 +37,13 @@ pub type ReferencedSchemas = BTreeMap<(Name, i32), Arc<Content>>;
 pub struct Store {
     /// The schemas with their serials, by context and id.
     schemas: BTreeMap<(Name, i32), (u64, SchemaEntry)>,
+    /// The subjects that have a version, by name.
     subjects: BTreeMap<Name, Subject>,
+    /// The configs with their serials, by scope.
     configs: BTreeMap<Name, (u64, Config)>,
+    /// The modes with their serials, by scope.
     modes: BTreeMap<Name, (u64, Mode)>,
-    /// The context and id of each schema that has content.
+    /// The GUID, context and id of each schema that is not hard-deleted.
     guids: BTreeSet<(Guid, Name, i32)>,
     /// The id, subject and number of each version. The subject implies the id's context.
     uses: BTreeSet<(i32, Name, i32)>,
@@ -45,14 +51,17 @@ pub struct Store {
     referrers: BTreeSet<(Name, i32, Name, i32)>,
     /// Every entry, by serial.
     order: BTreeMap<u64, Key>,
+    /// The highest serial that an entry has had.
     pub(super) last_serial: u64,
     /// Counts calls of [`Self::set`].
     changes: u64,
+    /// The total size of all entries.
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Subject {
+    /// The versions with their serials, by version number.
     versions: BTreeMap<i32, (u64, VersionEntry)>,
     /// How many of the versions are not soft-deleted.
     live: usize,
@@ -148,7 +157,7 @@ impl Store {
         keys.filter_map(|(serial, key)| Some((*serial, self.get(key)?.entry)))
     }
 
-    /// The size that counts against the limit.
+    /// The total size of all entries, which `STORE_BYTES_MAX` limits.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -202,7 +211,7 @@ impl Store {
         })
     }
 
-    /// The contexts that have an id.
+    /// The contexts that have at least one schema id.
     pub fn contexts(&self) -> impl Iterator<Item = &Name> {
         let first = self.schemas.keys().next().map(|(context, _)| context);
         std::iter::successors(first, |context| {
@@ -341,13 +350,14 @@ impl Store {
         self.configs.get(scope).map(|(_, config)| *config)
     }
 
-    /// The settings in force. The level is always present.
+    /// The settings in force. The compatibility level is always present.
     pub fn config(&self, scope: &str) -> Config {
         let layers = subject::scopes(scope).into_iter().filter_map(|scope| self.own_config(&scope));
         let config = layers.fold(Config::default(), Config::or);
         Config { level: Some(config.level.unwrap_or_default()), ..config }
     }
 
+    /// The mode that is set on exactly this scope.
     pub fn own_mode(&self, scope: &str) -> Option<Mode> {
         self.modes.get(scope).map(|(_, mode)| *mode)
     }

@@ -55,9 +55,12 @@ struct Candidate {
     /// The spellings under which the schema may be stored already. A new version is stored with the
     /// first.
     forms: Vec<Form>,
-    /// The spellings that Purlin 0.1.1 stored, where they differ from `forms`. They mislead Java
-    /// clients, so a registration adds a version with the current spelling.
+    /// The spellings that Purlin 0.1.1 stored, where they differ from `forms`. They print Protobuf
+    /// maps as `map<>` fields, which makes Java clients number nested messages differently. For
+    /// that reason, a registration adds a version with the current spelling.
     legacy_forms: Vec<Form>,
+    /// The part of the registry's state that the checks relied on. A registration is tried again if
+    /// that has changed by the time of the write.
     checked_state: CheckedState,
 }
 
@@ -291,6 +294,7 @@ impl RequestHandler<'_> {
         self.work.parsing.run(self.user, compare).await
     }
 
+    /// Registers the request's schema under `subject`, and returns the response's body.
     pub(crate) async fn register(&self, subject: &Name) -> Result<String, Error> {
         let submitted = self.read_body().await?;
         let _turn = self.work.lock_subject(subject).await;
@@ -327,7 +331,8 @@ impl RequestHandler<'_> {
                 .existing(store, subject, mode != Mode::ReadWrite)
                 .into_iter()
                 .find(is_match);
-            // A schema that is stored in a legacy form needs no new compatibility check.
+            // A schema that is stored in one of its `legacy_forms` needs no new compatibility
+            // check.
             let is_stored =
                 candidate.existing(store, subject, true).iter().any(|version| !version.deleted);
             let level = config.level.filter(|_| {
@@ -363,6 +368,7 @@ impl RequestHandler<'_> {
         let Candidate { mut forms, checked_state, .. } = candidate;
         let (guid, content) = forms.swap_remove(0);
         let is_nearly_full = self.view.read(|store| Ok(store.bytes() > STORE_BYTES_MAX / 4 * 3))?;
+        // A user with restricted rights may add only a limited share of the registry's bytes.
         if self.rights.is_restricted()
             && !self.coordinators.admit(
                 Principal::user(self.user).as_str(),

@@ -26,6 +26,8 @@ impl Avro {
         builder.enter(id.to_string(), &|builder| self.describe(&self.types[id], builder))
     }
 
+    /// The shape of one type. `shape_of` has already unwrapped a union with a single non-null
+    /// branch.
     fn describe(&self, kind: &Type, builder: &mut ShapeBuilder) -> Shape {
         match kind {
             Type::Null | Type::Union(_) => Shape::Json,

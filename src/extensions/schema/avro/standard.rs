@@ -16,6 +16,7 @@ impl Avro {
         Ok(encoder.finish().bytes)
     }
 
+    /// Decodes a binary Avro payload into the specification's JSON encoding.
     pub(crate) fn decode_standard(&self, payload: &[u8], dialect: Dialect) -> Result<Json, Error> {
         let mut json = Json::default();
         decode_as(self, payload, Some(&mut json), Some(dialect), &WorkBudget::unlimited())?;

@@ -23,11 +23,11 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The most subschemas that the validator's stack may hold. It needs the payload's depth times the
-/// longest chain of subschemas that apply to one value, as through `$ref` or `allOf`.
+/// The most subschemas that the validator's stack may hold. The stack grows to the payload's depth
+/// times the longest chain of subschemas that apply to one value, as through `$ref` or `allOf`.
 const SUBSCHEMA_STACK_MAX: usize = 500;
-/// The most steps spent on explaining why a payload is invalid. Beyond that, it is refused without
-/// a cause.
+/// The most steps spent on explaining why a payload is invalid. Beyond that, the payload is refused
+/// without a cause.
 const EXPLAIN_STEPS_MAX: usize = 200_000;
 /// The most bytes of one compiled pattern.
 const PATTERN_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -41,6 +41,7 @@ const BASE: &str = "registry:///";
 /// A JSON Schema with its references resolved.
 pub(super) struct JsonSchema {
     validator: Validator<MeteredJson>,
+    /// The subschemas with their references resolved, for compatibility checks and cost estimates.
     graph: Graph,
     title: Option<String>,
     /// The deepest payload that the validator has enough stack for.
@@ -121,6 +122,7 @@ pub(super) fn imports(text: &str) -> Vec<String> {
     names.difference(&defined_ids).map(|name| (*name).to_owned()).collect()
 }
 
+/// The error for a `$ref` that cannot be resolved.
 fn unresolved(error: &jsonschema::ReferencingError) -> Error {
     Error::Invalid(match error {
         jsonschema::ReferencingError::Unretrievable { uri, .. } => format!(
@@ -133,7 +135,8 @@ fn unresolved(error: &jsonschema::ReferencingError) -> Error {
 
 impl JsonSchema {
     /// Parses a schema, and checks it against its draft. Mistakes without an effect are tolerated
-    /// in schemas that are already stored: the dependencies, and the schema itself unless `strict`.
+    /// in the dependencies (the schemas that it refers to), because those are already stored. They
+    /// are tolerated in the schema itself unless `strict` is set.
     pub(super) fn parse(
         text: &str,
         dependencies: &[Dependency],
@@ -321,7 +324,8 @@ impl Fields for JsonSchema {
     }
 }
 
-/// Fails if the parsed payload would exceed the budget.
+/// Fails if the parsed payload would exceed the memory budget. The size of the parsed tree is
+/// estimated from the payload's punctuation.
 pub(super) fn reserve_tree(payload: &[u8], work_budget: &WorkBudget<'_>) -> Result<(), Error> {
     // The memory of a map's first node, which every object is charged.
     const OBJECT_BYTES: usize = 640;

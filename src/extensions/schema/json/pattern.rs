@@ -4,6 +4,7 @@
 use super::walk;
 use serde_json::Value;
 
+/// Rewrites every `pattern`, and every key of `patternProperties`, in a schema and its subschemas.
 pub(super) fn translate_all(schema: &mut Value) {
     walk::each_subschema(schema, &mut |members| {
         if let Some(Value::String(pattern)) = members.get_mut("pattern") {
@@ -35,6 +36,8 @@ fn is_count(text: &str) -> bool {
             .starts_with('}')
 }
 
+/// Rewrites one pattern. It escapes literal braces and hyphens, and drops the backslash before `<`,
+/// `>` and non-ASCII characters.
 fn translate(pattern: &str) -> String {
     let mut out = String::new();
     let mut letters = pattern.chars();

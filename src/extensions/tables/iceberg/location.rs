@@ -21,6 +21,7 @@ pub(crate) struct Location {
     kind: LocationKind,
     /// The setting `instance_credentials`: whether the machine's own cloud credentials may be used.
     instance_credentials: bool,
+    /// This process's identity as a writer of the table.
     instance: WriterInstance,
 }
 
@@ -32,13 +33,14 @@ pub(crate) struct TablePolicy {
     pub(crate) properties: BTreeMap<String, String>,
     /// Whether the sink does the table's upkeep.
     pub(crate) maintains: bool,
-    /// Whether the snapshots of other engines expire. By default, they do if the table limits its
-    /// history.
+    /// Whether the snapshots of other engines expire. By default, they do if the table's properties
+    /// limit its history.
     pub(crate) expires_history: Option<bool>,
 }
 
 #[derive(Clone)]
 enum LocationKind {
+    /// A table without a catalog, at this URL.
     Directory(String),
     Catalog(Arc<RestSettings>),
 }

@@ -1,5 +1,8 @@
 //! Splits a record into the *cells* of a table row, each with its Parquet definition and repetition
 //! levels. A cell is one value or null of a *leaf*, which is a primitive column.
+//!
+//! The `Plan` maps JSON members to columns. An `Envelope` has the record's topic, partition,
+//! offset, timestamp, key and headers.
 
 use super::Envelope;
 use super::plan::{Members, Node, NodeKind, Plan, Root};
@@ -16,6 +19,7 @@ use std::ops::Range;
 const ROW_BYTES_BASE: usize = 16 << 20;
 const ROW_BYTES_PER_JSON_BYTE: usize = 8;
 
+/// The longest column path that an error message shows.
 const PATH_CHARS_MAX: usize = 200;
 
 const NANOSECONDS_TRUNCATED: &str = "nanoseconds are cut, since a table stores microseconds; to keep \
@@ -32,6 +36,7 @@ pub(super) struct Scratch {
     /// The stored keys of one map, as ranges of `key_bytes`, with their indexes.
     keys: Vec<(Range<usize>, usize)>,
     key_bytes: Vec<u8>,
+    /// The buffer in which one value is converted to its stored form.
     value: Vec<u8>,
     /// The JSON for the column `_rest`: an object with the members that have no column.
     rest: Vec<u8>,
@@ -103,6 +108,7 @@ pub(super) struct Shredder<'a> {
     scratch: &'a mut Scratch,
     /// The number of lists and maps around the current value.
     depth: u8,
+    /// The largest size that this row may have.
     bytes_max: usize,
 }
 
@@ -121,6 +127,7 @@ impl<'a> Shredder<'a> {
         Self { plan, leaves, cells, scratch, depth: 0, bytes_max: ROW_BYTES_BASE }
     }
 
+    /// Writes all cells of the record whose value is `value`.
     pub(super) fn row(&mut self, value: Value<'_>, envelope: &Envelope<'_>) -> Result<(), String> {
         let plan = self.plan;
         self.bytes_max += value.json().len() * ROW_BYTES_PER_JSON_BYTE;
@@ -147,6 +154,7 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
+    /// Writes the cells of one top-level column.
     pub(super) fn column(&mut self, node: &Node, value: Option<Value<'_>>) -> Result<(), String> {
         self.value(node, value, Levels::default(), &Path::Member(&Path::Root, &node.name))
     }
@@ -179,6 +187,7 @@ impl<'a> Shredder<'a> {
         }
     }
 
+    /// Writes a struct, a list or a map.
     fn nested(
         &mut self,
         node: &Node,

@@ -14,6 +14,7 @@ use purlin_pipelines::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The memory budget that all open files share.
 const MEMORY_BYTES_MAX: usize = 96 << 20;
 const OPEN_FILES_MAX: usize = 4_096;
 /// To free memory, a file with less than this is closed, and a larger one ends its row group.
@@ -25,7 +26,8 @@ const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
 const IDLE_BYTES: u64 = 8 << 20;
 /// A file is closed to free memory if other files have received this many bytes since its last row.
 /// Ending only its row group would keep its footer in memory, and such footers would fill the
-/// budget. The allocator cannot reuse for them the memory that rows have freed on another thread.
+/// budget. Footers also add to the process's memory, because the allocator cannot place them in
+/// memory that rows have freed on another thread.
 const CLOSE_AFTER_IDLE_BYTES: u64 = 4 * IDLE_BYTES;
 /// The most bytes of closed files that wait to be uploaded together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
@@ -39,6 +41,7 @@ const COLUMN_METRICS_MAX: usize = 250_000;
 pub(super) trait Destination: Sync {
     fn store(&self) -> &Store;
 
+    /// The URL for a new data file, whose name may include `label`.
     fn new_url(&self, label: &str) -> String;
 
     fn codec(&self) -> Codec {
@@ -51,12 +54,16 @@ pub(super) struct OpenFiles {
     /// The format that all open files have.
     format: Option<Arc<Format>>,
     open: BTreeMap<Partition, OpenFile>,
+    /// The memory that the open files use together.
     memory_bytes: usize,
     /// The bytes of rows that all files have received. It is the clock by which a file's idle time
     /// is measured.
     pushed_bytes: u64,
+    /// The finished files of the next commit.
     closed: Vec<DataFile>,
+    /// The number of column metrics (per-column statistics) of the closed files.
     column_metrics: usize,
+    /// The uploads of closed files that are not complete yet.
     unsent: Vec<Upload>,
 }
 
@@ -67,6 +74,7 @@ pub(super) struct OpenFile {
     encoding: Option<Encoding>,
     upload: Upload,
     url: String,
+    /// The id of the Iceberg partition spec that the file is written for.
     spec_id: i32,
     /// The value that [`OpenFiles::pushed_bytes`] had after this file's last row.
     used_at: u64,
@@ -86,7 +94,7 @@ impl OpenFile {
         self.writer.memory_bytes() + 2 * self.encoding_bytes() + self.upload.buffered()
     }
 
-    /// Ends the open row group, unless `bytes` more bytes of cells fit it.
+    /// Ends the open row group, unless `bytes` more bytes of cells (column values) fit it.
     pub(super) async fn ensure_capacity(&mut self, bytes: usize) -> Result<(), Error> {
         if !self.writer.has_capacity(bytes) {
             Box::pin(self.end_row_group()).await?;
@@ -132,6 +140,8 @@ impl OpenFiles {
         Ok(())
     }
 
+    /// Appends a run, which is consecutive rows of one table partition, to that partition's file. A
+    /// change of `format` first closes all open files.
     pub(super) async fn push(
         &mut self,
         to: &dyn Destination,
@@ -171,6 +181,8 @@ impl OpenFiles {
         Ok(())
     }
 
+    /// Picks the file that is largest, weighted by its idle time, and ends its row group or closes
+    /// it.
     async fn free_memory(&mut self) -> Result<(), Error> {
         let largest = self.open.iter_mut().max_by_key(|(_, file)| {
             file.memory_bytes() as u64 * (1 + (self.pushed_bytes - file.used_at) / IDLE_BYTES)
@@ -244,6 +256,7 @@ impl OpenFiles {
         Ok(())
     }
 
+    /// Completes the uploads in `unsent`.
     async fn send(&mut self) -> Result<(), Error> {
         try_join_all(self.unsent.drain(..).map(Upload::finish)).await.map(drop)
     }

@@ -27,12 +27,12 @@ use tokio::time::sleep;
 /// The shortest time between two downloads from the bucket whose only purpose is to learn the age
 /// of a queue's oldest record.
 const AGE_DOWNLOAD_MS: i64 = 300_000;
-/// Share-partitions that a leader loads at once without a client.
+/// The most share-partitions that `discover` loads at once.
 const DISCOVERY_LOADS_MAX: usize = 64;
 /// Share-partitions for which there is no free slot are loaded only once in this many rounds of
 /// `discover`, since each load writes to the store.
 const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
-/// How long health reports that the store was full.
+/// How long the health report shows that the store was full.
 const STORE_FULL_REPORT_MS: i64 = 60_000;
 
 impl Delivery {
@@ -110,6 +110,7 @@ impl Delivery {
             let queues = self.queues.lock();
             listed.retain(|entry| queues.get(&entry.key).is_none_or(has_ended));
         }
+        // `has_archiving` means that the share-partition has dead letters to write.
         listed.sort_dyn_by_key(|entry| !entry.has_archiving);
         let free_slots = self.idle_unload_threshold().saturating_sub(self.queues.lock().len());
         // Share-partitions beyond the free slots are loaded in turns, so that one with a backlog
@@ -172,7 +173,8 @@ impl Delivery {
         }
     }
 
-    /// The totals by group and topic, including those of partitions that have moved away.
+    /// The delivery counters by group and topic, including those of partitions that have moved
+    /// away.
     pub fn totals(&self) -> BTreeMap<[String; 2], Totals> {
         let closed_totals = self.closed_totals.lock().clone();
         let mut all = BTreeMap::new();
@@ -210,7 +212,7 @@ impl Delivery {
         self.index_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
-    /// Whether further share-partitions are refused.
+    /// Whether all slots are taken, so that further share-partitions are refused.
     pub fn is_full(&self) -> bool {
         self.queues.lock().len() >= SHARE_PARTITIONS_MAX
     }
@@ -238,8 +240,8 @@ impl Queue {
         };
         let is_remote = self.partition.tiered().is_remote(offset);
         let now_ms = self.clock.monotonic_ms();
-        // An idle group's oldest record moves with retention. Without this pause, every remote
-        // block would be downloaded just before its deletion.
+        // An idle group's oldest record changes whenever retention deletes a block. Without this
+        // pause between downloads, every remote block would be downloaded just before its deletion.
         let is_recent =
             self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_MS);
         if is_remote && is_recent {

@@ -29,7 +29,8 @@ pub(crate) struct Broker {
     pub(super) auto_creations: Mutex<BTreeSet<TopicName>>,
     /// The settings for authorisation, such as the super users.
     pub(super) policy: Arc<Policy>,
-    /// Reduces how often appends, which may block, move a worker's other tasks to another thread.
+    /// An append may block, so the runtime's worker first hands its other tasks to another thread.
+    /// This makes such handovers less frequent.
     pub(super) appends: Handover,
     /// The usage that counts against client quotas.
     pub(super) meters: Arc<Meters>,

@@ -29,13 +29,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Jobs that run at a time, each with one request in flight.
+/// How many futures `concurrently` runs at a time, each with one request in flight.
 pub const CONCURRENCY: usize = 8;
 
-/// Partitions, or transactional ids, in one request.
+/// The most partitions, or transactional ids, in one request.
 pub const PARTITIONS_PER_REQUEST: usize = 1_000;
 
-/// The log target, which keeps its released name because users' log filters refer to it.
+/// The log target, which keeps its name from earlier releases because users' log filters refer to
+/// it.
 const LOG_TARGET: &str = "purlin::backup::session";
 
 /// How long a broker may wait for replicas before it responds.
@@ -54,6 +55,7 @@ pub enum Bound {
 /// Offsets by topic name and partition.
 pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
+/// The rows of ListOffsets responses, by topic name and partition.
 type OffsetRows = BTreeMap<TopicPartition, ListOffsetsPartitionResponse>;
 
 /// A session in which one task sends batched requests to a cluster, and retries them.
@@ -118,15 +120,15 @@ impl Bulk {
         }
     }
 
-    /// All topics, from a broker with a quorum. Tries once.
+    /// All topics, from a broker that is in contact with the metadata quorum. Tries once.
     pub async fn all_topics(&self) -> Result<Snapshot, Error> {
         self.cluster.refresh_from_quorum().await?;
         Ok(self.cluster.snapshot())
     }
 
     /// Whether the principal may not describe every topic and transactional id, which is tested
-    /// with an unused name. Listings then silently omit some of them, so a backup cannot be sure
-    /// that it has each transaction in full.
+    /// with an unused name. Listings silently omit what such a principal may not describe, so a
+    /// backup cannot be sure that it has each transaction in full.
     pub async fn is_restricted(&self) -> bool {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];
@@ -139,6 +141,7 @@ impl Bulk {
             || topic.is_err_and(|error| error.code() == Some(ErrorCode::TopicAuthorizationFailed))
     }
 
+    /// A partition's leader and leader epoch, from the client's cached metadata.
     pub fn leader(&self, topic: &str, partition: i32) -> Result<(NodeId, LeaderEpoch), Error> {
         self.cluster.leader(topic, partition).ok_or_else(|| {
             let what = format!("partition {topic}-{partition}");
@@ -211,6 +214,7 @@ impl Bulk {
         Ok(futures::future::try_join_all(requests).await?.into_iter().flatten().collect_tree())
     }
 
+    /// Asks the leader `node` for a bound of each partition in `rows`.
     async fn offsets_at(
         &self,
         node: NodeId,
@@ -220,6 +224,7 @@ impl Bulk {
         let mut offsets = OffsetRows::new();
         for rows in rows.chunks(PARTITIONS_PER_REQUEST) {
             let mut request = requests::list_offsets(rows, bound as i64, BROKER_TIMEOUT_MS);
+            // The tag also asks for the offset below which compaction may have removed tombstones.
             request.unknown_tagged_fields.push(HORIZON_TAG, bytes::Bytes::new());
             for topic in self.call(node, &request).await?.topics {
                 for row in topic.partitions {

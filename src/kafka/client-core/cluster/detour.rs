@@ -10,7 +10,8 @@ use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::metadata::MetadataRequest;
 use std::time::Duration;
 
-/// From this version on, a broker checks whom a request is meant for (KIP-1242).
+/// From this version of ApiVersions on, a broker checks the cluster id and node id that the request
+/// names (KIP-1242).
 const IDENTITY_SINCE: i16 = 5;
 
 /// The only node's advertised address, and the address at which it was verified to listen.
@@ -48,6 +49,7 @@ impl State {
     }
 }
 
+/// Whether the broker can confirm its cluster id and node id in ApiVersions.
 fn can_verify_identity(connection: &Connection) -> bool {
     connection.version_of::<ApiVersionsRequest>(i16::MAX) >= Some(IDENTITY_SINCE)
 }
@@ -127,8 +129,8 @@ pub(super) async fn open_direct(
     Ok(connection)
 }
 
-/// The advertised address that this client replaced with a bootstrap address. The address is tried
-/// once more, and the result is `None` if it works now.
+/// The advertised address that this client replaced with a bootstrap address. The advertised
+/// address is tried once more, and the result is `None` if it works now.
 pub async fn bypassed(cluster: &Cluster) -> Option<Address> {
     let address = cluster.lock().detour.as_ref()?.advertised.clone();
     open_direct(cluster, &address, &cluster.connection_options()).await.is_err().then_some(address)

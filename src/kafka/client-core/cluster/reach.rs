@@ -15,8 +15,8 @@ use tokio::time::Instant;
 /// is still in the cluster. It then asks again, more often at first.
 pub(crate) const CLIENT_SUSPICION_MS: u64 = 1_000;
 
-/// How long an address is tried alone before the next is tried beside it. A stalled broker accepts
-/// connections and never responds, and must not use up the whole timeout.
+/// How long an address is tried alone before the next is tried beside it. Otherwise a stalled
+/// broker, which accepts connections and never responds, would use up the whole timeout.
 pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 
 /// How many checks of a silent broker follow the first one in quick succession.
@@ -82,7 +82,8 @@ impl Cluster {
         }
     }
 
-    /// Makes the next request that any broker can serve prefer another broker than this one.
+    /// Makes the next request that any broker can serve prefer another broker than the one at
+    /// `address`.
     pub(super) fn avoid(&self, address: &Address) {
         let mut state = self.lock();
         if state.any.as_ref().is_some_and(|any| any.address() == address) {
@@ -91,9 +92,10 @@ impl Cluster {
         state.unresponsive = Some(address.clone());
     }
 
-    /// Waits for a broker's response unless the cluster has replaced that broker. A hung broker
-    /// keeps its connections open, while the others soon know that it is gone. If the request is
-    /// meant for a leader, `topics` names its topics.
+    /// Waits for a broker's response unless the cluster has replaced that broker, which means that
+    /// it has left the metadata or leads no partition of `topics`. A hung broker keeps its
+    /// connections open, while the others soon know that it is gone. If the request is meant for a
+    /// leader, `topics` names its topics.
     ///
     /// # Errors
     /// Those of the response; [`Error::Disconnected`] when the broker was given up.
@@ -190,7 +192,7 @@ impl Cluster {
         super::detour::open_direct(self, address, &options).await
     }
 
-    /// Brokers that metadata named, then the bootstrap list.
+    /// The addresses to try: the brokers that metadata named, then the bootstrap list.
     fn candidates(&self) -> Vec<Address> {
         let mut all: Vec<Address> = {
             let state = self.lock();
@@ -220,6 +222,7 @@ fn is_refusal(error: &Error) -> bool {
         )
 }
 
+/// Counts a failed connection to `address`, and keeps its cause for the final error message.
 fn record_attempt(attempts: &mut Vec<Attempt>, address: Address, error: &Error) {
     let cause = match error {
         Error::Disconnected { cause, .. } => cause.clone(),

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) struct FetchResult {
+    /// How long the broker asks the client to wait because of a quota.
     pub(super) throttle: Duration,
     pub(super) parts: Vec<PartitionResult>,
 }
@@ -42,6 +43,7 @@ pub(super) struct FetchedBatches {
     pub(super) diverged_at: Option<Offset>,
     /// The high watermark, or the last stable offset with `read_committed`.
     pub(super) end: Offset,
+    /// The size of the fetched batches, including those that have been read.
     pub(super) bytes: usize,
     /// Limits each batch after decompression.
     pub(super) decompressed_bytes_max: usize,
@@ -49,7 +51,7 @@ pub(super) struct FetchedBatches {
     rest: Bytes,
     /// The aborted transactions still to come, the earliest last. `None` with `read_uncommitted`.
     aborted: Option<Vec<AbortedTransaction>>,
-    /// Producers whose open transaction at this point was aborted.
+    /// The producers that are inside an aborted transaction at the current read position.
     aborting: BTreeSet<ProducerId>,
 }
 
@@ -192,7 +194,8 @@ impl FetchedBatches {
         self.rest.is_empty()
     }
 
-    /// The next batch that has records for the reader; nothing when all are read.
+    /// The next batch that has records for the application, or `None` when all are read. This
+    /// advances `position`.
     pub(super) fn next_batch(&mut self, position: &mut Position) -> Option<Result<Batch, Error>> {
         while !self.rest.is_empty() && !position.is_finished() {
             match self.take_batch(position) {
@@ -212,6 +215,8 @@ impl FetchedBatches {
         None
     }
 
+    /// Consumes one batch. Returns `None` if it is a control batch, aborted, already delivered or
+    /// past `stop_at`.
     fn take_batch(&mut self, position: &mut Position) -> Result<Option<Batch>, BatchError> {
         let header = BatchHeader::parse_checked(&self.rest)?;
         let bytes = self.rest.split_to(header.total_bytes());
@@ -239,8 +244,9 @@ impl FetchedBatches {
         }))
     }
 
-    /// Returns whether the batch belongs to an aborted transaction. Must see every batch: a fetch
-    /// may begin at the marker of a transaction whose records came earlier.
+    /// Returns whether the batch belongs to an aborted transaction. It must be called for every
+    /// batch, even a skipped one, because a fetch may begin at the marker of a transaction whose
+    /// records came earlier.
     fn track_aborts(&mut self, header: &BatchHeader, bytes: &Bytes) -> Result<bool, BatchError> {
         let Some(aborted) = &mut self.aborted else { return Ok(false) };
         while let Some(next) = aborted.pop_if(|next| next.first_offset <= header.last_offset()) {

@@ -10,12 +10,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The epochs that open and close a session.
+/// The session epoch of the request that opens a session.
 const EPOCH_OPEN: i32 = 0;
+/// The session epoch of the request that closes a session.
 const EPOCH_CLOSE: i32 = -1;
 
 #[derive(Debug)]
 pub(super) struct Session {
+    /// Tells this session from earlier ones with the same broker.
     pub(super) id: u64,
     /// Set while the session is open.
     connection: Option<Connection>,
@@ -33,8 +35,11 @@ pub(super) struct Session {
 /// A request that awaits its response.
 #[derive(Debug)]
 pub(super) struct InFlightRequest {
+    /// When the request was begun.
     pub(super) at: Instant,
+    /// The acknowledgements that it carries.
     pub(super) acks: Pending,
+    /// The partitions that it fetches from. The set is empty unless the request is a fetch.
     pub(super) fetched: BTreeSet<Partition>,
 }
 
@@ -71,7 +76,7 @@ impl Session {
     }
 
     /// Whether a fetch may start. It would carry the pending acknowledgements, so these must
-    /// include no renewals, and no partition that should not be fetched from.
+    /// include no renewals of record locks, and no partition that should not be fetched from.
     pub(super) fn can_fetch(&self, wanted: &BTreeSet<Partition>, now: Instant) -> bool {
         self.is_idle()
             && now >= self.not_before
@@ -83,7 +88,8 @@ impl Session {
         self.not_before = self.not_before.max(Instant::now() + wait);
     }
 
-    /// The next request. [`Self::finish`] or [`Self::end`] must follow.
+    /// Builds the next request, which takes the pending acknowledgements. [`Self::finish`] or
+    /// [`Self::end`] must follow.
     pub(super) fn begin(&mut self, node: NodeId, purpose: Purpose) -> Request {
         let acks = std::mem::take(&mut self.pending);
         let mut listed_partitions = acks.batches();

@@ -30,9 +30,10 @@ pub enum Operation {
     Describe,
 }
 
-/// A request to a shard.
+/// A request to a shard, the state machine of one partition of the transaction log.
 #[derive(Debug, Clone)]
 pub(crate) enum Request {
+    /// Runs an operation on the transactional id `id`.
     Id {
         id: Str,
         operation: Operation,
@@ -43,6 +44,7 @@ pub(crate) enum Request {
         /// from another node or a tool.
         sender: Option<Sender>,
     },
+    /// ListTransactions.
     List(Arc<Filter>),
     /// Every marker of the id's [`Completion`] is replicated.
     MarkersWritten(Str),
@@ -66,7 +68,9 @@ pub enum Response {
     Done(Producer),
     /// The partitions of a verification that are not in the transaction.
     Missing(Vec<TopicPartition>),
+    /// The response to DescribeTransactions.
     Described(Transaction),
+    /// The transactional ids that match the filter, each with its producer id and state.
     Listed(Vec<(Str, ProducerId, State)>),
     /// Nothing changed. Repeat the request with an unused producer id.
     NeedsProducerId,

@@ -14,7 +14,8 @@ use purlin_base::types::{
 use std::collections::BTreeSet;
 
 const RECORD_TYPE: i16 = 0;
-/// The first flexible version. Later fields are tagged, so it stays the newest (KIP-915).
+/// The version of the values that are written, which is the first flexible one. Kafka adds later
+/// fields as tagged fields, so no newer version is needed (KIP-915).
 const VALUE_VERSION: i16 = 1;
 
 /// Why a record is malformed.
@@ -82,7 +83,8 @@ pub struct Transaction {
     pub producer_id: ProducerId,
     /// The current epoch.
     pub epoch: ProducerEpoch,
-    /// The epoch before the last bump, if its holder may still claim the current one (KIP-360).
+    /// The epoch before the last bump, if a producer that still has it may call InitProducerId to
+    /// get the current epoch (KIP-360).
     pub last_epoch: ProducerEpoch,
     /// The producer id before the current one, which was replaced because its epochs ran out.
     pub previous_producer_id: ProducerId,
@@ -149,6 +151,7 @@ impl Transaction {
         topics
     }
 
+    /// Converts this to the struct that defines the stored format.
     fn to_layout(&self) -> Value {
         let topic =
             |(topic, partitions)| TopicPartitions { topic, partitions, ..Default::default() };

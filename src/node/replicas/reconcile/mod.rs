@@ -10,8 +10,8 @@
 //!   topic of that name.
 //! - Nothing is deleted but what the metadata says was deleted: a directory that the metadata
 //!   does not know is renamed aside and reported.
-//! - Metadata from before this process registered changes nothing: it may be rolled back. It only
-//!   selects the directories that are opened for reading.
+//! - Metadata from before this process registered changes nothing, because it may be rolled back.
+//!   It only selects the directories that are opened for reading.
 
 mod assign;
 mod checkpoints;
@@ -56,13 +56,17 @@ use std::sync::{Arc, PoisonError, TryLockError};
 /// Opens, assigns, configures and deletes this node's partitions.
 #[derive(Debug)]
 pub(crate) struct Reconciler<F = Manager> {
+    /// The node's shared replica state, including its table of partitions.
     pub(crate) core: Arc<Core>,
     /// This start of the process.
     pub(crate) incarnation: IncarnationId,
     pub(crate) logs_dir: PathBuf,
     pub(crate) disk: Arc<dyn Disk>,
+    /// Syncs the logs to disk.
     pub(crate) flusher: Flusher,
+    /// The resources that all logs of the data directory share.
     pub(crate) shared: Arc<SharedResources>,
+    /// Receives the events that partitions report to the node.
     pub(crate) notices: Arc<dyn Notices>,
     /// Removes the directories of deleted partitions.
     pub(crate) removal: directories::Removal,
@@ -72,7 +76,9 @@ pub(crate) struct Reconciler<F = Manager> {
     pub(crate) fetchers: Arc<F>,
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
     pub(crate) failed: Mutex<BTreeMap<PartitionId, UnopenedPartition>>,
+    /// The checkpoint files, which store offsets of all partitions.
     pub(crate) checkpoints: Checkpoints,
+    /// What is known of the stops of nodes that share a partition with this one.
     pub(crate) departures: Mutex<Departures>,
     /// Held while partitions are opened or deleted, so that no directory is opened twice. If it is
     /// poisoned, the stop cannot be clean, because a change may be half done.
@@ -101,8 +107,10 @@ pub(crate) struct DeferredWork {
 }
 
 impl<F: Fetchers> Reconciler<F> {
-    /// Opens everything that the metadata says is here, in parallel, and sets aside what it does
-    /// not know. The replicas stay idle: leadership comes with the first [`Self::apply`].
+    /// Opens every partition that the metadata places here, in parallel, and renames aside the
+    /// directories that it does not know. If `image` lacks this process's registration, this only
+    /// queues the work for a later `apply`. The replicas stay idle: leadership comes with the first
+    /// [`Self::apply`].
     pub(crate) fn open_all(&self, image: &Image, clean_shutdown: bool) {
         let mut deferred = self.lock_changes();
         if self.is_current(image) {
@@ -122,9 +130,10 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Whether closing the open logs makes a clean stop. Before current metadata has opened them
-    /// all, that depends on the previous run. `None` while logs are being opened; once it is known,
-    /// no more are opened. `was_opening` says that an earlier call returned `None`.
+    /// Whether closing the open logs makes a clean stop. Until current metadata has opened them
+    /// all, the stop is clean only if the previous run's was. The result is `None` while logs are
+    /// being opened. Once there is an answer, no more are opened. `was_opening` says that an
+    /// earlier call returned `None`.
     pub(crate) fn can_stop_cleanly(&self, was_opening: bool) -> Option<bool> {
         // After a call that found logs being opened, the lock is still needed, because the thread
         // that opened them goes on to write their checkpoints.
@@ -160,6 +169,8 @@ impl<F: Fetchers> Reconciler<F> {
         if std::mem::take(&mut deferred.changes) {
             self.apply_changes(image, &Delta::everything(image.state()));
         }
+        // `evidence` tracks the replicas that may have lost records (suspects), for the
+        // controller's elections. `discards` is the stored record of which logs have lost bytes.
         let evidence = &self.controller_requests.evidence;
         evidence.report_soon();
         if evidence.take_caught_up() {
@@ -210,8 +221,8 @@ impl<F: Fetchers> Reconciler<F> {
         if !to_remove.is_empty() {
             self.sync_logs_dir();
             // This must precede the first record of a new topic with an old name. Otherwise, after
-            // a crash, it would start at the old topic's log start, and lose the acknowledged
-            // records below it.
+            // a crash, the new topic would start at the old topic's log start, and lose the
+            // acknowledged records below it.
             self.write_checkpoints();
             // The removed replicas' flushed offsets are dropped, so that a replica that is later
             // assigned here again, and starts empty, does not seem to have lost records.

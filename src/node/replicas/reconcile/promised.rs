@@ -1,7 +1,7 @@
 //! `promised-offsets`: the records that a stopping leader had acknowledged, but not committed. If the
 //! next leader lacks them, the replica quarantines them when it truncates (decision 022).
 //!
-//! A row names records by their leader epoch, so it stays true however old the file is.
+//! A row names records by their leader epoch, so the row stays true however old the file is.
 
 use super::{Fetchers, Reconciler, replica_checkpoint};
 use purlin_base::types::{PartitionIndex, TopicId};
@@ -14,7 +14,7 @@ const FILE: &str = "promised-offsets";
 type Rows = Vec<(TopicId, PartitionIndex, Acknowledged)>;
 
 impl<F: Fetchers> Reconciler<F> {
-    /// Writes the file, unless it would say nothing new. May wait for the disk.
+    /// Writes the file, unless no partition has such records. May wait for the disk.
     pub(crate) fn record_promised(&self) {
         let partitions = self.table.all();
         let rows = partitions.iter().filter_map(|partition| {
@@ -34,7 +34,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Reads the file back. This must precede the first assignment of the open replicas.
+    /// Reads the file back. This must happen before the open replicas are first made leaders or
+    /// followers.
     pub(super) fn restore_promised(&self) {
         let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
         let rows = bytes.and_then(|bytes| replica_checkpoint::decode::<Rows>(&bytes));

@@ -121,6 +121,7 @@ fn candidates(partial: &PartialName, shell: Shell) -> String {
     names.iter().filter_map(word).map(|word| word + "\n").collect()
 }
 
+/// Lists all topics or all groups of the cluster that the typed command would connect to.
 async fn names(partial: &PartialName) -> Result<Vec<String>, Failure> {
     let words = ["purlin"].into_iter().chain(partial.connection.iter().map(String::as_str));
     let flags: ConnectionFlags = super::paths::parse(words.map(Into::into).collect())

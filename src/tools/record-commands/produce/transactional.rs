@@ -40,6 +40,7 @@ impl TransactionArgs {
     }
 }
 
+/// Creates the transactional producer, which fences earlier producers with its id.
 pub(super) async fn init(
     cluster: Arc<Cluster>,
     options: TransactionOptions,
@@ -60,7 +61,9 @@ struct Writer {
     commit_every: Option<u64>,
     /// The number of records in the open transaction.
     pending: u64,
+    /// The number of records in committed transactions.
     committed: u64,
+    /// The number of committed transactions.
     transactions: usize,
     /// Whether a commit was requested and has no known outcome.
     is_in_doubt: bool,
@@ -156,6 +159,7 @@ impl Writer {
     }
 }
 
+/// Turns a transaction's error into a failure that says what to do next.
 fn explain(error: TransactionError) -> Failure {
     let has_timed_out = |cause: &Error| {
         use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, ProducerFenced};

@@ -68,7 +68,7 @@ enum MaxTargets {
     All,
 }
 
-/// What a fault needs.
+/// What a fault needs from the test cluster's environment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Requirement {
     Nothing,
@@ -147,7 +147,7 @@ impl FaultKind {
         }
     }
 
-    /// Whether it works on disks whose power can be cut.
+    /// Whether it needs the simulated disks, which can fail or lose power.
     #[must_use]
     pub fn needs_disks(self) -> bool {
         self.requirement() == Requirement::Disks
@@ -237,8 +237,9 @@ impl FaultKind {
             Requirement::Disks if !Path::new(FUSE).exists() => {
                 Some(format!("{FUSE} (modprobe fuse)"))
             }
-            // The other disk faults are unavailable under a real file system. When that runs out of
-            // blocks or cannot flush, it fails as a whole, including the node's metadata.
+            // Only power cuts and slow syncs work if a real file system is mounted on the simulated
+            // disk. When such a file system runs out of blocks or cannot flush, it fails as a
+            // whole, including the node's metadata.
             Requirement::Disks if !works_under_file_system => {
                 local_cluster.file_system.map(FileSystem::requirement_text)
             }

@@ -54,8 +54,9 @@ impl<T: Copy + PartialEq> TimeSeries<T> {
 /// One node's row in the timeline.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
+    /// The state of the node's process, such as up or paused.
     pub(super) process: TimeSeries<State>,
-    /// How many of the main partitions the node leads.
+    /// How many of the workload's main partitions the node leads.
     pub(super) leads: TimeSeries<usize>,
     pub(super) is_controller: TimeSeries<bool>,
     /// `leads` and `is_controller` as the metadata last reported them.
@@ -63,7 +64,8 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    /// A node has no role while it is down or paused, although the metadata names it until it is fenced.
+    /// Records the node's roles at `second`. A node has no role while it is down or paused,
+    /// although the metadata names it until it is fenced.
     fn update_roles(&mut self, second: f64) {
         let runs = self.process.0.last().is_none_or(|(_, state)| *state == State::Up);
         let (leads, is_controller) = if runs { self.reported } else { (0, false) };
@@ -72,10 +74,11 @@ impl Lane {
     }
 }
 
-/// A fault, until the cluster had recovered from it.
+/// An injected fault. Its span lasts until the cluster had recovered from it.
 #[derive(Debug)]
 pub(super) struct InjectedFault {
     pub(super) name: String,
+    /// The history's description of the fault.
     pub(super) what: String,
     pub(super) span: Span,
     /// The nodes that the fault hit. The list is empty if it concerns the cluster as a whole.
@@ -92,12 +95,15 @@ pub(super) struct Ack {
 
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
+    /// The setup of the run, if the history records it.
     pub(super) setup: Option<Setup>,
+    /// When the run ended, in seconds since its start.
     pub(super) end_s: f64,
     /// When the last fault was healed.
     pub(super) healed_s: Option<f64>,
     /// The lane of each node, by the number in its log's name, or by its id in a `--cluster`.
     pub(super) lanes: BTreeMap<u64, Lane>,
+    /// Whether the history records which nodes led partitions.
     pub(super) has_leaders: bool,
     pub(super) faults: Vec<InjectedFault>,
     /// The periods in which the test had to wait long for a CPU.
@@ -137,6 +143,8 @@ impl Timeline {
         self.acks.get(before(span.from_s)..before(span.to_s)).unwrap_or_default()
     }
 
+    /// The node's lane, which is created if it is new. Returns `None` if that would exceed
+    /// `LANES_MAX`.
     fn lane(&mut self, node: u64) -> Option<&mut Lane> {
         let fits = self.lanes.len() < LANES_MAX || self.lanes.contains_key(&node);
         fits.then(|| self.lanes.entry(node).or_default())
@@ -151,6 +159,7 @@ struct TimelineBuilder<'a> {
     invoked_s: BTreeMap<Process, f64>,
     /// The faults that have not ended: for each name, the index into `timeline.faults`.
     open: BTreeMap<&'a str, usize>,
+    /// The key in `timeline.lanes` for each node id.
     nodes_by_id: BTreeMap<i32, u64>,
 }
 
@@ -177,6 +186,7 @@ impl<'a> TimelineBuilder<'a> {
         }
     }
 
+    /// Records the beginning or the end of a fault.
     fn fault(&mut self, second: f64, fault: &'a Fault) {
         let timeline = &mut self.timeline;
         if fault.begins {
@@ -197,6 +207,7 @@ impl<'a> TimelineBuilder<'a> {
         }
     }
 
+    /// Records what the test observed about the cluster.
     fn note(&mut self, second: f64, note: Note) {
         match note {
             Note::Setup(setup) => self.timeline.setup = Some(setup),

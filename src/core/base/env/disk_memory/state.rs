@@ -10,6 +10,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Component, Path};
 
+/// The id of the root directory.
 const ROOT: u64 = 0;
 /// The size that a disk without a set capacity reports.
 const CAPACITY_DEFAULT: u64 = 1 << 40;
@@ -24,12 +25,14 @@ pub(super) struct Fault {
     pub(super) error: io::ErrorKind,
 }
 
+/// What a name in a directory refers to: a file's inode, or a directory's id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Entry {
     File(u64),
     Dir(u64),
 }
 
+/// A change to a directory's names, which a crash may lose until the directory is synced.
 #[derive(Debug, Clone)]
 enum NameChange {
     Set(String, Entry),
@@ -58,6 +61,7 @@ impl Directory {
         }
     }
 
+    /// Keeps a random selection of the unsynced changes, and loses the rest.
     fn crash(&mut self, rng: &mut Seeded) {
         let pending = std::mem::take(&mut self.pending);
         let kept = match rng.below(4) {
@@ -99,6 +103,7 @@ fn apply(names: &mut BTreeMap<String, Entry>, change: &NameChange) {
 pub(super) struct State {
     files: BTreeMap<u64, Content>,
     dirs: BTreeMap<u64, Directory>,
+    /// The next unused inode or directory id.
     next_id: u64,
     /// The number of crashes. A file that was opened before the last one cannot be used.
     pub(super) boot: u64,
@@ -112,6 +117,7 @@ pub(super) struct State {
     pub(super) unreadable: BTreeSet<(u64, u64)>,
     /// Opens that succeed before descriptors run out.
     pub(super) opens_left: Option<u64>,
+    /// The disk's size in bytes. Without one, writes never run out of space.
     pub(super) capacity: Option<u64>,
     /// The ranges that `preallocate` was called with.
     pub(super) preallocate: Vec<Range<u64>>,
@@ -181,6 +187,8 @@ impl State {
         Ok(self)
     }
 
+    /// Counts an operation against the injected faults. If it triggers one, this removes that fault
+    /// and returns its error.
     fn take_fault(&mut self, kind: OpKind, path: &Path) -> Option<io::Error> {
         if self.faults.is_empty() {
             return None;
@@ -203,6 +211,8 @@ impl State {
         Some(io::Error::new(fault.error, format!("injected fault at {}", path.display())))
     }
 
+    /// Counts one change of the disk, and decides whether it succeeds, fails or meets the power
+    /// cut.
     fn fault_outcome(&mut self, kind: OpKind, path: &Path) -> io::Result<FaultOutcome> {
         self.check_power()?;
         let number = self.changes;
@@ -227,6 +237,7 @@ impl State {
         }
     }
 
+    /// The content of the file with this inode.
     pub(super) fn inode(&mut self, inode: u64) -> &mut Content {
         self.files.entry(inode).or_default()
     }
@@ -434,6 +445,7 @@ impl State {
         length.max(self.reserved.get(&inode).copied().unwrap_or(0))
     }
 
+    /// Takes space for the file up to the position `end`, without changing its length.
     pub(super) fn reserve(&mut self, inode: u64, end: u64) -> io::Result<()> {
         let extra_bytes = end.saturating_sub(self.allocated_bytes(inode));
         if extra_bytes > self.space()?.available_bytes {
@@ -544,6 +556,7 @@ impl State {
         }
     }
 
+    /// Simulates a crash and a reboot. `seed` decides which unsynced changes survive.
     pub(super) fn crash(&mut self, seed: u64) {
         let mut rng = Seeded::new(seed);
         for dir in self.dirs.values_mut() {
@@ -560,6 +573,7 @@ impl State {
         self.faults.clear();
     }
 
+    /// Drops the files and directories that no path leads to.
     fn forget_unreachable(&mut self) {
         let mut files = BTreeSet::new();
         let mut dirs = BTreeSet::of([ROOT]);

@@ -14,8 +14,8 @@ use purlin_admin_api::rebalance::Phase;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most plans for one set of nodes. The limit ends a run in a cluster that changes faster than
-/// it is balanced.
+/// The most plans for one set of nodes. Without the limit, a run would never end in a cluster that
+/// changes faster than it is balanced.
 const PASSES_MAX: u32 = 8;
 
 /// What the controller does next.
@@ -24,6 +24,7 @@ pub(crate) enum Action {
     Wait,
     /// Make a [`Plan`] and pass it to [`Driver::planned`].
     Plan,
+    /// Propose this change to the metadata log.
     Propose(Change),
 }
 
@@ -38,6 +39,7 @@ pub(crate) struct Driver {
     passes: u32,
     /// The latest plan found nothing to do.
     balanced: bool,
+    /// Set while the driver waits for the set of usable nodes to stop changing.
     membership_change: Option<MembershipChange>,
 }
 
@@ -45,6 +47,7 @@ pub(crate) struct Driver {
 /// controller then moves leaders away from that link.
 #[derive(Debug, Default)]
 pub(crate) struct LinkPause {
+    /// Since when at least one link has been broken. It is `None` while all links work.
     broken_since_ms: Option<u64>,
 }
 
@@ -54,6 +57,7 @@ impl LinkPause {
 
     /// Whether the rebalance has to pause now.
     pub(crate) fn holds(&mut self, now_ms: u64, state: &State, links: &Links) -> bool {
+        // A relay is a third node that carries the traffic of a broken link.
         self.broken_since_ms = links.has_relays().then(|| self.broken_since_ms.unwrap_or(now_ms));
         let run = &state.rebalancing.run;
         (run.phase != Phase::Running || run.automatic)
@@ -64,6 +68,7 @@ impl LinkPause {
 /// A period in which the usable nodes differ from those that were planned for.
 #[derive(Debug)]
 struct MembershipChange {
+    /// The usable nodes as of `last_change_ms`.
     nodes: BTreeSet<NodeId>,
     first_change_ms: u64,
     last_change_ms: u64,
@@ -168,7 +173,8 @@ impl Driver {
         }
     }
 
-    /// Takes the queued moves that fit beside those in flight.
+    /// Takes the queued moves that can start now, within the limits on moves in flight and on
+    /// replicas being copied to one node.
     fn take_next(&mut self, in_flight: &[&Move]) -> Vec<Move> {
         let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
         for id in in_flight.iter().flat_map(|planned_move| planned_move.added()) {

@@ -1,5 +1,5 @@
 //! Replays the write-ahead log at startup: writes the entries that the previous run left there to
-//! their segments. Repeating that changes nothing.
+//! their segments. Replaying an entry twice changes nothing.
 //!
 //! `durable-offsets` is the file that records how far each log was flushed. The quarantine keeps
 //! copies of bytes that cannot be used, and `discards` records which logs have lost bytes.
@@ -32,6 +32,7 @@ use std::sync::atomic::Ordering;
 /// What replay does to one log.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
+    /// The path of the segment file that the entries belong to.
     pub(super) segment: PathBuf,
     /// Whether the segment, and perhaps its directory, has to be created again.
     pub(super) is_missing: bool,
@@ -110,8 +111,9 @@ impl LogEntries {
 
     /// Whether the entries' segment, which is not among `bases`, should still exist.
     ///
-    /// `durable-offsets` is synced before retention, a truncation or the replica's deletion removes
-    /// a file. Compaction leaves a segment that covers the entries.
+    /// A deliberate removal can be recognised. `durable-offsets` is synced before retention, a
+    /// truncation or the replica's deletion removes a file, and compaction leaves a segment that
+    /// covers the entries.
     fn is_lost(
         &self,
         disk: &dyn Disk,
@@ -147,6 +149,7 @@ fn inspect<T>(
     result.map_err(Error::io(&path))
 }
 
+/// The entries to replay, by the name of their log's directory.
 type EntriesByLog = BTreeMap<String, LogEntries>;
 
 impl Wal {
@@ -194,6 +197,7 @@ impl Wal {
         Err(failure.unwrap_or_else(|| Error::Failed("its replay panicked".to_owned())))
     }
 
+    /// The resources that the data directory's logs share. This fails once they have been dropped.
     fn shared(&self) -> Result<Arc<SharedResources>, Error> {
         self.shared.upgrade().ok_or(Error::Cancelled)
     }
@@ -240,6 +244,8 @@ impl Wal {
         Ok(unreplayed)
     }
 
+    /// Writes one log's entries to their segment and syncs it. Entries that do not fit are
+    /// quarantined.
     fn replay(&self, name: &str, log_entries: &LogEntries) -> Result<(), Error> {
         let shared = self.shared()?;
         let dir = self.logs_dir.join(name);

@@ -26,7 +26,8 @@ use std::sync::{Arc, LazyLock};
 /// segments starts without waiting for more full files. The syncs then cost little more than their
 /// bytes, the device is busy with them for a shorter time, and files are reused sooner.
 const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
-/// Zeros that are written ahead of a growing file, so that most syncs leave its length unchanged.
+/// The most zeros that are written ahead of a growing file, so that most syncs leave its length
+/// unchanged.
 const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes that are gathered for one write call.
 const WAL_BUFFER_BYTES: usize = 1024 * 1024;
@@ -57,6 +58,7 @@ struct CurrentFile {
     file: File,
     handle: Arc<dyn DiskFile>,
     position: u64,
+    /// The number of entries written to the file.
     entries: u32,
     /// Whether writes bypass the page cache. Only a replay reads the file, so caching it would cost
     /// a copy for nothing.
@@ -79,6 +81,7 @@ pub(super) struct Writer {
     pub(super) sealed: VecDeque<File>,
     /// Empty files, in the order of their sequence numbers.
     pub(super) spare: VecDeque<File>,
+    /// The logs that have entries which replay would apply, by name.
     pub(super) live: FxHashMap<String, LiveLog>,
     /// The highest sequence number that was given to a file.
     pub(super) last_sequence: u64,
@@ -86,6 +89,7 @@ pub(super) struct Writer {
     pub(super) last_opened_sequence: u64,
     /// Whether entries were appended since the last checkpoint.
     pub(super) was_used: bool,
+    /// Whether the write-ahead log's directory is known to exist.
     has_dir: bool,
     /// Whether the last append failed, so that a lasting fault is logged once.
     is_failing: bool,
@@ -120,6 +124,7 @@ impl Writer {
         FileId::new(self.last_sequence)
     }
 
+    /// Records in `live` that the log has entries in the current file.
     fn register(&mut self, wal_member: &Arc<WalMember>) {
         let live = LiveLog {
             wal_member: Some(Arc::clone(wal_member)),
@@ -133,8 +138,8 @@ impl Writer {
 }
 
 impl Wal {
-    /// Makes the entries durable with one sync. After `false`, their logs have to sync their
-    /// segments.
+    /// Makes the entries durable with one sync. Returns `false` if that failed, in which case their
+    /// logs have to sync their own segments.
     pub(crate) fn append(self: &Arc<Self>, entries: &[&Entry]) -> bool {
         let mut writer = self.writer.lock();
         let result = self.append_entries(&mut writer, entries);
@@ -169,8 +174,8 @@ impl Wal {
     }
 
     fn append_entries(&self, writer: &mut Writer, entries: &[&Entry]) -> io::Result<()> {
-        // Entries of an older generation are skipped, because their cancellation has synced the
-        // segment.
+        // Entries of an older generation are skipped, because their log synced its segment when it
+        // cancelled that generation.
         let entries: Group<_> = entries
             .iter()
             .filter(|entry| entry.wal_member.generation() == Some(entry.generation))

@@ -2,8 +2,8 @@
 //! lock. Such a key identifies an HTTP write, so that its retry is recognised. It is stored as a
 //! producer id that is derived from the key and the topic.
 //!
-//! Its answers are only hints: a follower's batch may never be committed, and only a part of each
-//! id is kept.
+//! The index's answers are only hints: a follower's batch may never be committed, and only a part
+//! of each id is kept.
 
 use super::Keys;
 use purlin_base::env::sync::Mutex;
@@ -54,7 +54,8 @@ impl KeyIndex {
     }
 }
 
-/// The link from one log's `Keys` to the node's index, if it has one.
+/// The link from one log's `Keys` (the idempotency keys that it knows) to the node's index. An
+/// unlinked value ignores all changes.
 #[derive(Debug, Default)]
 pub(super) struct KeyIndexLink(Option<(Arc<KeyIndex>, PartitionIndex)>);
 

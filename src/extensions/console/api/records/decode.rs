@@ -84,7 +84,8 @@ pub(super) struct RequestDecoder<'a> {
 
 #[derive(Default)]
 struct State {
-    /// `None` for a schema that the caller may not read.
+    /// The schemas that were looked up, by id and the part's name. The value is `None` for a schema
+    /// that the caller may not read.
     schema_infos: BTreeMap<(SchemaId, &'static str), Option<SchemaInfo>>,
     /// The time spent on keys and values that could not be decoded. Once it reaches `NODE_WAIT`,
     /// `decode_with_timeout` decodes no more.
@@ -148,6 +149,8 @@ impl<'a> RequestDecoder<'a> {
         outcome
     }
 
+    /// Decodes the key or the value. Only a retriable failure of the registry is returned as an
+    /// error, and any other failure is in the outcome.
     async fn part(&self, record: &ConsumerRecord, part: Part) -> Result<Outcome, schemas::Error> {
         if !self.decoder.applies(record, part) {
             return Ok(None);
@@ -172,7 +175,8 @@ impl<'a> RequestDecoder<'a> {
     }
 
     /// The schema's subject and version, or `None` if the caller may not read it. This is looked up
-    /// once in each request, because the session's cache outlives changes of ACLs.
+    /// again in each request, because the ACLs may have changed since the session cached the
+    /// schema.
     async fn schema_info(
         &self,
         topic: &str,

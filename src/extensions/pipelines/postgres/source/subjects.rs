@@ -11,12 +11,14 @@ use purlin_schema::{Format, Source};
 /// Names and registers the schema registry's subjects for a pipeline's tables.
 pub(super) struct Subjects {
     registry: Registry,
+    /// The sink's topic, which may contain a placeholder for the table's name.
     topic: String,
     has_one_table: bool,
 }
 
 impl Subjects {
-    /// Returns `None` unless the context has a registry and a sink topic, as it does in a run.
+    /// Returns `None` unless the context has a registry and a sink topic, as it does while the
+    /// pipeline runs.
     pub(super) fn new(context: &Context, tables: usize) -> Option<Self> {
         let registry = context.registry.clone()?;
         Some(Self { registry, topic: context.sink_topic.clone()?, has_one_table: tables == 1 })
@@ -32,14 +34,16 @@ impl Subjects {
         }
     }
 
-    /// Returns the id of the schema for events of the table `label`.
+    /// Returns the id of the schema for events of the table whose name is `label`, and registers
+    /// the schema if it is new.
     pub(super) async fn register(&self, label: &str, table: &Description) -> Result<i32, Error> {
         let registry = &self.registry;
         let subject = self.name(label);
         let text = table.event_schema(label).into();
         let source = Source { format: Format::Json, text, references: Vec::new() };
-        // A new subject gets the compatibility NONE, so that it accepts every later version. When a
-        // table's columns change, it is too late to refuse the change.
+        // A new subject gets the compatibility NONE, so that it accepts every later version. A
+        // table's columns have already changed when its new schema is registered, so a refusal
+        // could only stop the pipeline.
         if optional(registry.versions(&subject, true).await)?.is_none()
             && !registry.config(Some(&subject)).await?.contains_key("compatibility")
         {

@@ -8,7 +8,8 @@ use std::borrow::Cow;
 /// Replaces bytes that are invalid in the file's encoding. This byte never occurs in UTF-8.
 const INVALID: u8 = 0xff;
 
-/// The encoding of a file that starts with these bytes.
+/// The encoding of a file that starts with these bytes. A byte order mark overrides `given`, the
+/// encoding that the user named.
 pub(super) fn encoding_of(start: &[u8], given: Option<&'static Encoding>) -> &'static Encoding {
     Encoding::for_bom(start).map(|(marked, _)| marked).or(given).unwrap_or(UTF_8)
 }
@@ -43,6 +44,8 @@ pub(super) fn explain(start: &[u8], encoding: &'static Encoding, syntax: Syntax)
     format!("{cause}; name its encoding, as in {narrow} or {wide}")
 }
 
+/// Converts the piece to UTF-8, with `INVALID` for malformed bytes. `is_last` says that the piece
+/// ends the file. A piece in UTF-8 is returned unchecked.
 pub(super) fn decode<'a>(
     raw: &'a [u8],
     encoding: &'static Encoding,
@@ -74,8 +77,9 @@ pub(super) struct Offsets<'a> {
     raw: &'a [u8],
     text: &'a [u8],
     encoding: &'static Encoding,
-    /// The last offset that was asked for, and where its line starts in `raw`.
+    /// The offset in `text` that was last asked for.
     text_at: usize,
+    /// Where the line of `text_at` starts in `raw`.
     line_start: usize,
 }
 
@@ -100,6 +104,7 @@ impl<'a> Offsets<'a> {
         }
     }
 
+    /// Where the line that starts at `line_start` ends in `raw`.
     fn line_end(&self) -> usize {
         let line_end_width = line_end_width(self.encoding);
         let mut units = self.raw[self.line_start..].chunks(line_end_width);

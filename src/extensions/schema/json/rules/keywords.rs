@@ -109,6 +109,7 @@ pub(super) fn compare(
     let reader_name = comparison.reader;
     let writer_name = comparison.writer;
     let pair = |keyword| (reader.constraints.get(keyword), writer.constraints.get(keyword));
+    // `spend` charges the comparison's work budget, and returns `false` once that is used up.
     let mut compatible = comparison.spend(4);
     if let Some(reader_value) = values(reader) {
         compatible &= compare_values(reader_value, values(writer), comparison);
@@ -172,6 +173,8 @@ pub(super) fn compare(
     compatible
 }
 
+/// Whether the reader's `enum` or `const` values include all of the writer's. `writer_value` is
+/// `None` if the writer lists no values.
 fn compare_values(
     reader_value: &[Value],
     writer_value: Option<&[Value]>,

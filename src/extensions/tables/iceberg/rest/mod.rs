@@ -29,20 +29,25 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b
 /// table maintenance that deletes them may never run.
 const OBSOLETE_METADATA_MAX: usize = 1_000;
 
+/// The catalog client for one table.
 pub(super) struct Rest {
     endpoint: Arc<Endpoint>,
+    /// The object store that has the table's files.
     store: Store,
     /// Metadata files that this writer's commits have pushed out of the table's `metadata-log`. Not
     /// every catalog deletes them.
     obsolete_metadata: Vec<String>,
 }
 
-/// The connection to the catalog. The store shares it, to renew its credentials.
+/// The connection to the catalog. The object store shares it, to get new storage credentials from
+/// the catalog.
 struct Endpoint {
     settings: Arc<RestSettings>,
     session: Session,
+    /// The running instance of the pipeline that writes the table.
     instance: WriterInstance,
-    /// The catalog's defaults, the pipeline's settings and the catalog's overrides, in that order.
+    /// The catalog's defaults, the pipeline's settings and the catalog's overrides, merged so that
+    /// later ones win.
     config: Map<String, Value>,
     namespaces_url: String,
     tables_url: String,
@@ -77,7 +82,8 @@ impl Rest {
         config.extend(settings.prefix.clone().map(|prefix| ("prefix".to_owned(), prefix.into())));
         config.extend(members(&json["overrides"]));
 
-        // The login must not move from TLS to plain text.
+        // The catalog may override its URL, but not from `https` to `http`, which would expose the
+        // login.
         let is_safe = |uri: &&str| {
             settings::http_url(uri)
                 .is_ok_and(|url| url.scheme() == "https" || settings.url.starts_with("http:"))
@@ -137,6 +143,8 @@ impl Endpoint {
             || (error.is_object() && !self.instance.has_found_destination())
     }
 
+    /// Loads the table from the catalog, and renews the storage credentials if that is due. Returns
+    /// `None` if the table does not exist.
     async fn load(&self) -> Result<Option<Response>, Error> {
         let response = self.session.send_for_table(&self.table_url, None).await?;
         if response.status == StatusCode::NOT_FOUND && self.is_missing(&response.json()["error"]) {
@@ -172,6 +180,7 @@ impl Endpoint {
         Ok(Some(response))
     }
 
+    /// Parses and checks the table metadata in a response. `known` is an earlier version of it.
     fn metadata(&self, response: &Response, known: Option<&Metadata>) -> Result<Metadata, Error> {
         let mut loaded = None;
         let read = Cursor::new(&response.body).object(&mut |key, cursor| {
@@ -226,7 +235,7 @@ impl CredentialVendor for Endpoint {
     }
 }
 
-/// The files at the start of `base`'s log that are no longer in that of `next`.
+/// The files at the start of `base`'s `metadata-log` that are no longer in that of `next`.
 fn obsolete_metadata(base: &Metadata, next: &Metadata) -> Vec<String> {
     let file = |entry: &str| {
         Some(serde_json::from_str::<Value>(entry).ok()?["metadata-file"].as_str()?.to_owned())

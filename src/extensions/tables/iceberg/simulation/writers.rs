@@ -29,6 +29,7 @@ pub(super) fn end(position: &Position) -> i64 {
     position.offset(&partition()).map_or(0, |offset| offset.0)
 }
 
+/// The change that moves the writer's offset from `position` to `to`.
 fn advance(position: &Position, to: i64) -> Vec<Advance> {
     vec![Advance {
         partition: partition(),
@@ -85,6 +86,7 @@ async fn compact(table: &mut Table) -> Result<(), Error> {
 }
 
 impl Run {
+    /// Opens or creates the table, and makes `instance` the current writer of `pipeline`.
     pub(super) async fn claim(
         &self,
         pipeline: &str,
@@ -133,6 +135,7 @@ impl Run {
         table.adopt().map(drop)
     }
 
+    /// Runs the pipeline's writer, which appends rows until an error stops it.
     pub(super) async fn pipeline(&self, instance: &WriterInstance) -> Result<(), Error> {
         let mut table = self.claim(PIPELINE, instance).await?;
         loop {
@@ -156,6 +159,7 @@ impl Run {
         }
     }
 
+    /// Runs the foreign writer until an error stops it.
     pub(super) async fn foreign(&self, instance: &WriterInstance) -> Result<(), Error> {
         let mut table = self.claim(FOREIGN, instance).await?;
         loop {

@@ -1,8 +1,8 @@
 //! An in-memory index from the hash of each key to its rows in an Iceberg table's files. Upserts
 //! use it to find the rows that they replace.
 //!
-//! The index follows the table's list of files, whoever has changed that. An entry whose row is
-//! deleted, or whose file is gone, stays until enough of them make a sweep worthwhile.
+//! The index follows the table's list of files, whichever writer has changed that list. An entry
+//! whose row is deleted, or whose file is gone, stays until enough of them make a sweep worthwhile.
 
 use crate::files::{Key, NameMapping};
 use crate::iceberg::{LiveFile, Table};
@@ -39,12 +39,14 @@ pub(super) struct Index {
     /// The two halves of a key's hash, and a row. Unlike a hash map, a sorted set grows without a
     /// spike in memory, and can hold the repeated keys that another writer may leave.
     entries: BTreeSet<(u64, u64, RowId)>,
+    /// The table's data files, by the number that the index has given them.
     files: BTreeMap<u32, IndexedFile>,
     /// The number of each file in `files`, by its URL.
     numbers: BTreeMap<String, u32>,
+    /// The highest file number given out so far.
     last_number: u32,
     bytes_max: u64,
-    /// The name mapping with which the entries were read.
+    /// Iceberg's mapping from column names to field ids, with which the entries were read.
     mapping: NameMapping,
 }
 
@@ -111,7 +113,8 @@ impl Index {
         )))
     }
 
-    /// Notes a committed delete file, which saves reading it back.
+    /// Records a delete file that this sink has committed for the file `number`, so that `follow`
+    /// need not read it back.
     pub(super) fn set_deleted(&mut self, number: u32, delete_file: String, deleted: Vec<u64>) {
         let file = self.files.get_mut(&number).expect("invariant: deletes are for indexed files");
         (file.deleted, file.delete_files) = (deleted, BTreeSet::of([delete_file]));

@@ -35,6 +35,7 @@ pub(in crate::kafka) async fn handle(
     CreateAclsResponse { results: results.collect(), ..Default::default() }
 }
 
+/// Converts one ACL of the request and validates it. The error says why it is invalid.
 fn read(wire: &AclCreation) -> Result<Acl, String> {
     let pattern = (wire.resource_type, wire.resource_pattern_type, &*wire.resource_name);
     let entry = (&*wire.principal, &*wire.host, wire.operation, wire.permission_type);

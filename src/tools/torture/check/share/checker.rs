@@ -9,6 +9,9 @@
 //! outcome may have applied. A lock is known to be held only while it has not expired, its session
 //! is known to be alive, and either the leader epoch is known not to have changed or the cluster
 //! stores the lock durably. A lock with a receipt is held until it expires.
+//!
+//! An `entry` is the index of an event in the history. Times are in microseconds. A `Job` is a
+//! tuple of the record's position, id and key.
 
 use super::events::{Ack, Event, Job, Queue, RecordPosition, Session};
 use purlin_base::ordered::CollectTree as _;
@@ -24,7 +27,7 @@ const EPOCH_SLACK: u64 = 500_000;
 /// The rule that a history violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// The group passed a record that was neither accepted nor dead-lettered.
+    /// The group's start offset moved past a record that was neither accepted nor dead-lettered.
     Unfinished,
     /// Two deliveries of a record held its lock at the same time.
     TwoOwners,
@@ -36,15 +39,19 @@ pub(crate) enum Kind {
     KeyOrder,
     /// A record was delivered within its back-off, or beyond the delivery limit.
     BadRetry,
+    /// A record has more than one dead letter.
     DeadLetterTwice,
     /// A dead letter has no cause, or carries another record's value.
     WrongDeadLetter,
+    /// A record of an aborted transaction was delivered.
     AbortedDelivered,
     /// A delivered record is not the committed record at its offset.
     WrongRecord,
     /// A delayed record was delivered before it was due.
     Early,
+    /// A job was written to its queue again more often than it has dead letters.
     RedrivenTwice,
+    /// The final redrive did not write a dead letter's job to its queue again.
     NotRedriven,
 }
 
@@ -59,10 +66,13 @@ pub(crate) struct Violation {
 struct Delivery {
     entry: u64,
     job: Job,
+    /// The delivery count that the broker reported.
     count: i16,
     session: Session,
     node: i32,
+    /// When the client sent the request that got the record.
     requested: u64,
+    /// When the client received the record.
     received: u64,
 }
 
@@ -81,8 +91,11 @@ struct Acknowledgement {
 /// The final state of a queue, after its group has finished all jobs.
 struct Drained {
     entry: u64,
+    /// The group's final start offset in each partition.
     ends: Vec<i64>,
     records: BTreeMap<RecordPosition, Job>,
+    /// The dead letters of each record: the delivery count, and the id of the job whose value the
+    /// letter carries, if any.
     dead_letters: BTreeMap<RecordPosition, Vec<(i16, Option<u64>)>>,
 }
 
@@ -118,7 +131,9 @@ type QueuePartition = (u8, i32);
 #[derive(Default)]
 pub(crate) struct History {
     queues: BTreeMap<u8, Queue>,
+    /// The jobs whose writes were acknowledged, each with its entry.
     written: BTreeMap<RecordPosition, (u64, Job)>,
+    /// The ids of the jobs in aborted transactions.
     aborted: BTreeSet<u64>,
     /// The time at which each delayed job is due, by its id.
     delays: BTreeMap<u64, u64>,
@@ -130,6 +145,7 @@ pub(crate) struct History {
     leader_epochs: BTreeMap<(QueuePartition, i32, i32), (u64, u64)>,
     /// The processes that use receipts.
     receipt_users: BTreeSet<u32>,
+    /// The final state of each queue, by its number.
     drained: BTreeMap<u8, Drained>,
 }
 
@@ -312,6 +328,8 @@ impl History {
     /// Whether two deliveries from one partition certainly held their locks at the same time.
     fn overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
         let both_received = a.received.max(b.received);
+        // The cluster stores the locks of keyed jobs in an ordered queue with waiting jobs, so
+        // those locks survive a change of leader.
         let is_stored = queue.has_waiting_jobs && queue.is_ordered && a.job.2.is_some();
         // A lock with a receipt excludes an ordinary member's delivery only if that member fetched
         // after the receipt was received. A deposed leader may still serve an earlier fetch.
