@@ -6,14 +6,15 @@ pub(crate) mod login;
 pub(crate) mod recovery;
 pub mod trust;
 
-/// Partitions that are opened, closed or deleted at once.
+/// The most partitions that are opened, closed or deleted at once.
 pub const PARTITION_OPENERS_MAX: usize = 8;
 
 /// How long a stopping node waits for its followers, and then for its clients before it closes their
 /// connections.
 pub const STOP_MS_MAX: u64 = 30_000;
 
-/// How long `node init` waits for its seeds to say that they have a cluster already.
+/// How long `node init` waits for the seed nodes, its first contacts, to say whether they already
+/// belong to a cluster.
 pub const FOUNDING_RESPONSE_MS_MAX: u64 = 3_000;
 
 /// The most committed offsets for which a node measures group lag.

@@ -16,7 +16,7 @@ const _: () = assert!(PAGE_WINDOW_BYTES >= 2 * TAIL_CACHE_BYTES_MAX as u64);
 /// The most node ids that a cluster ever gives out. The ids of removed nodes count too.
 pub const METADATA_NODES_EVER_MAX: usize = 100_000;
 
-/// Partitions that may move to other replicas at one time.
+/// The most partitions that may move to other replicas at one time.
 pub const REASSIGNMENTS_MAX: usize = 20_000;
 
 /// The most topics in a cluster.
@@ -32,8 +32,8 @@ pub const METADATA_PROPOSALS_MAX: usize = 256;
 pub const METADATA_PROPOSAL_TIMEOUT_MS: u64 = 30_000;
 
 /// Milliseconds for which a Metadata request waits after a partition leader's connections broke.
-/// The controller needs about 10 ms to fence that broker, while a client that gets the stale leader
-/// retries only after a second.
+/// The wait pays off, because the controller needs only about 10 ms to fence that broker, while a
+/// client that gets the stale leader retries only after a second.
 pub const METADATA_SUSPICION_MS: i64 = 250;
 
 /// Milliseconds between two checks of whether a quorum still responds to the controller.
@@ -48,7 +48,7 @@ pub const METADATA_SNAPSHOT_ENTRIES: u64 = 4_096;
 /// Raft entries that stay in the log behind a snapshot, for members that lag a little.
 pub const METADATA_ENTRIES_KEPT: u64 = 1_024;
 
-/// Snapshots that are kept.
+/// The number of metadata snapshots that a node keeps.
 pub const METADATA_SNAPSHOTS_KEPT: usize = 3;
 
 /// Bytes of the largest snapshot.
@@ -81,7 +81,7 @@ pub const CONTROL_RETRY_MS: u64 = 20;
 /// Calls that may wait for the controller's task.
 pub const CONTROLLER_QUEUE_MAX: usize = 4_096;
 
-/// How long one change of the membership may take, in milliseconds.
+/// How long one change of the Raft group's membership may take, in milliseconds.
 pub const MEMBERSHIP_CHANGE_MS_MAX: u64 = 10_000;
 
 /// How long the start waits for the metadata group to admit or register this node, in milliseconds.

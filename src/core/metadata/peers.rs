@@ -3,6 +3,9 @@
 //! Production uses `purlin_rpc::Pool`, and tests inject faults through the trait. `messages`
 //! defines the payloads. An implementation makes each call once and never retries, because only the
 //! caller knows whether that is safe.
+//!
+//! The *metadata group* is the Raft group that replicates the metadata. A *control call* is any of
+//! its calls that is not part of the Raft protocol.
 
 use futures::future::BoxFuture;
 use purlin_base::types::NodeId;

@@ -29,8 +29,10 @@ pub(super) struct FrameSemaphore {
 /// Whether the frame that is arriving may be read.
 #[derive(Default)]
 enum Admission {
+    /// No lease has been requested for the frame.
     #[default]
     NotRequested,
+    /// The frame waits for its lease.
     Waiting(BoxFuture<'static, Option<Lease>>),
     /// The frame may be read. It has no lease if the wait timed out.
     Admitted(Option<Lease>),

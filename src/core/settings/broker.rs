@@ -7,6 +7,11 @@
 //! Each entry, or row, declares a typed key. `ReadOnly` keys come only from the node's own
 //! settings, while Kafka's config API sets `PerBroker` keys for one broker, and `ClusterWide` keys
 //! also for all. The arguments of `define` are the name, type, default, valid values and help text.
+//!
+//! Methods after `define` add details. For example, `unused` marks a config without effect, `owner`
+//! says who sets it, `unset` gives the value that applies if nobody does, and `instead` gives
+//! advice to a user who tries to change it. `deletes` marks a config that decides which data is
+//! deleted, with the rule that picks the safe value if nodes disagree.
 
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use super::ValidValues::{

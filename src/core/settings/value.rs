@@ -10,7 +10,7 @@ impl Setting {
     /// Checks a value against the row's type and valid values.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// Returns a message that tells the user why the value is refused.
     pub fn check(&self, value: &str) -> Result<(), String> {
         check(self, value)
     }
@@ -19,7 +19,7 @@ impl Setting {
     /// the cluster, a topic or a command may set.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// Returns a message that tells the user why the config is refused.
     pub fn check_setting(&self, value: &str) -> Result<(), String> {
         let name = self.name;
         match self.owner {
@@ -108,6 +108,7 @@ fn is_origin(entry: &str) -> bool {
     is_made_of(scheme, "+-.") && is_made_of(host, "-._:[]") && !has_default_port
 }
 
+/// Checks that the value can be parsed as the type `kind`.
 fn check_kind(kind: ConfigKind, value: &str) -> Result<(), String> {
     let trimmed = value.trim();
     let number = |parses: bool, name: &str| {
@@ -133,6 +134,7 @@ pub fn partition_rate(entry: &str) -> Option<(PartitionIndex, u64)> {
     Some((PartitionIndex(index), rate.parse::<u64>().ok().filter(|rate| *rate > 0)?))
 }
 
+/// Checks that a value of the right type is among those that `valid` allows.
 fn check_valid(valid: ValidValues, value: &str) -> Result<(), String> {
     let trimmed = value.trim();
     // The fallback to 0 is never used, because `check_kind` has accepted the value.

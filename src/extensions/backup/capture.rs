@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// How often a backup lists the topics while new ones keep appearing.
+/// The most times that a backup lists the topics while new ones keep appearing.
 const CAPTURE_ATTEMPTS: u32 = 3;
 
 /// The throttle configs. They are not saved, because they name brokers or moves of the source.
@@ -35,6 +35,7 @@ pub(super) const THROTTLE_KEYS: [&str; 3] = [
 
 /// The configs that are saved with a topic, and its effective retention times.
 struct TopicConfigs {
+    /// The configs that are saved: those set on the topic, and inherited ones that protect records.
     own: Configs,
     retention_ms: i64,
     delete_retention_ms: i64,
@@ -82,9 +83,9 @@ pub(super) async fn capture(
 }
 
 /// Captures a snapshot while no redrive runs, waiting up to `REDRIVE_WAIT` for that. A redrive
-/// returns a share group's dead letters to it for another delivery. A batch that it sends between
-/// the reads of the groups and of the end offsets would be sent again after a restore. The flag is
-/// that of `try_capture`.
+/// returns a share group's dead letters to it for another delivery. A batch that a redrive sends
+/// between the reads of the groups and of the end offsets would be sent again after a restore. Also
+/// returns whether the snapshot has every partition that exists afterwards.
 async fn capture_between_redrives(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -152,6 +153,8 @@ async fn try_capture(
             Kind::Settings => {
                 snapshot.configs = session.resource_configs().await?;
                 let broker = key_bytes::broker_configs(session).await?;
+                // `kept` lists the old defaults that an upgrade has stored. `key_bytes` says how
+                // Confluent's HTTP routes encode record keys.
                 snapshot.kept = kept::listed(&broker);
                 snapshot.key_bytes = KeyBytes::in_force(&broker);
             }
@@ -170,6 +173,7 @@ async fn try_capture(
     let TopicOffsets { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
     (snapshot.topics, snapshot.atomic) = (topics, atomic);
     snapshot.clamp_group_offsets();
+    // This adds each topic's hidden configs to the saved ones.
     session.save_lineage(&mut snapshot.topics, taken_ms).await?;
     Ok((snapshot, has_all_partitions))
 }
@@ -185,6 +189,7 @@ struct TopicOffsets {
     has_all_partitions: bool,
 }
 
+/// Reads the start and end offsets of the listed topics that still exist.
 async fn read_bounds(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -227,6 +232,7 @@ async fn read_bounds(
     Ok(TopicOffsets { topics, atomic, has_all_partitions })
 }
 
+/// Builds a topic's entry of the snapshot, without records.
 fn topic(
     info: &TopicInfo,
     configs: &TopicConfigs,

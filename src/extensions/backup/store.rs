@@ -35,6 +35,7 @@ pub(super) enum Files {
 #[derive(Debug)]
 pub struct Store {
     pub(super) files: Files,
+    /// The backup's directory, or its bucket's URL in the form of a path.
     root: PathBuf,
 }
 
@@ -59,7 +60,8 @@ impl Store {
         Self { files: Files::Remote(Remote::new(bucket, url)), root: url.to_owned() }
     }
 
-    /// Locks the backup for a run. The location must be new, empty, or hold a backup.
+    /// Locks the backup for a run, which is one execution of the backup command. The location must
+    /// be new, empty, or hold a backup.
     pub async fn open_for_writing(&mut self) -> Result<(), Error> {
         let is_unused = match &self.files {
             Files::Directory(directory) => directory.create(),
@@ -97,7 +99,8 @@ impl Store {
         }
     }
 
-    /// Releases the lock. A bucket's lease would otherwise have to expire.
+    /// Releases the lock. In a bucket the lock is a lease, and without this call the next run would
+    /// have to wait until it expires.
     pub async fn close(self) {
         if let Files::Remote(remote) = self.files {
             remote.unlock().await;
@@ -188,6 +191,7 @@ impl Store {
         Ok(snapshot)
     }
 
+    /// Reads the snapshot that an entry of the index names, and checks that their ids match.
     pub(super) async fn snapshot(&self, entry: &IndexEntry) -> Result<Snapshot, Error> {
         let snapshot = self.snapshot_by_number(entry.number).await?;
         if snapshot.id != entry.id {
@@ -233,6 +237,7 @@ impl Store {
             .then_some(pending)
     }
 
+    /// Saves an unfinished snapshot as the checkpoint, from which a later run can resume.
     pub(super) async fn checkpoint(&self, snapshot: &Snapshot) -> Result<(), Error> {
         self.write_snapshot(&self.root.join(PENDING), snapshot).await
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
+/// The last loaded value, with the time at which its load ended.
 pub(super) struct Cached<T>(Mutex<Option<(Instant, Arc<T>)>>);
 
 impl<T> Default for Cached<T> {

@@ -13,18 +13,23 @@ pub(super) enum Error {
     BadRequest(String),
     #[error("{0}")]
     Forbidden(String),
+    /// The caller may not see the contents of records. The text gives the reason.
     #[error("without a login, record contents are served only on loopback, and {0}")]
     RecordsHidden(&'static str),
+    /// The request is an action, which changes something, and this node allows none.
     #[error("actions are turned off on this node")]
     ActionsDisabled,
+    /// The request may be a cross-site forgery. The text gives the reason.
     #[error("this request may come from another site: {0}")]
     CrossSite(&'static str),
     #[error("{0}")]
     NotFound(String),
     #[error("{0}")]
     Conflict(String),
+    /// The node already runs the most record searches that it allows.
     #[error("this node already runs {SEARCHES_MAX} searches")]
     Busy,
+    /// A change was requested, and it is not known whether it took effect.
     #[error("{0}; the change may still take effect")]
     OutcomeUnknown(String),
     #[error("{0}")]

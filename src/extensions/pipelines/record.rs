@@ -63,7 +63,8 @@ pub enum FaultStage {
     Output,
     /// In the filter, or before it.
     Filter,
-    /// As `Filter`, but the filter has dropped a record since the last bad one.
+    /// As `Filter`, but the filter has dropped (returned no result for) a record since the last bad
+    /// one.
     FilterAfterDrop,
 }
 

@@ -6,11 +6,13 @@ use crate::state::{Content, Error, ReferencedSchemas, Store};
 use purlin_schema::{Reference, Schema};
 use std::sync::Arc;
 
-/// A schema with all that it refers to, ready to be parsed without the store.
+/// A schema with all that it refers to, ready to be parsed without the registry's state (`Store`).
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct ResolvedSchema {
+    /// The schema's context, which is the namespace of its subjects and ids.
     pub(super) context: Name,
     pub(super) content: Arc<Content>,
+    /// The schemas that it refers to, by subject and version.
     pub(super) referenced: ReferencedSchemas,
 }
 

@@ -3,6 +3,9 @@
 //!
 //! An *entry* locates a block of record batches or an index *page* within an object. A *home* is
 //! the bucket, cluster id and topic id under which a topic's objects are stored.
+//!
+//! A *manifest* is an index page, and lists entries. A *restore point* is a saved, consistent state
+//! of the cluster's topics.
 
 use super::pace::RateLimit;
 use super::{Entry, Error, Home, Manifest};
@@ -39,10 +42,11 @@ pub struct Counts {
     pub downloaded_bytes: u64,
     /// The bytes of batches that were returned to readers.
     pub served_bytes: u64,
+    /// The current size of the cache of downloaded data.
     pub cache_bytes: u64,
 }
 
-/// What a node's stores share.
+/// The request counters and the rate limits, which all `Store` values of a node share.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     counts: Mutex<Counts>,
@@ -51,6 +55,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
+    /// Reads or updates the counters under their lock.
     pub(super) fn count<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> T {
         change(&mut self.counts.lock())
     }
@@ -101,6 +106,8 @@ impl Store {
         Ok(Self { bucket: attached_buckets[url].clone(), ..self.clone() })
     }
 
+    /// Runs a request with a time limit that grows with the `bytes` to transfer, and counts its
+    /// failure.
     async fn with_timeout<T>(
         &self,
         bytes: u64,
@@ -176,7 +183,7 @@ impl Store {
             .map(|(bytes, _)| bytes))
     }
 
-    /// A whole object of a listed size, unverified.
+    /// Reads a whole object without verifying it. `bytes` is its size according to a listing.
     pub(super) async fn download(&self, name: &str, bytes: u64) -> Result<Bytes, Error> {
         if bytes > OBJECT_BYTES_MAX {
             return Err(Error::Corrupt(name.to_owned()));

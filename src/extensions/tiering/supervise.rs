@@ -102,6 +102,7 @@ impl Tiering {
         self.leaders.lock().clear();
     }
 
+    /// This node's tiering settings. Unless the cache size is given, it follows the memory budget.
     pub(super) fn settings(&self, image: &Image) -> TierSettings {
         let mut settings = image.tier_settings(self.host.node, &self.host.statics());
         if REMOTE_CACHE_BYTES.given(&self.host.config).is_none() {
@@ -111,6 +112,7 @@ impl Tiering {
         settings
     }
 
+    /// Records why the bucket cannot be used, or with `None` that there is no such problem.
     fn set_problem(&self, problem: Option<String>) {
         let mut access = self.access.lock();
         if let (None, Some(problem)) = (&access.problem, &problem) {
@@ -119,6 +121,8 @@ impl Tiering {
         access.problem = problem;
     }
 
+    /// Records that another copy of the cluster has written to the bucket, which invalidates this
+    /// node's claim.
     pub(super) fn set_fenced(&self, cause: &str) {
         let mut access = self.access.lock();
         if access.fenced.replace(cause.to_owned()).is_none() {
@@ -130,6 +134,7 @@ impl Tiering {
         (access.is_claim_verified, access.problem) = (false, None);
     }
 
+    /// Calls `reconcile` after changes of the metadata, and periodically. Never returns.
     async fn supervise(self: &Arc<Self>) {
         let mut threads = TieringRuntime::default();
         let mut connection = None;
@@ -202,6 +207,7 @@ impl Tiering {
         let statics = self.host.statics();
         for topic in image.topics() {
             let config = image.tier_config(topic, self.host.node, &statics);
+            // This is the mark of a restore that is filling the topic, not the bucket's marker.
             let marker = || image.running_restore(&topic.name).unwrap_or_default();
             if (config.is_none() && !topic.has_tier()) || marker().starts_with(ATTACH_MARKER) {
                 continue;
@@ -234,7 +240,8 @@ impl Tiering {
             }
             sleep(Duration::from_millis(BACKOFF_MS_MAX)).await;
         };
-        // Reads verify what they get, so they need not wait for the marker.
+        // The store is made available for reads before the marker is found. Reads verify what they
+        // get, so a wrong bucket cannot give them wrong records.
         let store = self.remote.connect(bucket, options, Handle::current());
         self.access.lock().link = Some(store.clone());
         let mut held_prefix = None;
@@ -354,6 +361,7 @@ impl Tiering {
     }
 }
 
+/// Polls `is_done` until it returns true.
 async fn until(is_done: impl Fn() -> bool) {
     while !is_done() {
         sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 /// Opens connections to nodes that act with one caller's session.
 struct DelegatingDialer {
     handles: Arc<Handles>,
+    /// The caller's identity, and the listener through which it came.
     caller: Session,
 }
 
@@ -23,6 +24,7 @@ impl DelegatingDialer {
     /// The node that advertises `address` on the caller's listener. Live nodes are preferred,
     /// because a dead one may have had the same address.
     fn node_at(&self, address: &Address) -> Option<NodeId> {
+        // Port 0 marks a made-up address, whose host name contains the node id.
         if address.port == 0 {
             return Delegated::node_of(&address.host);
         }

@@ -24,12 +24,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The defaults and topics that are still to be applied.
 #[derive(Debug)]
 pub(crate) struct Provisioner {
+    /// The path of `FILE` in the data directory.
     file: PathBuf,
     /// The defaults that this node declared at its previous start. `None` for a new node.
     earlier: Option<ConfigMap>,
     /// The defaults that the settings declare now. `None` once they are applied, or if there are
     /// none.
     declared: Option<ConfigMap>,
+    /// The declared topics that still have to be created.
     topics: Vec<TopicToCreate>,
     /// The last logged reason why an attempt failed.
     last_failure: String,
@@ -71,6 +73,8 @@ impl Provisioner {
         }
     }
 
+    /// Proposes the declared defaults as far as they need a change in the cluster, and records them
+    /// in `FILE`. It warns about each default for which the cluster keeps another value.
     async fn declare(&mut self, node: &Handles) -> Result<(), String> {
         let Some(declared) = &self.declared else { return Ok(()) };
         let failed = |cause: String| format!("cannot set the cluster's defaults: {cause}");

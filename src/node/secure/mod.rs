@@ -2,6 +2,9 @@
 //! certificate.
 //!
 //! Invariant: a directory that was once secure never starts as a plaintext node.
+//!
+//! A *secure* node uses TLS with other nodes, and by default requires logins. A *seed* is a running
+//! node through which a new one joins.
 
 mod administrator;
 mod enrol;
@@ -32,8 +35,11 @@ use std::sync::{Arc, OnceLock};
 /// The security flags of one start.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
+    /// Whether `--secure` was given.
     pub is_secure: bool,
+    /// The join token, from `purlin node token`.
     pub token: Option<Token>,
+    /// The secret that the nodes share, with which a node can join without a token.
     pub secret: Option<ClusterSecret>,
     pub admin_password: Option<Secret>,
     /// The file from which `admin_password` was read, if any.
@@ -44,19 +50,25 @@ pub struct Options {
     pub lifetime_s: Option<i64>,
     /// The operator's own certificate files, which are used instead of the built-in CA.
     pub files: Option<PeerFiles>,
+    /// Whether `--allow-plaintext` was given, with which the node also serves without a login.
     pub allows_plaintext: bool,
+    /// Whether `--create-ca` was given, which the first node takes when a cluster is secured.
     pub creates_ca: bool,
+    /// Whether this start resets the administrator's password.
     pub resets_admin: bool,
 }
 
+/// The error for flags that are wrong or do not fit together.
 fn misuse(cause: impl Into<String>, advice: &'static str) -> Error {
     Error::Misuse { cause: cause.into(), advice }
 }
 
+/// The error for a failure to create, load or store the node's certificates.
 fn unusable(error: trust::Error) -> Error {
     Error::System { what: "this node's certificates", error: std::io::Error::other(error) }
 }
 
+/// The error for a fault in the operator's own certificate files.
 fn bad_files(error: trust::Error) -> Error {
     misuse(error.0, "see \"Your own certificates\" in docs/securing/SECURITY.md")
 }
@@ -144,9 +156,13 @@ const CREDENTIAL_ADVICE: &str =
 /// How the node gets its certificate.
 #[derive(Debug)]
 enum Plan {
+    /// The source of the certificates is already stored, or was fetched from a seed.
     Known(Source),
+    /// The operator has given certificate files.
     Files(PeerFiles),
+    /// This node creates a new built-in CA.
     Create,
+    /// The node fetches the built-in CA from these seeds, with this credential.
     Enrol(JoinCredential, Vec<HostPort>),
 }
 
@@ -154,6 +170,7 @@ enum Plan {
 #[derive(Debug)]
 pub(super) struct Security {
     options: Options,
+    /// The node's data directory.
     root: PathBuf,
     plan: Plan,
     /// Whether this start secures the cluster, and so creates its administrator.
@@ -285,8 +302,9 @@ impl Security {
     }
 }
 
-/// Deletes `admin.properties` if the node ended because it was removed. It may know that only from
-/// a peer, whose word is not enough to delete the CA's key.
+/// Deletes `admin.properties` if the node ended because it was removed. The CA's key is kept,
+/// because the node may know of its removal only from a peer, whose word is not enough to delete
+/// that key.
 pub(super) fn forget_password_if_removed(dir: &Path, exit_error: &Error) {
     if matches!(exit_error, Error::Removed(_))
         && store::is_secure(dir)

@@ -44,6 +44,7 @@ pub(super) fn warnings(resolved: &ResolvedSettings, is_secure: bool) -> Vec<Stri
     check.warnings
 }
 
+/// Collects the warnings about one node's settings.
 struct Check<'a> {
     resolved: &'a ResolvedSettings,
     warnings: Vec<String>,
@@ -55,6 +56,7 @@ impl<'a> Check<'a> {
         self.resolved.config.broker.get(key).filter(|value| !value.is_empty())
     }
 
+    /// The keys to which the node's settings give a value that is not empty.
     fn keys(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let given = self.resolved.config.broker.given().iter();
         given.filter(|(_, value)| !value.is_empty()).map(|(key, _)| key.as_str())
@@ -77,6 +79,7 @@ impl<'a> Check<'a> {
         self.warn(key, &format!("has no effect, because {cause}"));
     }
 
+    /// Warns of settings that Purlin ignores, or that belong to a feature that is turned off.
     fn unused(&mut self) {
         let keys: Vec<&str> = self.keys().filter(|key| is_unused(key)).collect();
         if !keys.is_empty() {
@@ -169,6 +172,7 @@ impl<'a> Check<'a> {
         let given = |key| config.broker.get(key)?.parse::<i64>().ok();
         let default =
             |key| definitions().find(|row| row.name() == key)?.default?.parse::<i64>().ok();
+        // A row's `ceilings` are the settings that it should not exceed, and the effect if it does.
         let pairs =
             BROKER.iter().flat_map(|row| row.ceilings.0.iter().map(move |ceiling| (row, ceiling)));
         for (row, ceiling) in pairs {
@@ -243,6 +247,7 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Warns of security settings that no listener uses.
     fn listeners(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
         if self.given(names::LISTENERS).is_some() {
             self.no_effect(names::SECURITY_PROTOCOL, "`listeners` names the protocols");
@@ -273,6 +278,7 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Warns of ACL settings that have no effect, lock everyone out, or match no client.
     fn authorization(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
         const SUPER_USERS: &str = names::SUPER_USERS;
         if !is_secure && self.given(names::AUTHORIZER_CLASS_NAME).is_none() {

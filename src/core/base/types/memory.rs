@@ -8,6 +8,7 @@
 pub const BYTES_MIN: u64 = 128 * MIB;
 
 const MIB: u64 = 1024 * 1024;
+/// The number of equal parts into which a budget without the HTTP pools is divided.
 const PARTS: u64 = 64;
 
 /// One use of memory.
@@ -22,7 +23,9 @@ pub struct Pool {
 }
 
 impl Pool {
+    /// Requests of Kafka clients.
     pub const REQUESTS: Self = Self::new("requests", 8, 256);
+    /// Responses to Kafka clients.
     pub const RESPONSES: Self = Self::new("responses", 8, 256);
     pub const HTTP_BODIES: Self = Self::new("http_bodies", 3, 256);
     pub const HTTP_RESPONSES: Self = Self::new("http_responses", 3, 64);
@@ -35,15 +38,21 @@ impl Pool {
     pub const TAIL_CACHE: Self = Self::new("tail_cache", 3, 64);
     /// Appended bytes that wait in memory for a background writer to put them into their files.
     pub const WRITE_STAGE: Self = Self::new("write_stage", 3, 48);
+    /// Buffers for reading logs from the disk, including what is read ahead.
     pub const DISK_READS: Self = Self::new("disk_reads", 2, 32);
     /// Data that was downloaded from the remote tier.
     pub const REMOTE_CACHE: Self = Self::new("remote_cache", 5, 256);
+    /// Objects that are being uploaded to the remote tier.
     pub const UPLOADS: Self = Self::new("uploads", 3, 128);
+    /// The table of keys that log compaction builds.
     pub const COMPACTION: Self = Self::new("compaction", 3, 128);
     /// The audits that compare a partition's replicas.
     pub const AUDIT: Self = Self::new("audit", 1, 80);
+    /// The state that the coordinators keep in memory, such as groups and their offsets.
     pub const COORDINATORS: Self = Self::new("coordinators", 4, u64::MAX);
+    /// The state that the logs keep about idempotent producers.
     pub const PRODUCERS: Self = Self::new("producers", 3, u64::MAX);
+    /// The keys by which retries of HTTP writes are recognised.
     pub const IDEMPOTENCY_KEYS: Self = Self::new("idempotency_keys", 1, u64::MAX);
     /// The state of share groups about records that wait for a later delivery.
     pub const WAITING_JOBS: Self = Self::new("waiting_jobs", 4, u64::MAX);

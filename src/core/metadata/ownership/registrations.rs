@@ -2,6 +2,10 @@
 //!
 //! A process serves on a lease that ends no later than its session. So it is replaced only once
 //! that session is over, or a probe has shown that the process is gone.
+//!
+//! A *session* lasts while the controller receives a process's heartbeats. A *probe* connects to
+//! the registered address to see which process responds. An *incarnation* identifies one start of a
+//! process. The *holder* is registered under the node id now, and the *applicant* asks for it.
 
 use super::Process;
 use purlin_base::types::mutant::Mutant;
@@ -41,7 +45,7 @@ pub enum Decision {
     Admit,
     /// Probe the holder's address, and decide again.
     Probe,
-    /// Decide again after a pause, without the probe.
+    /// Decide again after a pause, without the result of any earlier probe.
     Wait,
     /// Another live process has the id.
     Refuse,
@@ -50,6 +54,7 @@ pub enum Decision {
 /// The registrations that one controller has admitted, and not committed yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Registrations {
+    /// The admitted process for each node id.
     in_flight: BTreeMap<NodeId, IncarnationId>,
 }
 

@@ -28,7 +28,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Directory of the snapshots, inside the group's.
+/// Directory of the snapshots, inside the directory of the metadata's Raft group.
 pub(super) const SNAPSHOT_DIR: &str = "snapshots";
 
 pub(super) const MAGIC: Magic = *b"PURLSNAP";
@@ -38,7 +38,7 @@ const VERSION: u8 = 1;
 /// A snapshot in memory: what it covers, and its payload.
 pub(super) type LoadedSnapshot = (SnapshotMeta, Vec<u8>);
 
-/// The snapshots of one member.
+/// The snapshots of one member of the Raft group.
 #[derive(Debug)]
 pub(super) struct Snapshots {
     disk: Arc<dyn Disk>,
@@ -71,8 +71,8 @@ impl Snapshots {
                 Ok(None) => {}
                 Err(FileError::Io(error)) => return Err(error),
                 Err(FileError::Version(what)) => {
-                    // The file is intact and from a newer release, so falling back to an older one
-                    // would lose state.
+                    // The file is intact and from a newer release, so falling back to an older
+                    // snapshot would lose state.
                     return Err(io::Error::other(format!("{}: {what}", entry.name)));
                 }
                 Err(FileError::Corrupt(what)) => {

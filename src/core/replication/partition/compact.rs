@@ -1,5 +1,9 @@
 //! Compacts one partition. The log does the work, and takes the partition's lock only for short
 //! steps.
+//!
+//! The *cleaner* is the node's task that runs compaction. To *seal* a segment is to close it to
+//! appends. An `Expiry` says below which offset, if any, tombstones and transaction markers may be
+//! removed.
 
 use super::{Error, Inner, Partition};
 use purlin_base::types::Offset;
@@ -47,8 +51,8 @@ impl CompactTarget for RoundTarget<'_> {
 pub struct Compaction<'a>(&'a Partition);
 
 impl Compaction<'_> {
-    /// Up to where this replica may be compacted: every transaction below has ended, and all of it
-    /// is committed.
+    /// The offset up to which this replica may be compacted. Below it, every transaction has ended
+    /// and every record is committed.
     fn stable_offset(&self) -> Option<Offset> {
         let inner = self.0.lock();
         let high_watermark = inner.replica.high_watermark();

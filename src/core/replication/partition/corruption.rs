@@ -25,7 +25,7 @@ use purlin_storage::{CorruptRange, Log, ReadPlan, Reason};
 /// Bytes above the high watermark that a replica verifies before it reports for an election.
 const ELECTION_VERIFY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What a replica's log holds, for elections and health.
+/// The offsets, epochs and corrupt ranges of a replica's log, for elections and health reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogSummary {
     /// The leader epoch of the last record; [`LeaderEpoch::NONE`] for an empty log.
@@ -285,15 +285,16 @@ impl Inner {
     /// corruption begins, provided that the leader can do without this replica.
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
-        // A full ISR always lets this replica leave. Otherwise, with a minimum ISR of all replicas,
-        // it would wait forever.
+        // This replica may always leave an ISR that has all replicas. Without that rule, it could
+        // never leave if `min.insync.replicas` equals the number of replicas.
         let is_isr_full = self.replicas.are_all_in_sync();
         let is_dispensable = is_isr_full
             || self.replicas.has_min_isr_without(node, self.replica.settings().min_insync_replicas);
         self.refetch_from(log).filter(|_| is_dispensable).unwrap_or(end)
     }
 
-    /// Where the refetch fetches from, if it applies. A leader serves nothing below the log start.
+    /// Where the refetch fetches from, or `None` if no refetch is needed. The offset is at least
+    /// the log start, because a leader serves nothing below that.
     pub(super) fn refetch_from(&self, log: &Log) -> Option<Offset> {
         let from = log.corrupt_ranges().first_offset().filter(|_| !self.repairs_in_place())?;
         Some(from.max(self.history.log_start()).min(log.log_end_offset()))

@@ -3,6 +3,8 @@
 //!
 //! Invariant: the look-ups with `known` in their name report no offset above the local high
 //! watermark. Another replica may have committed more, so the end of the partition is unknown.
+//!
+//! *Evicted* records are no longer on the local disk, and exist only in the remote tier.
 
 use super::history::RemoteOnlyRange;
 use super::{Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition};
@@ -27,7 +29,8 @@ impl Lookups<'_> {
     /// # Errors
     /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`],
     /// [`Error::Corrupt`]; [`Error::OffsetNotAvailable`] while a new leader does not know the high
-    /// watermark yet, because positions must never go back.
+    /// watermark yet, because it could otherwise report a lower offset than the previous leader
+    /// did.
     pub async fn list_offset(
         self,
         spec: OffsetSpec,

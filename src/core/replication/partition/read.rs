@@ -53,7 +53,8 @@ pub struct ReadRequest {
 pub enum Records {
     /// The records are in memory, or there are none.
     Ready(Bytes),
-    /// The records are on disk, and [`Reads::load`] reads them.
+    /// The records have yet to be loaded, from the disk or from several cached batches, and
+    /// [`Reads::load`] reads them.
     Cold(ReadPlan),
 }
 
@@ -167,6 +168,7 @@ impl<'a> Reads<'a> {
         self.read_tiers(Inner::check_committed_read, request)
     }
 
+    /// Reads from the local log or the remote tier, once `check_read` has accepted the request.
     fn read_tiers(self, check_read: ReadCheck, request: ReadRequest) -> Result<ReadResult, Error> {
         let (response, _) =
             self.partition.tiered().read_tiers(check_read, request, self.audience)?;
@@ -202,6 +204,8 @@ impl<'a> Reads<'a> {
             Records::Ready(bytes) => return Ok(bytes),
             Records::Cold(plan) => plan,
         };
+        // The loop skips batches that have no records. This keeps the last skipped one, which is
+        // sent to advance the reader if no later batch follows.
         let mut without_records = Bytes::new();
         loop {
             let (finished_plan, bytes) = match partition.read_ahead.take(&plan).await {
@@ -281,6 +285,7 @@ pub fn next_offset(batches: &Bytes) -> Option<Offset> {
 }
 
 impl Inner {
+    /// Returns the log if this replica leads, and the requested offset is within the log.
     pub(super) fn check_leader_read(&self, request: &ReadRequest) -> Result<&Log, Error> {
         let log = self.leader_log(request.current_leader_epoch)?;
         let start = self.visible(log).log_start();
@@ -291,6 +296,7 @@ impl Inner {
         Ok(log)
     }
 
+    /// As `check_leader_read`, but a follower also serves its local, committed offsets.
     fn check_replica_read(&self, request: &ReadRequest) -> Result<&Log, Error> {
         if self.replica.follower().is_none() {
             return self.check_leader_read(request);
@@ -325,6 +331,7 @@ impl Inner {
         self.log.as_ref().filter(|_| !self.condition.is_closing()).ok_or(Error::NotLeader)
     }
 
+    /// Returns the log in any role, if the offset is between its start and the high watermark.
     fn check_committed_read(&self, request: &ReadRequest) -> Result<&Log, Error> {
         let log = self.readable_log()?;
         let committed = self.visible(log).log_start()..=self.replica.high_watermark();

@@ -19,7 +19,9 @@ use purlin_storage::compact::empty_batches::{ReaderKind, VisibleBatches, without
 /// A read-only view of a log, with the state that bounds what clients may see of it.
 pub(super) struct VisibleLog<'a> {
     log: &'a Log,
+    /// The replication state, which has the high watermark and the leader epoch.
     replica: &'a State,
+    /// Knows which offsets are in the remote tier.
     history: &'a History,
 }
 
@@ -61,6 +63,7 @@ impl VisibleLog<'_> {
             Isolation::ReadUncommitted => high_watermark,
             Isolation::ReadCommitted => log.last_stable_offset(high_watermark),
         };
+        // The pointer describes the part of the log that is in the remote tier.
         let uploaded = self.history.bounds().pointer().map(|pointer| pointer.end);
         let at =
             |offset: Option<Offset>| offset.map_or(ListedOffset::NOTHING, |offset| self.at(offset));
@@ -115,6 +118,8 @@ impl VisibleLog<'_> {
         } else {
             let mut plan =
                 log.read(request.offset, upto, request.bytes_max, request.at_least_one)?;
+            // The loop skips batches that have no records. This keeps the last skipped one, which
+            // is sent to advance the reader if no later batch follows.
             let mut without_records = Bytes::new();
             loop {
                 if let Some(next) = plan.shareable_upto() {

@@ -32,7 +32,8 @@ pub const PRIVATE: u32 = 0o600;
 /// The file mode that lets everyone read a file.
 pub(super) const PUBLIC: u32 = 0o644;
 
-/// The operator's certificate chain, key and CAs.
+/// The paths of the certificate chain, key and CAs that the operator supplies for TLS between
+/// nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerFiles {
     pub certificate: PathBuf,

@@ -8,6 +8,7 @@ use x509_parser::extensions::GeneralName;
 const SCHEME: &str = "purlin://";
 /// Replaces `node/ID` in the URI of a process that has no node id yet.
 const JOINING: &str = "joining";
+/// The longest that the `CLUSTER` part of the URI may be.
 const CLUSTER_BYTES_MAX: usize = 100;
 
 /// Whose certificate it is.

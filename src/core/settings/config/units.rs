@@ -2,7 +2,9 @@
 
 use jiff::{Span, SpanRelativeTo};
 
+/// Valid durations, for error messages.
 pub const DURATION_EXAMPLES: &str = "500ms, 30s, 15m, 1h30m, 7d or 2w";
+/// Valid sizes, for error messages.
 pub(crate) const SIZE_EXAMPLES: &str = "500kB, 10M or 1GiB";
 
 /// Reads a duration with a unit. Months and years have no fixed length, and are refused.

@@ -1,6 +1,10 @@
 //! Runs one round of compaction over one log, almost entirely without the log's lock.
 //!
 //! The dirty range is the part of the log that no earlier round has compacted. The rest is clean.
+//!
+//! A round's `Plan` lists its *sources*, the old segments that it reads. The plan is *stale* once
+//! the log has been truncated or rewritten by anything else. Its `is_hint` says that the end of the
+//! clean range is known only from a checkpoint.
 
 use super::filter::{AbortedTransactions, Filter};
 use super::keys::KeyMap;
@@ -78,6 +82,7 @@ pub fn compact(
     }
 }
 
+/// Plans and runs one round, which leaves out the first `skipped` segments.
 fn round(
     target: &impl CompactTarget,
     limits: &CompactionLimits,
@@ -102,6 +107,7 @@ fn round(
     }
 }
 
+/// Carries out a plan: reads the keys, then rewrites the segments and installs the new ones.
 fn run(
     target: &impl CompactTarget,
     plan: &mut Plan,

@@ -38,8 +38,10 @@ impl Row for LeaderEpoch {
     }
 }
 
+/// The `epoch-starts` file of one data directory.
 #[derive(Debug)]
 pub(crate) struct EpochStarts {
+    /// The file's entries, each of which has a fixed-size slot.
     slots: Slots<LeaderEpoch>,
     /// Whether the last sync failed.
     has_failed: Mutex<bool>,
@@ -107,8 +109,8 @@ impl EpochStarts {
         synced
     }
 
-    /// Durably removes the epochs of the logs that `keep` rejects. They would contradict a later
-    /// replica of the same partition.
+    /// Durably removes the epochs of the logs that `keep` rejects. If the node later got a new
+    /// replica of the same partition, the old entries would contradict its log.
     pub(crate) fn retain(&self, keep: impl Fn(PartitionId) -> bool) -> Result<(), Error> {
         self.slots.retain(|(log, _)| keep(log))?;
         self.sync()

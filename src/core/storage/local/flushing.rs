@@ -3,6 +3,8 @@
 //!
 //! A small flush writes the new batches to the node's write-ahead log. Any other flush syncs the
 //! log's own files.
+//!
+//! A flush's *job* holds that work, so that it can run without access to the log.
 
 use super::durability::Durability;
 use super::log::Log;
@@ -26,12 +28,16 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Flushing<'a> {
     dir: &'a mut LogDir,
+    /// The log's handle on the node's write-ahead log, if it uses one.
     wal_member: &'a Option<Arc<WalMember>>,
     segments: &'a mut Segments,
+    /// What has changed since the last flush, and the flush that is in flight.
     unsynced: &'a mut UnsyncedChanges,
     epochs: &'a Epochs,
     checkpoints: &'a Checkpoints,
+    /// The log's newest batches, which are kept in memory.
     tail: &'a Tail,
+    /// Counts the log's truncations, repairs and replaced segments.
     rewrites: &'a RewriteCounter,
 }
 
@@ -79,6 +85,8 @@ impl Flushing<'_> {
         self.segments.active().dirty = true;
     }
 
+    /// Whether the log has not failed and has no flush in flight. It first marks the log as failed
+    /// if a sync in the background has failed.
     fn can_flush(&mut self) -> bool {
         if self.durability().has_failed_in_background() {
             let why = self.wal_member.as_ref().and_then(|wal_member| wal_member.failure());
@@ -158,6 +166,7 @@ impl Flushing<'_> {
         self.end_flush(flush.upto, flush.bytes)
     }
 
+    /// Ends the flush in flight, raises the flushed offset to at most `upto`, and returns it.
     fn end_flush(&mut self, upto: Offset, bytes: u64) -> Result<Offset, Error> {
         let limit = self.unsynced.end_flush().unwrap_or(Offset::ZERO);
         self.dir.check_failure()?;

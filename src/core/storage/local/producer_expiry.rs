@@ -15,15 +15,15 @@ pub struct ProducerExpiry<'a> {
 }
 
 impl Log {
-    /// Expires idempotency keys and producers.
+    /// Gives access to the expiry of this log's idempotency keys and producers.
     pub fn producer_expiry(&mut self) -> ProducerExpiry<'_> {
         ProducerExpiry { dir: &self.dir, producers: &mut self.producers }
     }
 }
 
 impl ProducerExpiry<'_> {
-    /// Expires idempotency keys. Returns how many are left, and whether new ones were being
-    /// refused.
+    /// Expires idempotency keys. Returns how many are left, and whether the log had reached its
+    /// limit of keys before the call, so that it refused new ones.
     pub fn expire_keys(&mut self, lifetime_ms: i64) -> (usize, bool) {
         let keys = &mut self.producers.keys;
         let count_max = self.dir.shared.keys_max();

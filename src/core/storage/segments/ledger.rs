@@ -34,11 +34,15 @@ const ALL_EPOCHS_PROVEN: Offset = Offset(i64::MAX);
 /// The corrupt ranges of one log, as they are known in memory and as they were last saved.
 #[derive(Debug)]
 pub struct CorruptionLedger {
+    /// What is known now, which may not be on disk yet.
     current: Content,
+    /// What the file held when it was last read or written.
     saved: Content,
+    /// The offset below which the leader epochs are proven. `save` copies it into `current`.
     epochs_proven_upto: Offset,
 }
 
+/// What the file stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Content {
     /// Where corruption was reported whose bounds are not known yet.
@@ -118,8 +122,8 @@ impl CorruptionLedger {
     }
 
     /// Notes a placeholder that was found in a segment. If the ledger lacks that hole, the ledger's
-    /// file was lost, and with it the record of which epochs an earlier start guessed. The epochs
-    /// from the hole on then count as unproven.
+    /// file was lost, and with it the record of which epochs the recovery at an earlier start
+    /// guessed. The epochs from the hole on then count as unproven.
     pub(crate) fn note_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
             self.mark_epochs_unverified_from(hole.start);
@@ -183,6 +187,7 @@ impl CorruptionLedger {
         self.current.holes.len() < before
     }
 
+    /// The missing tail, if the log has one.
     pub(crate) fn missing(&self) -> Option<CorruptRange> {
         self.current.missing
     }

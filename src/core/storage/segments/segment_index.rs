@@ -21,6 +21,7 @@ pub(crate) struct SegmentIndex<E> {
     /// The number of entries in the file. It is maintained only for the active segment.
     written: u64,
     buffered: Vec<E>,
+    /// The newest entry, whether written or buffered.
     last: Option<E>,
 }
 
@@ -73,8 +74,8 @@ impl<E: Entry> SegmentIndex<E> {
         }
     }
 
-    /// Writes the buffered entries. An index is a hint, so an I/O error only drops the entries, and
-    /// the index is rebuilt later.
+    /// Writes the buffered entries, and returns the index's file, or `None` if that failed. An
+    /// index is a hint, so an I/O error only drops the entries, and the index is rebuilt later.
     pub(crate) fn write_buffered(&mut self, files: &SegmentFiles) -> Option<Arc<dyn DiskFile>> {
         let mut bytes = Vec::with_capacity(self.buffered.len() * E::SIZE);
         for entry in self.buffered.drain(..) {

@@ -3,6 +3,12 @@
 //!
 //! The *catalog* is the description of the cluster in its bucket. It has a *receipt* for each
 //! recently deleted topic, which says whether the topic's last records were uploaded.
+//!
+//! A restore with `--at` brings topics back as they were at that time. The *grace period* is the
+//! time for which a deleted topic's objects stay in the bucket. A topic is *saved* if its records
+//! are uploaded, by tiering or in snapshots. `restore.past` has the topics' recorded earlier
+//! states. `restore.live` describes the running source cluster, if the restore goes to that
+//! cluster.
 
 use super::catalog::{Catalog, CatalogReceipt};
 use super::time_restore::TimeRestore;
@@ -11,8 +17,11 @@ use crate::missing::Missing;
 use purlin_base::types::tier::TopicFacts;
 use purlin_base::types::{Offset, TopicId};
 
+/// The reported cause for a deleted topic whose last records may not be in the bucket.
 const SKIPPED: &str = "it was no longer saved when it was deleted, or its grace period is over, so its last records may be gone, as may a later topic of its name";
+/// The reported cause for a topic of which the bucket has nothing.
 const ABSENT: &str = "nothing of it is in the bucket";
+/// The reported cause for a topic of which the bucket has only an earlier namesake.
 const SUPERSEDED: &str = "the bucket has only another topic of this name, which was deleted before";
 
 /// The catalog, or `None` if an old release wrote it. Such a release keeps no receipts, and does
@@ -48,8 +57,8 @@ pub(super) fn unsaved_tail_cause(
         });
     }
     // The topic is deleted and has no receipt. A tiered topic keeps its receipt for as long as its
-    // objects, so only a topic that was saved in snapshots can be affected: those can outlast the
-    // receipt, or the topic may have got none.
+    // objects, so only a topic that was saved in snapshots can be affected: its snapshots can
+    // outlast its receipt, or it may never have got a receipt.
     let states = restore.past.states(id);
     let last = states.iter().rfind(|state| state.topic.facts.is_some())?;
     // Nothing is reported if the topic's history ends here, because it then belonged to another

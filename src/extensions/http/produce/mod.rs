@@ -1,5 +1,5 @@
 //! Writes records for `POST /v1/topics/T/records`. Confluent's produce routes share the steps after
-//! `input`.
+//! `input`. The last step, `exchange`, sends the batches to the leaders.
 //!
 //! ```text
 //! input → plan (checks, partitions, batches) → write_queues → exchange
@@ -32,6 +32,7 @@ use headers::RequestHeaders;
 use input::RecordParser;
 use std::fmt::Write as _;
 
+/// The query parameters that the route accepts.
 const PARAMETERS: [&str; 9] = [
     "key",
     "partition",
@@ -44,8 +45,10 @@ const PARAMETERS: [&str; 9] = [
     "allow_expired",
 ];
 
+/// Writes the request's records, and responds with the offset or error of each.
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let params = call.params(&PARAMETERS)?;
+    // This is the request's `Idempotency-Key`, not a record's key.
     let mut key = Key::of(&call, call.name(0))?;
     let target = Target::open(call.caller(), call.name(0)).await?;
     crate::length::require(&call).await?;

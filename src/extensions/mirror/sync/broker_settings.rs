@@ -1,6 +1,10 @@
 //! Compares the broker settings that applications depend on between this cluster and a mirror's
 //! source. They apply to a whole cluster, so a mirror copies none of them. It reports each as an
 //! item, which blocks a planned cut-over if it is `LeftOut`, but not if it is `Noted`.
+//!
+//! A *mirror* copies topics from a source cluster to this one ("here"). The *cut-over* moves the
+//! applications to this cluster. An *item* is one entry of the mirror's report on what it has
+//! copied.
 
 use super::access;
 use crate::api::items::{AUTHORIZER_ITEM, Item, ItemState};
@@ -30,6 +34,7 @@ const RETENTION_UNITS: [(&str, i64); 2] =
     [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)];
 /// Before Kafka 3.6, this setting takes the place of both settings in `BOUNDS`.
 const DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
+/// The settings that limit how far a record's timestamp may be from the broker's clock.
 const BOUNDS: [&str; 2] =
     ["log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms"];
 
@@ -38,6 +43,7 @@ const BOUNDS: [&str; 2] =
 enum Requirement {
     /// The value must be no lower. A negative number stands for no limit.
     AtLeast,
+    /// The value must be no higher.
     AtMost,
     /// The value must be true if it is true at the source.
     Enabled,
@@ -126,6 +132,7 @@ const RULES: &[(&str, Requirement, &str)] = &[
     ),
 ];
 
+/// A setting's value in one of the two clusters.
 #[derive(Clone)]
 struct Value {
     text: String,
@@ -190,6 +197,7 @@ fn with_current_names(mut values: Values) -> Values {
     values
 }
 
+/// The advice on how to give a setting this value in this cluster.
 fn command(key: &str, value: &str) -> String {
     let pair = shell_word(format!("{key}={value}"));
     match purlin_settings::broker(key).map(|setting| setting.dynamic) {
@@ -204,6 +212,7 @@ fn has_authorizer(values: &Values) -> bool {
     values.get(AUTHORIZER).is_some_and(|value| !value.text.is_empty())
 }
 
+/// Whether a resource without ACLs is closed to clients, or may be as far as is known.
 fn may_deny_by_default(values: &Values) -> bool {
     values
         .get(ALLOW_EVERYONE)
@@ -211,9 +220,9 @@ fn may_deny_by_default(values: &Values) -> bool {
 }
 
 /// Returns an item for each compared setting. A difference between two defaults is only noted,
-/// since nobody has asked for either value. So is a value that is less strict here, since every
-/// application works with it. `exposes_data` says that the source's ACLs protect data that would be
-/// open to all here.
+/// since nobody has asked for either value. A value that is less strict here is also only noted,
+/// since every application works with it. `exposes_data` says that the source's ACLs protect data
+/// that would be open to all here.
 fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<Item> {
     let local = with_current_names(local);
     let mut at_source = with_current_names(at_source);
@@ -283,6 +292,7 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
     items
 }
 
+/// Reads the settings of both clusters, and returns an item for each comparison.
 pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([DIFFERENCE, AUTHORIZER, KEPT]);
     let keys = Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(others));

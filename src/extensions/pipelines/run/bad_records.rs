@@ -84,6 +84,7 @@ pub(super) fn too_many(record: &Record, max: u64) -> Error {
     ))
 }
 
+/// Why the record is bad, shortened for a log message.
 fn cause_of(record: &Record) -> String {
     shorten(record.fault.as_deref().unwrap_or_default())
 }

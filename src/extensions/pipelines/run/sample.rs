@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// The number of records to sample, which is divided among the source topics.
 const RECORDS_MAX: usize = 1_000;
 
-/// The results of the steps.
+/// The sampled records as they come out of the steps, including the bad ones.
 pub(crate) struct Sample {
     records: Vec<Record>,
     /// The records with a value that went into the steps, which may have filtered some out.
@@ -49,6 +49,7 @@ pub(crate) async fn take(
     Ok(Sample { records: output, rows_read: rows_before - rows(&input) })
 }
 
+/// Reads one topic's share of the sample. A topic that does not exist gives no records.
 async fn read(
     cluster: &Arc<Cluster>,
     pipeline: &str,
@@ -90,9 +91,9 @@ async fn read(
 }
 
 /// Returns the offsets at which the sample begins. A pipeline that has run is sampled from a little
-/// before its position, since older records may have a form that it will not meet again. A new
-/// pipeline is sampled from its setting `start`, or from a little before that if no record follows
-/// yet.
+/// before its position, since older records may have a form that the pipeline will not meet again.
+/// A new pipeline is sampled from its setting `start`, or from a little before that if no record
+/// follows yet.
 async fn starts_near(
     cluster: &Arc<Cluster>,
     pipeline: &str,

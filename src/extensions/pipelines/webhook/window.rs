@@ -8,8 +8,9 @@
 //! - A record starts only once all earlier ones with its key have finished.
 //! - A record leaves only once it and all earlier ones of its partition have finished. So the
 //!   window's size also bounds what a crash repeats.
-//! - Partitions that cannot move on do not take the memory of the others. Each can have its part of
-//!   [`RESERVED_BYTES`], so only records that are larger than those parts can fill the window.
+//! - Partitions whose oldest record does not finish do not take the memory of the others. Each can
+//!   have its part of [`RESERVED_BYTES`], so only records that are larger than those parts can fill
+//!   the window.
 
 use crate::origin::Origin;
 use crate::record::Record;
@@ -41,6 +42,7 @@ struct Pending {
 /// The records that were read and are not committed. They are numbered in the order of arrival.
 #[derive(Default)]
 pub(crate) struct Window {
+    /// The records, by their number.
     records: BTreeMap<u64, Record>,
     partitions: BTreeMap<AssignedPartition, Pending>,
     /// Each partition's part of [`RESERVED_BYTES`].
@@ -53,6 +55,7 @@ pub(crate) struct Window {
     ready: BTreeSet<u64>,
     /// The records that have started, including those that have finished.
     started: BTreeSet<u64>,
+    /// The records that have finished, and are still in the window.
     finished: BTreeSet<u64>,
     /// The records that must not start, because `close` was called.
     withheld: BTreeSet<u64>,
@@ -116,7 +119,8 @@ impl Window {
         !self.is_empty() && self.finished.len() == self.records.len()
     }
 
-    /// Whether a finished record lies behind an unfinished one, so that a stop would repeat it.
+    /// Whether a finished record lies behind an unfinished one, so that it cannot be committed, and
+    /// would be sent again after a stop.
     pub(crate) fn has_overtaken(&self) -> bool {
         self.partitions.values().any(|Pending { queue, .. }| {
             let finished = queue.iter().map(|(number, _)| self.finished.contains(number));

@@ -25,6 +25,7 @@ pub(super) fn id_of(version: &Version) -> Id {
 /// All ids that a registry has ever given out. Only Purlin lists them.
 #[derive(Default)]
 pub(super) struct Ids {
+    /// The GUID of the schema that each id has, or once had.
     pub(super) guids: BTreeMap<Id, Guid>,
     /// The ids that are permanently deleted, or reserved.
     pub(super) retired: BTreeSet<Id>,
@@ -53,6 +54,7 @@ impl Ids {
         Ok(Some(all))
     }
 
+    /// Records one schema entry of an export. Returns `None` if it lacks a field.
     fn add(&mut self, schema: &serde_json::Value) -> Option<()> {
         let context = schema["context"].as_str()?.trim_start_matches('.').to_owned();
         let id = (context, schema["id"].as_i64()?.try_into().ok()?);
@@ -77,7 +79,8 @@ impl Ids {
 /// The facts that decide whether a version of the target is deleted to match the source.
 #[derive(Clone, Copy)]
 struct ReplacementFacts {
-    /// The id and the soft deletion of the source's version with the same number.
+    /// The schema id of the source's version with the same number, and whether that version is
+    /// soft-deleted.
     source_version: Option<(i32, bool)>,
     /// Whether the version's subject is a copy, and its id means the same schema at the source.
     is_shared: bool,
@@ -85,6 +88,8 @@ struct ReplacementFacts {
     is_purged_at_source: bool,
 }
 
+/// Whether a version of the target must be deleted. `id` is its schema id, and `is_deleted` says
+/// whether it is soft-deleted in the target.
 fn is_replaced(id: i32, is_deleted: bool, facts: ReplacementFacts) -> bool {
     match facts.source_version {
         // If the version is soft-deleted only in the target, the source has registered it again.

@@ -1,4 +1,5 @@
-//! Subjects and their contexts.
+//! The names of the schema registry's subjects, and their *contexts*, which are namespaces of
+//! subjects.
 //!
 //! `:.NAME:orders` is the subject `orders` in the context `.NAME`. The default context is empty,
 //! and its subjects are stored without a prefix. A config or mode has a scope: a subject, a context

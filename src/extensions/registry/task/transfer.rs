@@ -13,6 +13,7 @@ use serde_json::json;
 /// A page of an export ends once it has this many bytes.
 const EXPORT_PAGE_BYTES: usize = 1024 * 1024;
 
+/// The body of one export response, or of one import request.
 #[derive(Default, Serialize, Deserialize)]
 struct Page {
     entries: Vec<Entry>,
@@ -25,6 +26,7 @@ pub(crate) fn empty_page() -> String {
 }
 
 impl RequestHandler<'_> {
+    /// Returns the page of entries that follow the query parameter `after`.
     pub(crate) async fn export(&self) -> Result<String, Error> {
         let view = self.view.clone();
         let after = self.route.number("after")?.unwrap_or(0);
@@ -48,6 +50,8 @@ impl RequestHandler<'_> {
         self.work.reading.run(self.user, list).await
     }
 
+    /// Imports one page, or only checks it in a dry run. Returns how many of its entries were new,
+    /// and how many were already present.
     pub(crate) async fn import(&self) -> Result<String, Error> {
         let body = self.body.to_owned();
         let read = move || {

@@ -25,12 +25,16 @@ const CHUNK_METADATA_BYTES: usize = 800;
 
 /// A file that is being written. After an error it must be dropped.
 pub(crate) struct FileWriter {
+    /// The file's columns. A *leaf* of the layout is a primitive column.
     layout: Arc<Layout>,
     codec: Codec,
+    /// The open row group, which takes new rows.
     group: RowGroup,
     /// The output, which is created with the first row group.
     file: Option<Box<SerializedFileWriter<Vec<u8>>>>,
     rows: u64,
+    /// The true bounds of the float column chunks whose bounds in the footer were widened or
+    /// dropped for older readers.
     exact_statistics: ExactStatistics,
 }
 
@@ -58,8 +62,9 @@ impl FileWriter {
         self.rows += rows;
     }
 
-    /// Appends a row group of a file with the same columns, in order. `bytes` is that group's
-    /// range, and `deleted` has the ascending positions in the whole file that are left out.
+    /// Appends the rows of a row group of another file with the same columns, in their order.
+    /// `bytes` has the contents of that group. `deleted` lists the rows to leave out, as ascending
+    /// positions in that whole file.
     pub(crate) fn copy(
         &mut self,
         footer: &Footer,
@@ -132,6 +137,7 @@ impl FileWriter {
         replace(&mut self.group, RowGroup::new(&self.layout, self.codec))
     }
 
+    /// Writes an encoded row group to the output.
     pub(crate) fn append(&mut self, EncodedGroup(mut chunks): EncodedGroup) -> Result<(), Error> {
         if chunks.is_empty() {
             return Ok(());
@@ -176,6 +182,7 @@ impl FileWriter {
         Ok((self.drain(), metrics))
     }
 
+    /// Returns the output, and creates it at the first call.
     fn file(&mut self) -> Result<&mut SerializedFileWriter<Vec<u8>>, Error> {
         let file = match self.file.take() {
             Some(file) => file,

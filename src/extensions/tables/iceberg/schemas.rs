@@ -1,5 +1,5 @@
-//! A table's list of schemas: what it says about the current one, and how a commit changes it. This
-//! module does no I/O.
+//! Reads an Iceberg table's current schema from its metadata, and builds the updates with which a
+//! commit changes that schema. This module does no I/O.
 
 use super::metadata::{Metadata, Update, items};
 use crate::types::Schema;
@@ -19,6 +19,7 @@ fn history(metadata: &Metadata) -> Vec<Schema> {
     all
 }
 
+/// The column ids in the table property `DROPPED_IDS_PROPERTY`.
 fn pipeline_dropped_ids(metadata: &Metadata) -> BTreeSet<i32> {
     serde_json::from_str(metadata.property(DROPPED_IDS_PROPERTY).unwrap_or("[]"))
         .unwrap_or_default()

@@ -20,9 +20,11 @@ pub(super) struct StoredFile<'a> {
     pub(super) footer: Footer,
     store: &'a Store,
     file: &'a LiveFile,
+    /// The end of the file, which was fetched with the footer. Reads within it need no request.
     tail: Bytes,
 }
 
+/// The fatal error for a file that cannot be read.
 pub(super) fn unreadable(file: &LiveFile, cause: &dyn Display) -> Error {
     Error::Fatal(format!("cannot read {}: {cause}", file.path.escape_debug()))
 }

@@ -37,10 +37,13 @@ impl DelayWatch {
         (settings.delays && !self.reads_times(settings)).then(|| self.delay_free.clone())
     }
 
+    /// Notes that a batch has the delay header.
     pub(super) fn record_delay(&mut self) {
         self.has_seen_delay = true;
     }
 
+    /// Notes that `offsets` have no delay header. They extend the remembered range if they touch
+    /// it, and replace it if they do not.
     pub(super) fn record_delay_free(&mut self, offsets: Range<Offset>) {
         let is_adjacent =
             offsets.start <= self.delay_free.end && self.delay_free.start <= offsets.end;
@@ -58,6 +61,7 @@ impl DelayWatch {
         std::mem::replace(&mut self.next_sample_offset, end).max(earliest).max(self.delay_free.end)
     }
 
+    /// Notes that the background search has got as far as `end`.
     pub(super) fn record_sampled(&mut self, end: Offset) {
         self.next_sample_offset = end;
     }

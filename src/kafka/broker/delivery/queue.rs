@@ -3,6 +3,9 @@
 //! The *store* is the share coordinator, which persists the state. A *job* is a record to deliver.
 //! A *receipt* lets an HTTP caller, which has no share session, acknowledge a job that it has
 //! locked.
+//!
+//! A *load* is one leader's reading of the state from the store. The *bucket* is the object store
+//! of tiered topics.
 
 use super::batches::KeySeed;
 use super::delay_watch::DelayWatch;
@@ -41,8 +44,10 @@ pub(crate) struct Queue {
     pub(super) seed: KeySeed,
     pub(super) partition: Arc<Partition>,
     leader_epoch: AtomicI32,
+    /// The client of the store, which also gives the group's settings.
     pub(super) shares: Arc<Shares>,
     pub(super) clock: Arc<dyn Clock>,
+    /// The node's permits for decoding batches, which bound the memory of decompressed ones.
     pub(super) decoders: Arc<Semaphore>,
     metadata: purlin_metadata::Handle,
     /// The node's metric counters of closed queues. This queue adds its own when it closes.
@@ -55,6 +60,7 @@ pub(crate) struct Queue {
     pub(super) was_idle: AtomicBool,
     /// Held while a fetch reads, so that members do not all read the same batches.
     pub(super) reader: tokio::sync::Mutex<read::Reader>,
+    /// The fetches that wait for records.
     pub(super) waiters: Arc<Waiters>,
     /// Wakes the task that talks to the store.
     pub(super) store_wakeup: Notify,
@@ -87,8 +93,11 @@ pub(super) struct Inner {
     pub(super) oldest_downloaded_at_ms: Option<i64>,
     /// Why dead letters cannot be written, for the health report.
     pub(super) problem: Option<String>,
+    /// The threats to this share-partition's records, for the health report.
     pub(super) risks: RiskTracker,
+    /// Tracks whether any record has a header that delays its delivery.
     pub(super) delay_watch: DelayWatch,
+    /// This queue's part of the node's memory for waiting jobs.
     memory: MemoryAccount,
 }
 
@@ -129,6 +138,7 @@ fn isolation(settings: &ShareSettings) -> Isolation {
     if settings.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
+/// The rules for the state machine, from the group's settings and the available memory.
 fn policy(settings: &ShareSettings, has_delays: bool, memory: &MemoryAccount) -> Policy {
     Policy {
         lock_ms: settings.lock_duration_ms,
@@ -463,6 +473,7 @@ impl Queue {
         self.wait_for_store_call(ticket).await
     }
 
+    /// Wakes the task that talks to the store, and waits for the outcome of its next call.
     pub(super) async fn wait_for_store_call(
         &self,
         ticket: oneshot::Receiver<Result<(), Error>>,
@@ -471,6 +482,7 @@ impl Queue {
         ticket.await.unwrap_or(Err(Error::NotLeader))
     }
 
+    /// Releases all record locks that `owner` holds.
     pub(super) fn release_all(&self, owner: Owner) {
         if self.lock().state.release_all(owner) {
             self.store_wakeup.notify_one();

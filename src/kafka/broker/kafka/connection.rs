@@ -21,6 +21,9 @@
 //! - Requests being read and responses being awaited or written are all bounded. A client that
 //!   reads slowly is no longer read from, and one that stalls is disconnected.
 //! - This module never interprets a request. That is the job of its [`Service`].
+//!
+//! A request has three leases: `.0` in the connection's budget, `.1` in the node's budget, and
+//! `.2`, the permit for an oversized request.
 
 use super::Pools;
 use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader, Leases};
@@ -105,6 +108,7 @@ pub(super) trait Service: Send + Sync {
 /// Settings of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct ConnectionOptions {
+    /// The node's memory budgets, which all connections share.
     pub(super) pools: Arc<Pools>,
     /// How large requests may be, and how slow.
     pub(super) frames: FrameOptions,
@@ -114,6 +118,7 @@ pub(super) struct ConnectionOptions {
 
 /// The memory that a connection's queued requests and responses hold.
 struct ConnectionMemory {
+    /// Limits the bytes of this connection's responses that wait to be written.
     responses: Budget,
     /// Whether the client has sent an oversized request. The node has a single permit for reading
     /// such requests, and this connection may be holding it.
@@ -129,8 +134,10 @@ struct QueuedResponse {
     _response: Option<Lease>,
 }
 
+/// A response that is ready, or the wait for one.
 enum QueuedOutcome {
     ResponseFrame(ResponseFrame),
+    /// The response is not ready yet, such as that of a produce that waits for its commit.
     Later(BoxFuture<'static, ResponseFrame>),
 }
 
@@ -147,6 +154,7 @@ impl Queue {
         poll_fn(|context| self.poll_next(context)).await
     }
 
+    /// The next queued request, if there is one without waiting.
     fn next_now(&mut self) -> Option<QueuedResponse> {
         match self.waiting {
             None => self.receiver.try_recv().ok(),
@@ -250,6 +258,7 @@ async fn read_requests(
     mut shutdown: Shutdown,
 ) -> Option<String> {
     let mut stop = pin!(shutdown.wait());
+    // Whether the last response has a batch so large that it leases from a second budget too.
     let mut sends_large_batch = false;
     loop {
         let login_bytes_max = match service.next() {
@@ -294,7 +303,8 @@ async fn read_requests(
         let may_evict = may_abandon && frame.leases.1.bytes() > limits::FRAME_BYTES_FREE;
         if may_abandon && !may_evict {
             // A small request, such as a long poll, may wait for minutes, so it gives its memory
-            // back. That is bounded, because a connection handles one request at a time.
+            // back. The memory that is then not counted is bounded, because a connection handles
+            // one request at a time.
             frame.leases.1.shrink_to(0);
         }
         let is_oversize = frame.leases.2.is_some();
@@ -380,6 +390,7 @@ async fn write_responses(
 }
 
 impl QueuedResponse {
+    /// Waits until the response is ready, and keeps it in `outcome`.
     async fn resolved(mut self) -> Self {
         self.outcome = QueuedOutcome::ResponseFrame(self.take_response().await);
         self
@@ -392,6 +403,7 @@ impl QueuedResponse {
         }
     }
 
+    /// Takes the response if it is ready, without waiting.
     fn response_now(&mut self) -> Option<ResponseFrame> {
         match &mut self.outcome {
             QueuedOutcome::ResponseFrame(response) => Some(std::mem::take(response)),

@@ -18,22 +18,22 @@ pub(crate) const AHEAD_RECORDS_MAX: usize = 2_000;
 /// Deliverable records that are more than this many offsets apart are read from the log separately.
 pub(crate) const READ_GAP_RECORDS_MAX: i64 = 500;
 
-/// Share-partitions that one node leads.
+/// The most share-partitions that one node leads.
 pub const SHARE_PARTITIONS_MAX: usize = 20_000;
 
-/// Partitions in one share session, or in one request.
+/// The most partitions in one share session, or in one request.
 pub(crate) const SESSION_PARTITIONS_MAX: usize = 10_000;
 
-/// Characters of a member id, as in Kafka.
+/// The most characters of a member id, as in Kafka.
 pub(crate) const MEMBER_ID_CHARS_MAX: usize = 36;
 
-/// Bytes of one read of the log.
+/// The most bytes of one read of the log.
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes of the first read, before the size of records is known.
 pub(crate) const FIRST_READ_BYTES: usize = 64 << 10;
 
-/// Reads of one partition before the other partitions and members get their turn.
+/// The most reads of one partition before the other partitions and members get their turn.
 pub(crate) const READS_PER_TURN_MAX: usize = 32;
 
 /// How often an idle share-partition asks the store whether it was reset or deleted.
@@ -51,7 +51,7 @@ pub(crate) const RETRY_MS: u64 = 100;
 /// Longest wait of a request for the store.
 pub(crate) const STORE_WAIT_MS: u64 = 12_000;
 
-/// Bytes of one dead letter, whatever its topic allows.
+/// The most bytes of one dead letter, whatever its topic allows.
 pub(crate) const DEAD_LETTER_BYTES_MAX: usize = 8 << 20;
 
 /// The most RPCs with dead letters that a node has in flight to other nodes.

@@ -26,6 +26,7 @@ pub(super) struct Position {
     pub(super) fetching: bool,
     /// When a fetch last brought records.
     pub(super) last_served_at: Option<Instant>,
+    /// When the current series of errors began. It is `None` after a successful fetch.
     pub(super) failing_since: Option<Instant>,
     /// The offset of the last storage error that was logged, so that retries do not log it again.
     pub(super) warned_offset: Option<Offset>,
@@ -48,6 +49,7 @@ impl Position {
         }
     }
 
+    /// Whether every record before `stop_at` has been handed out.
     pub(super) fn is_finished(&self) -> bool {
         self.stop_at.is_some_and(|end| self.next_to_deliver >= end)
     }

@@ -1,4 +1,5 @@
-//! The internal topics: created on first use, with a replication factor that follows the cluster.
+//! Creates the internal topics on first use, and raises their replication factor as nodes join. A
+//! *shard* is one partition of such a topic.
 
 use super::Runtime;
 use crate::limits::INTERNAL_REPLICAS_MAX;
@@ -37,6 +38,7 @@ pub(crate) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {
 /// How an internal topic is created.
 #[derive(Debug, Clone)]
 pub struct TopicSpec {
+    /// The partition count. With `None`, it depends on whether the cluster has several nodes.
     pub partitions: Option<i32>,
     pub replicas: Replicas,
     pub segment_bytes: i32,
@@ -46,6 +48,7 @@ pub struct TopicSpec {
 /// The replication factor of an internal topic.
 #[derive(Debug, Clone, Copy)]
 pub enum Replicas {
+    /// This number, whatever the size of the cluster.
     Exactly(i16),
     /// One per node up to this number, also for nodes that join later.
     UpTo(usize),

@@ -1,5 +1,7 @@
 //! The controller's health findings and metrics about rebalancing: dead nodes whose replicas are
 //! rebuilt elsewhere, disks that have passed their usage threshold ("crowded"), and racks.
+//!
+//! A crowded disk *sheds* replicas by moving them to other nodes.
 
 use crate::vitals::Vitals;
 use purlin_admin_api::findings as codes;
@@ -8,6 +10,7 @@ use purlin_admin_api::rebalance::{DownNode, DownState, FullDisk, HealingStatus, 
 use purlin_base::metrics::Page;
 use purlin_metadata::state::rebalance;
 
+/// The findings about nodes that are down, and about crowded disks.
 pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
     let HealingStatus { down, disks, .. } = metadata.rebalance().healing_status();
     let mut findings = Vec::new();

@@ -2,6 +2,8 @@
 //! a partition's replicas. The batches come from a function, so this module does no I/O.
 //!
 //! Nodes of different releases compare these digests, so their definition never changes.
+//!
+//! The *cost* of a read is the number of bytes that it is charged against the audit's rate limit.
 
 use crate::limits::audit::STEP_BYTES;
 use aws_lc_rs::digest::{Context, SHA256, digest};
@@ -29,6 +31,7 @@ pub(super) struct Digest {
     pub(super) next: Offset,
 }
 
+/// The first 128 bits of a SHA-256 hash.
 fn truncated(hash: &aws_lc_rs::digest::Digest) -> u128 {
     u128::from_be_bytes(*hash.as_ref().first_chunk().expect("invariant: SHA-256 has 32 bytes"))
 }
@@ -117,13 +120,16 @@ pub(super) fn shows_compaction(
 #[derive(Debug)]
 pub(super) struct KeyScan {
     range: Range<Offset>,
+    /// The most keys that one pass keeps in memory.
     keys_max: usize,
     next: Offset,
     /// This pass covers the key hashes from here on; `None` after the last pass.
     pass_from: Option<u128>,
     /// The lowest key hash that did not fit into this pass.
     overflow: Option<u128>,
+    /// The hash of each key's latest record in this pass, by the key's hash.
     latest: BTreeMap<u128, u64>,
+    /// The sum of the record hashes of the finished passes.
     sum: u128,
 }
 
@@ -167,6 +173,7 @@ impl KeyScan {
         Ok((bytes, cost))
     }
 
+    /// Adds this pass to the sum, and starts another one if some keys did not fit.
     fn finish_pass(&mut self) {
         for record in std::mem::take(&mut self.latest).into_values() {
             self.sum = self.sum.wrapping_add(u128::from(record));

@@ -9,14 +9,15 @@ use purlin_replication::partition::Partition;
 use purlin_replication::partition::inspect::AuditReadError;
 
 impl Auditor {
+    /// Handles one call of the leader that runs the audit `id`.
     pub(super) fn respond(&self, id: AuditId, call: Call) -> CallResult {
         let partition = self.reconciler.table.by_id(id.topic, id.partition);
         let partition =
             partition.ok_or_else(|| AuditReadError::Unavailable("has no replica".into()));
         match call {
             Call::Open => {
-                // The session is opened first, so that the position covers everything that the
-                // cleaner has done.
+                // The session is opened first, so that the cleaner is paused before the log's
+                // position is read, and cannot change the log afterwards.
                 self.sessions.open(id)?;
                 partition?.audit(id.leader_epoch).position().map(Response::Opened)
             }
@@ -31,6 +32,7 @@ impl Auditor {
         }
     }
 
+    /// Reads and hashes the next part of the log, and tells the leader how long to pause.
     fn step(&self, partition: &Partition, id: AuditId, step: Step) -> CallResult {
         let Step { method, from, upto, committed, bytes_per_second } = step;
         self.sessions.renew(id)?;
@@ -73,6 +75,7 @@ impl Auditor {
         })
     }
 
+    /// Tells the leader whether compaction has left gaps in the batches of the step's range.
     fn inspect(&self, partition: &Partition, id: AuditId, step: Step) -> CallResult {
         self.sessions.renew(id)?;
         let read =
@@ -86,6 +89,8 @@ impl Auditor {
         Ok(Response::Inspected { is_compacted })
     }
 
+    /// Records how this replica compared with the others. If most of them agree on other records,
+    /// this replica is copied afresh.
     fn conclude(
         &self,
         partition: &Partition,
@@ -105,8 +110,8 @@ impl Auditor {
                 self.lock_issues().insert(partition_id, ReplicaIssue::Disputed);
             }
             Conclusion::Outvoted => {
-                // The leader epoch is checked, because under another leader the majority may be
-                // gone.
+                // This fails if the leader epoch has changed. The replicas that outvoted this one
+                // may then be gone, so its records must not be discarded.
                 partition.audit(id.leader_epoch).position()?;
                 let at_ms = self.reconciler.clock.monotonic_ms();
                 self.lock_issues().insert(partition_id, ReplicaIssue::Outvoted { at_ms });

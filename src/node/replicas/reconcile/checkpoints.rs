@@ -30,6 +30,7 @@ impl Checkpoints {
         self.registration.get().copied()
     }
 
+    /// Stops or resumes the writing of all checkpoint files.
     pub(super) fn suspend(&self, suspended: bool) {
         self.suspended.store(suspended, Ordering::Release);
     }
@@ -47,6 +48,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// Builds a partition's row from its offsets. `incomplete` says that the replica has lost
+    /// records, and has not been in sync since.
     pub(super) fn checkpoint_row(
         &self,
         partition: &Partition,
@@ -92,6 +95,8 @@ impl<F: Fetchers> Reconciler<F> {
         self.write_capped(true);
     }
 
+    /// Gathers the offsets and writes the files. With `committed_only`, no recovery point is
+    /// written above its partition's high watermark.
     fn write_capped(&self, committed_only: bool) {
         let _write_guard = self.checkpoints.writing.lock();
         let mut offsets = BTreeMap::new();

@@ -37,6 +37,7 @@ pub(crate) struct Removal {
     strays: Mutex<Vec<PathBuf>>,
 }
 
+/// Creates the queue that removes directories. The first scan for directories is due at once.
 pub(crate) fn removal(disk: Arc<dyn Disk>) -> Removal {
     let chores =
         BackgroundQueue::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir));
@@ -111,9 +112,11 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.disk.exists(dir)? {
             return Ok(false);
         }
+        // A mutant is a deliberate bug that only tests enable, so `checks` is normally true.
         let checks = !Mutant::CheckpointsTrusted.is_active();
-        // A directory without a readable id may be of an older topic of this name. If peers have a
-        // copy, it is set aside instead of being guessed at.
+        // A directory without a readable id may be of an older topic of this name. It counts as
+        // this topic's only if the node has flushed offsets for it, or if a partition has no other
+        // replica. In any other case it gets the zero id, and is set aside.
         let guess_owner = || {
             let is_sole = topic.partitions().any(|(_, partition)| partition.replicas.len() == 1);
             let is_known = self.shared.has_durable_offsets(topic.id, dir);
@@ -185,6 +188,7 @@ impl<F: Fetchers> Reconciler<F> {
         Some(())
     }
 
+    /// Removes `dirs` in the background, or at once in a simulation, which may not start threads.
     pub(super) fn remove_directories(&self, dirs: Vec<PathBuf>) {
         if F::THREADED {
             self.removal.chores.add(dirs);
@@ -220,6 +224,7 @@ impl<F: Fetchers> Reconciler<F> {
         self.sync_logs_dir();
     }
 
+    /// Renames `dir`, which belongs to the topic `id`, so that it becomes a stray.
     fn keep_as_stray(&self, dir: &Path, id: TopicId) {
         match rename_aside(&self.disk, dir, &id.to_string(), STRAY) {
             Ok(aside) => purlin_base::warn!(
@@ -307,8 +312,8 @@ impl<F: Fetchers> Reconciler<F> {
                 "removing replicas that moved to other nodes or were deleted"
             );
             self.sync_logs_dir();
-            // The flushed offsets are dropped first, or a replica without its directory would look
-            // lost.
+            // The node's record of these replicas' flushed offsets is dropped first. If that record
+            // outlived a directory, the replica would seem to have lost its data.
             let is_kept = |topic, index| {
                 !moved.contains(&PartitionId::new(topic, index)) && !is_deleted(image, topic)
             };

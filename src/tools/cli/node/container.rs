@@ -30,6 +30,8 @@ pub(crate) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<OsString> 
     arguments
 }
 
+/// Runs the container's node. Unless its data directory already has a node, it founds a cluster or
+/// joins one through `seeds`.
 pub(super) fn serve(seeds: &[String], new: NewNode) -> Result<(), Failure> {
     let seed_policy = SeedPolicy { waits_indefinitely: true, uncounted: 0 };
     let launch = Launch { or_start: true, is_image: true, seed_policy, ..new.launch() };

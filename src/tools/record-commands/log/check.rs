@@ -49,6 +49,7 @@ fn partition_name(text: &str) -> Result<TopicPartition, &'static str> {
     TopicPartition::parse(text).ok_or("expected a topic and a partition number, such as orders-0")
 }
 
+/// What the check found, or what the repair achieved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Status {
@@ -64,6 +65,7 @@ enum Status {
 /// One line of the output, which describes either a healthy log or one fault in a log.
 #[derive(Debug, Serialize)]
 struct Row {
+    /// A partition's name, `metadata`, or `wal` for the write-ahead log.
     log: String,
     status: Status,
     first_offset: Option<i64>,
@@ -147,6 +149,7 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
         }
     }
     if args.partition.is_empty() && !args.metadata {
+        // These replicas have lost their directory, and no file has the name of their topic.
         rows.extend(logs.unnamed_missing().iter().map(
             |PartitionId { topic_id, partition: index }| {
                 let detail = "the directory is missing; the node creates it again when it starts";

@@ -20,7 +20,9 @@ pub(super) const FILES: [&str; 2] = [CA, COMMAND_CONFIG];
 /// The secrets of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Secrets {
+    /// The secret that the nodes share.
     cluster: Secret,
+    /// The password of the user `admin`.
     password: Secret,
 }
 

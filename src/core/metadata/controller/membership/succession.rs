@@ -5,6 +5,9 @@
 //! forth.
 //!
 //! A drained node is one that an operator has drained or put in maintenance.
+//!
+//! The *membership lock* serializes changes to the Raft voters and handovers of the role. A `View`
+//! is the controller's picture of the nodes, the voters and their lag.
 
 use super::vote_move::MoveRefusal;
 use super::{View, cluster_view};
@@ -25,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Milliseconds between two handovers that a drained controller begins by itself.
 pub(crate) const RESIGN_PAUSE_MS: u64 = 30_000;
 
+/// The time limit of one call to the controller, which also bounds the short waits here.
 const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
 /// Which voters may succeed the controller.

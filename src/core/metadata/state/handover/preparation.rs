@@ -3,7 +3,8 @@
 //!
 //! A *transfer* passes a partition from its leader to a successor. Once the successor is *close*
 //! (nearly caught up), the leader *seals* its log (stops appending). The transfer is *drained* when
-//! the successor has fetched up to the seal. The transfers of a stopping leader are *forced*.
+//! the successor has fetched up to the seal. The transfers of a stopping leader are *forced*, and
+//! all others are *optional*.
 //!
 //! ```text
 //! Approaching ──close──▶ Draining ──drained──▶ Drained (the transfer is approved)
@@ -40,7 +41,7 @@ pub enum HandoverRequest {
     /// The leader seals its log, and reports whether the successor has reached the seal.
     Drain,
     /// As `Drain`, but sent by a successor that is stopping in this broker epoch, so that it has
-    /// the last records. The seal ends when that node is back.
+    /// the last records before it stops. The seal ends when that node is back.
     Collect(BrokerEpoch),
 }
 
@@ -80,9 +81,14 @@ pub enum Next {
 /// The progress of one transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Stage {
+    /// The successor is not known to be close yet, and the leader takes writes.
     Approaching,
+    /// The successor has yet to reach the seal. `responded_ms` is when the leader last responded,
+    /// or when this stage began.
     Draining { responded_ms: u64 },
+    /// At `at_ms`, the leader reported that the successor has reached the seal.
     Drained { at_ms: u64 },
+    /// The leader's response was `Unready`.
     GivenUp,
 }
 
@@ -203,6 +209,7 @@ impl Preparation {
     }
 }
 
+/// Groups the transfers into calls to their leaders, each of a limited size.
 fn leader_calls<'a>(
     request: HandoverRequest,
     transfers: impl Iterator<Item = &'a Transfer>,

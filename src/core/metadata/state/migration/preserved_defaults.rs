@@ -2,9 +2,10 @@
 //!
 //! A *pin* marks a partition that was assigned manually, so that a rebalance does not move it.
 //!
-//! The other old defaults need no preserving. Soft pins affect only later assignments, the grace
-//! period only delays deletions in the object store, and self-healing respects the pins that
-//! clusters have had since version 4.
+//! The other old defaults need no preserving. Soft pins (which stop only rebalancing) affect only
+//! later assignments. The grace period for deleted records only delays deletions in the object
+//! store. Self-healing, which moves replicas off dead nodes and full disks, respects the pins that
+//! clusters have had since metadata version 4.
 //!
 //! Invariant: a value that a user has set stays in force. A config of the cluster normally
 //! overrides a node's own setting, which the metadata does not know. So the config
@@ -83,6 +84,7 @@ pub fn defaults_to_preserve(state: &State) -> Vec<PreservedDefault> {
     kept
 }
 
+/// Adds the old defaults to the cluster's configs, and lists their names in `KEPT_SETTINGS`.
 pub(super) fn store(state: &mut State, delta: &mut Delta) {
     let kept = defaults_to_preserve(state);
     let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
@@ -107,6 +109,7 @@ pub(in crate::state) fn outlasts_replacement(configs: &ConfigMap, name: &str) ->
     name == KEPT_SETTINGS.name || is_kept(Some(configs), name)
 }
 
+/// Whether `KEPT_SETTINGS` lists `name`, which means that an upgrade stored that config.
 fn is_kept(cluster: Option<&ConfigMap>, name: &str) -> bool {
     let list = cluster.and_then(|configs| configs.get(KEPT_SETTINGS.name));
     list.is_some_and(|list| purlin_settings::entries(list).any(|kept| kept == name))

@@ -1,9 +1,10 @@
 //! Which peers have stopped by plan, and which have failed (decision 022).
 //!
-//! Replicas that stopped cleanly can later elect a leader among themselves, so a leader must not
-//! acknowledge what they lack. If they failed instead, the leader may go on acknowledging, as
-//! `acks=1` allows. The metadata tells the two apart only if a controller confirmed the stop, and
-//! only until the peer registers again.
+//! Replicas that stopped cleanly can later elect a leader among themselves, so a leader that they
+//! have left behind must not acknowledge records that they lack. Such an election would lose those
+//! records. If they failed instead, the leader may go on acknowledging, as `acks=1` allows. The
+//! metadata tells the two apart only if a controller confirmed the stop, and only until the peer
+//! registers again.
 //!
 //! Invariant: a peer counts as failed only if this node knew it to be running, and was running
 //! itself when that peer was fenced without announcing its stop.
@@ -15,7 +16,9 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum PeerStatus {
+    /// The peer is not known to have stopped or failed.
     Running,
+    /// The peer was fenced without having announced a stop.
     Failed,
     /// The peer has announced that it stops in this broker epoch. The metadata may still show it in
     /// sync.

@@ -2,16 +2,17 @@
 //! bytes each. Each key has the form of a producer id. The queue is in log order, and can also be
 //! searched by id.
 //!
-//! A request leaves a key in every partition that it writes to, so their size decides how many
-//! requests a node can remember. Each entry links to the previous one with the same hash, which
-//! forms a chain. A search stops at a link to an entry that has left the queue, so removing the
-//! oldest entry needs no change to the chains.
+//! A request leaves a key in every partition that it writes to, so the size of a key decides how
+//! many requests a node can remember. Each entry links to the previous one with the same hash,
+//! which forms a chain. A search stops at a link to an entry that has left the queue, so removing
+//! the oldest entry needs no change to the chains.
 
 use super::packed::{put_delta, take_delta};
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
 
+/// The entries in a full block, which is one for each bit of `Block::leader_append_bits`.
 const BLOCK_ENTRIES: usize = u64::BITS as usize;
 
 /// The average length of a chain stays between 1 and this.
@@ -27,8 +28,8 @@ pub(super) struct Entry {
     pub(super) last_offset_delta: i32,
     /// When a node wrote the batch, unless compaction has replaced that time by a delete horizon.
     pub(super) timestamp: TimestampMs,
-    /// When this replica saw the key, by its own clock. After a replay or a late copy, that is much
-    /// later than the write.
+    /// When this replica saw the key, by its own clock. If the replica replayed its log or fetched
+    /// the batch late, that is much later than the write.
     pub(super) last_seen: TimestampMs,
     /// This replica appended it as leader, so `last_seen` is exact.
     pub(super) is_leader_append: bool,
@@ -50,6 +51,7 @@ type Row = [i64; 5];
 #[derive(Debug, Clone, Default)]
 struct Block {
     slots: Vec<Slot>,
+    /// The packed `Row` of each entry.
     rows: Vec<u8>,
     /// Has a bit for each entry's `is_leader_append`.
     leader_append_bits: u64,
@@ -96,13 +98,16 @@ impl Block {
 #[derive(Debug, Clone, Default)]
 pub(super) struct KeyQueue {
     blocks: VecDeque<Block>,
+    /// The position of the oldest entry.
     start: usize,
+    /// The position after the newest entry.
     end: usize,
     /// The row of the newest entry, against which the next one is packed.
     newest_row: Row,
     /// For each hash, the position after its newest entry.
     chains: Vec<usize>,
-    /// The hash is keyed, because a Kafka client can choose its ids.
+    /// The hash has a random seed, because a Kafka client could otherwise choose ids that all fall
+    /// into one chain.
     hasher: RandomState,
 }
 
@@ -119,6 +124,7 @@ impl KeyQueue {
         self.blocks[self.block_index(position)].slots[position % BLOCK_ENTRIES]
     }
 
+    /// The index in `chains` for this id.
     fn chain_of(&self, id: ProducerId) -> usize {
         self.hasher.hash_one(id) as usize % self.chains.len().max(1)
     }

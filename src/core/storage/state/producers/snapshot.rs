@@ -15,6 +15,7 @@ use purlin_base::limits::SEED_BATCHES_MAX;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 const VERSION: i16 = 1;
+/// The size of the version and the checksum.
 const HEAD_BYTES: usize = 6;
 const ROW_BYTES: usize = 46;
 
@@ -24,8 +25,11 @@ pub(crate) struct Row {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
     pub(crate) coordinator_epoch: i32,
+    /// The timestamp of the producer's latest write that this row covers.
     pub(crate) timestamp: TimestampMs,
+    /// The first offset of the producer's open transaction, if it has one.
     pub(crate) transaction_start: Option<Offset>,
+    /// The batch that this row describes, which is usually the producer's last.
     pub(crate) last: Option<BatchMetadata>,
 }
 
@@ -65,6 +69,8 @@ impl Producers {
                 last: Some(batch),
             })
         });
+        // `keys` are the rows of idempotency keys, which are stored in the form of producers. They
+        // are all sent. Only the other rows are limited in number.
         let (keys, mut rows): (Vec<Row>, Vec<Row>) = rows.partition(|row| self.keys.knows(row.id));
         rows.sort_unstable_by_key(|row| row.last.map(|batch| batch.last_offset));
         rows.drain(..rows.len().saturating_sub(SEED_BATCHES_MAX));

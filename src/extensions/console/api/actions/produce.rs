@@ -30,11 +30,13 @@ fn bytes(fields: Fields<'_>, name: &str) -> Result<Option<Bytes>, Error> {
     Ok(Some(decoded.map_err(Error::BadRequest)?.into()))
 }
 
+/// Reads one record header from its JSON object.
 fn header(value: &Value) -> Result<Header, Error> {
     let fields = Fields::of(value, &["key", "value", "value_encoding"])?;
     Ok(Header { key: fields.required("key")?.to_owned().into(), value: bytes(fields, "value")? })
 }
 
+/// Writes the record that `body` describes, and returns its partition and offset.
 pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let known = ["topic", "partition", "key", "key_encoding", "value", "value_encoding", "headers"];
     let fields = Fields::of(body, &[&known[..], &encode::FIELDS].concat())?;

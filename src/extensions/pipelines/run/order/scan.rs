@@ -6,6 +6,9 @@
 //!
 //! A truncation event of a source table concerns every key. It is in each partition that its writer
 //! knew, so only the rows of partitions that were added later could overtake it.
+//!
+//! A key is a *suspect* if a scan has found that it may be in several partitions. A *truncation*
+//! deletes all rows of a table, and its *copies* are its events in the different partitions.
 
 use super::super::read_ahead::ReadAhead;
 use super::super::reader::Reader;
@@ -61,6 +64,7 @@ pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usi
     }) && !is_raw_truncation_copy(record)
 }
 
+/// What the record does to its row, and the facts by which it is ordered among other records.
 fn order_info(record: &Record) -> (Action, RecordOrderInfo) {
     let (partition, offset) = partition_and_offset(record);
     let (action, sequence) = events::sequence_of(record);
@@ -73,6 +77,7 @@ fn order_info(record: &Record) -> (Action, RecordOrderInfo) {
 struct TableTruncations {
     /// The last truncation in the first partition that has any.
     last: RecordOrderInfo,
+    /// The partitions in which a truncation of the table was found.
     partitions: BTreeSet<usize>,
 }
 
@@ -109,7 +114,7 @@ impl KeyHashScan {
         non_empty.any(|(partition, _)| !self.truncations_outside(partition).is_empty())
     }
 
-    /// By table, the last truncation, unless this partition has one too.
+    /// The last truncation of each table that has no truncation in `partition`.
     fn truncations_outside(&self, partition: usize) -> BTreeMap<&[u8], RecordOrderInfo> {
         let all = self
             .truncated
@@ -118,6 +123,7 @@ impl KeyHashScan {
         all.map(|(table, truncated)| (&**table, truncated.last)).collect()
     }
 
+    /// Notes one copy of a truncation of `table`.
     fn add_truncation(&mut self, table: &[u8], copy: RecordOrderInfo) {
         if self.truncated.len() < TRUNCATED_MAX || self.truncated.contains_key(table) {
             let first = || TableTruncations { last: copy, partitions: BTreeSet::new() };
@@ -129,6 +135,8 @@ impl KeyHashScan {
         }
     }
 
+    /// Hashes one record's key for `count` partitions. The key becomes a suspect if the `current`
+    /// partitioner would put it elsewhere. So does the table of an event without a key.
     fn add(&mut self, record: &Record, current: Partitioner, count: usize) {
         if let Some(table) = table_of(record).filter(|_| is_raw_truncation_copy(record)) {
             self.add_truncation(table, order_info(record).1);
@@ -150,6 +158,7 @@ impl KeyHashScan {
         }
     }
 
+    /// Whether the key with this hash may be in several partitions.
     fn suspects(&self, hash: usize) -> bool {
         self.suspects.get(hash / 64 % FILTER_WORDS).is_some_and(|word| word >> (hash % 64) & 1 == 1)
     }
@@ -157,7 +166,9 @@ impl KeyHashScan {
 
 /// Scans one topic. Its methods return `None` if a shutdown interrupts them.
 pub(super) struct Scanner<'a, 'b> {
+    /// The pipeline's current try at running, which has its cluster client and its transform steps.
     pub(super) attempt: &'a mut Attempt<'b>,
+    /// The pipeline's own reader of the topic. A scan reads through a separate consumer.
     pub(super) reader: &'a mut Reader,
     pub(super) topic: &'a str,
 }
@@ -213,7 +224,9 @@ impl Scanner<'_, '_> {
         Ok(Some(moves))
     }
 
-    /// Makes each table's events wait for an earlier truncation that their partition lacks.
+    /// Makes each table's events wait for an earlier truncation that their partition lacks. Each
+    /// entry that is added to `gates` holds a partition at an offset until another partition has
+    /// been read past the truncation.
     pub(super) async fn follow_truncations(
         &mut self,
         ranges: &[Range<Offset>],

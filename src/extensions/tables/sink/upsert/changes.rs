@@ -1,6 +1,9 @@
 //! The net effect of the records since the last commit: the last row of each key, or its deletion.
 //! The `iceberg` sink collects it in the mode `upsert`, which mirrors a source table from its
 //! change events.
+//!
+//! A *truncation* is an event that deletes all rows of the source table. A *committed* row is
+//! already in the Iceberg table.
 
 use super::message::{Members, Message, join, members_of};
 use crate::rows::Row;
@@ -19,7 +22,7 @@ use std::sync::Arc;
 /// The memory of a changed key, besides its values.
 const KEY_BYTES: usize = 256;
 
-/// What is stored with the offsets.
+/// The sink's state, which is stored together with the pipeline's offsets at each commit.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct State {
@@ -46,7 +49,9 @@ pub(super) struct NewRow {
     pub(super) body: Body,
 }
 
+/// A row in the form in which the commit writes it.
 pub(super) enum Body {
+    /// A row that has all its values, with the table format for which it was encoded.
     Complete(Arc<Format>, Row),
     PartialRow(Box<PartialRow>),
 }
@@ -62,6 +67,7 @@ pub(super) struct PartialRow {
     pub(super) record: Record,
 }
 
+/// The changes that the next commit makes to the table.
 #[derive(Default)]
 pub(super) struct Changes {
     /// The next row of each key, by the key's hash. `None` deletes the row.
@@ -70,16 +76,20 @@ pub(super) struct Changes {
     pub(super) truncation: Option<Origin>,
     pub(super) state: State,
     serial: u64,
+    /// The estimated memory of `rows`.
     bytes: usize,
 }
 
 /// The present row of a key.
 #[derive(Clone)]
 enum Base {
+    /// The row is in the table, under this hash of its key.
     Committed(u128),
+    /// The row waits in memory for the next commit.
     Pending(Arc<NewRow>),
 }
 
+/// The estimated memory of one changed key with its row.
 fn bytes_of(row: Option<&NewRow>) -> usize {
     KEY_BYTES
         + row.map_or(0, |row| match &row.body {
@@ -155,15 +165,21 @@ impl Changes {
 
 /// The changes of one write, on top of the earlier ones.
 struct Batch<'a> {
+    /// The changes of this write, which are kept only if none of its records is bad.
     new_changes: Changes,
+    /// The uncommitted changes of the earlier writes.
     earlier: &'a Changes,
+    /// Tells whether the table has a row for a key's hash.
     is_committed: &'a dyn Fn(u128) -> bool,
     mapper: &'a mut Mapper,
     format: &'a Arc<Format>,
-    /// The last delete event with its row. An insert at the same position is a change of key.
+    /// The last delete event with its row. An insert at the same position in the source's log means
+    /// that this row's key has changed.
     deleted: Option<(SourcePosition<'a>, Base)>,
+    /// Checks whether a tombstone's key can be trusted to identify its row.
     tombstones: Tombstones,
-    /// The last partition whose keys turned out not to be the key columns.
+    /// The last topic and partition whose record keys turned out to differ from the table's key
+    /// columns.
     last_key_mismatch: Option<(&'a Arc<str>, i32)>,
 }
 
@@ -236,6 +252,7 @@ impl<'a> Batch<'a> {
         Scales::of(record, fixed)
     }
 
+    /// The present row of the key with this hash, or `None` if the key has no row.
     fn base(&self, hash: u128) -> Option<Base> {
         for changes in [&self.new_changes, self.earlier] {
             match changes.rows.get(&hash) {

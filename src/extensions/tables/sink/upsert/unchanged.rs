@@ -17,14 +17,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A partial row, with the committed row that has its other values.
 pub(super) struct Lookup<'a> {
+    /// The file and position of the committed row.
     pub(super) old: RowId,
+    /// The values that the change event does have, as a JSON object.
     pub(super) json: &'a [u8],
+    /// The event's record, and the names of the values that it omits.
     pub(super) partial: &'a PartialRow,
 }
 
 /// For each column, the JSON of its value in each of the rows that were read.
 type Columns<'a> = BTreeMap<&'a str, Vec<String>>;
 
+/// Fills in the omitted values of each lookup, and writes the completed rows to `files`.
 pub(super) async fn complete(
     mut lookups: Vec<Lookup<'_>>,
     index: &Index,

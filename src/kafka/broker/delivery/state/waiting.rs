@@ -4,6 +4,9 @@
 //! The share coordinator has their state, and nobody has a lock on them. They are kept in sorted
 //! *blocks*, each with a summary. An operation reads at most all summaries, and the jobs of only
 //! those blocks that it concerns.
+//!
+//! A *run* is a range of consecutive records that have the same delivery state. A *dead letter* (or
+//! *letter*) is written to another topic for a record that the group gives up on.
 
 use super::blocks::{Blocks, Entry};
 use super::keys::KeyHash;
@@ -32,10 +35,14 @@ pub(super) enum Wait {
 pub(super) struct Job {
     pub(super) offset: Offset,
     pub(super) key: Option<KeyHash>,
+    /// The deadline of `wait`, whose variant says which clock applies.
     pub(super) due_ms: i64,
+    /// How often the record has been delivered.
     pub(super) deliveries: u16,
+    /// The number of records in the delivery that last included this one, or 0 if unknown.
     last_delivery_size: u16,
     pub(super) wait: Wait,
+    /// Whether the record has been read from the log, and whether its key lets it be delivered.
     pub(super) readiness: Readiness,
 }
 
@@ -44,10 +51,13 @@ const _: () = assert!(size_of::<Job>() == 30);
 /// What a job waits for first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WaitClass {
+    /// The job's dead letter has yet to be written.
     Letter,
     /// The log no longer has the record, and the job is about to be given up.
     Gone,
+    /// The job's delivery time has not come yet.
     Delay,
+    /// The back-off before the job's next delivery has not ended yet.
     Backoff,
     /// The job's key and delivery time have not been read from the log yet.
     Scan,
@@ -55,7 +65,8 @@ pub(super) enum WaitClass {
     Key,
     /// The job waits only for a fetch, and counts as a [repeat](Readiness::is_repeat).
     Repeat,
-    /// The job waits only for a fetch, and is no repeat.
+    /// The job waits only for a fetch, and is no repeat: its delivery is neither a retry, nor
+    /// follows the previous record of its key.
     Fetch,
 }
 
@@ -103,6 +114,7 @@ impl Job {
         }
     }
 
+    /// The deadline at which the job's wait ends, or at which it stops blocking its key.
     fn due(&self) -> Time {
         match self.wait {
             Wait::Delay => Time { wall_ms: self.due_ms, ..Time::default() },
@@ -169,8 +181,10 @@ impl Entry for Job {
     }
 }
 
+/// Totals over all waiting jobs.
 #[derive(Debug, Default)]
 struct JobCounts {
+    /// The number of jobs, indexed by `WaitClass`.
     by_class: [i64; 8],
     /// The jobs whose key and delivery time have not been read yet, whatever their class.
     unread: i64,
@@ -179,12 +193,14 @@ struct JobCounts {
 }
 
 impl JobCounts {
+    /// Counts `job` in if `count` is 1, or out if it is -1.
     fn add(&mut self, job: &Job, count: i64) {
         self.by_class[job.class() as usize] += count;
         self.unread += count * i64::from(job.readiness == Readiness::Unread);
         self.due = self.due.min(job.due());
     }
 
+    /// Applies `change` to `job`, and keeps the totals correct.
     fn change(&mut self, job: &mut Job, change: impl FnOnce(&mut Job)) {
         self.add(job, -1);
         change(job);
@@ -212,6 +228,7 @@ impl Waiting {
         classes.iter().map(|class| self.count(*class)).sum()
     }
 
+    /// The number of jobs whose key and delivery time have not been read from the log yet.
     pub(super) fn unread(&self) -> i64 {
         self.job_counts.unread
     }
@@ -258,6 +275,7 @@ impl Waiting {
         }
     }
 
+    /// Adds or replaces a job for each record of `run`.
     pub(super) fn put_run(&mut self, run: &Run, now_ms: i64) {
         (run.offsets.start.0..run.offsets.end.0)
             .for_each(|at| self.put(Job::of(run, Offset(at), now_ms)));
@@ -292,6 +310,7 @@ impl Waiting {
         removed
     }
 
+    /// Applies `change` to each job within `offsets`.
     pub(super) fn update(&mut self, offsets: &Range<Offset>, mut change: impl FnMut(&mut Job)) {
         if self.offsets(offsets.start).next().is_none_or(|first| first >= offsets.end) {
             return;

@@ -26,6 +26,7 @@ pub(in crate::kafka) async fn handle(
     AlterConfigsResponse { responses: rows.collect(), ..Default::default() }
 }
 
+/// Converts one resource of the request into a change that replaces all of its configs.
 fn read(requested: AlterConfigsResource) -> ResourceRequest {
     let configs = requested.configs.iter().map(|config| {
         (config.name.as_str().to_owned(), config.value.as_ref().map(|value| value.to_string()))

@@ -24,6 +24,7 @@ pub(in crate::kafka) async fn handle(
     ListPartitionReassignmentsResponse { topics: moving(&image, &request), ..Default::default() }
 }
 
+/// The reassignments of the requested partitions, or of all if the request has no topic list.
 fn moving(
     image: &Image,
     request: &ListPartitionReassignmentsRequest,
@@ -42,6 +43,7 @@ fn moving(
     known.collect()
 }
 
+/// The reassignments of the topic's wanted partitions, or `None` if none of them is moving.
 fn ongoing(
     topic: &Topic,
     is_wanted: impl Fn(PartitionIndex) -> bool,

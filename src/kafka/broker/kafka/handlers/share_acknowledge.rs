@@ -1,7 +1,8 @@
 //! ShareAcknowledge: accepts, releases, rejects or renews acquired records (KIP-932, KIP-1222).
 //!
-//! A request for an HTTP worker has no share session. It identifies its record locks by *receipts*,
-//! the tokens that the worker got with the records.
+//! An *HTTP worker* consumes a share group's records through the HTTP port. A request for it has no
+//! share session. It identifies its record locks by *receipts*, the tokens that the worker got with
+//! the records.
 
 use super::share_fetch::receipts;
 use super::share_fetch::request::{Acks, Refusal, ShareRequest, admit};
@@ -66,6 +67,8 @@ async fn acknowledge(
             ShareAcknowledgedPartition { partition_index: id.partition, ..Default::default() };
         match results.remove(&id) {
             None => {}
+            // `lost` has a byte for each acknowledgement, which is 1 if its receipt no longer holds
+            // the record's lock.
             Some(Ok(lost)) => row.unknown_tagged_fields.push(RECEIPT_TAG, lost),
             Some(Err(Refusal { code, message })) => {
                 let leader = scope.leader_hint_for(id, code, &mut response.node_endpoints);

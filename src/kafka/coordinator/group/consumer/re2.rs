@@ -126,6 +126,7 @@ impl<'a> Translator<'a> {
         }
     }
 
+    /// Translates a character class in square brackets.
     fn class(&mut self) -> Option<()> {
         self.copy(if self.rest.starts_with("[^") { 2 } else { 1 })?;
         // Non-ASCII members are dropped, and the engine rejects `[]`, so every class starts with a
@@ -174,6 +175,7 @@ impl<'a> Translator<'a> {
     }
 }
 
+/// The character whose code is `digits` in the base `radix`.
 fn character(digits: &str, radix: u32) -> Option<char> {
     char::from_u32(u32::from_str_radix(digits, radix).ok()?)
 }

@@ -11,13 +11,15 @@ use purlin_base::protocol::Str;
 /// The most bytes of topic names that a group's patterns may match. Further names are left out.
 const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The work of compiling a pattern, for each byte of its text and each of its states.
+/// The work of compiling a pattern, for each byte of its text and each state of its automaton. Work
+/// is counted in the units of `GROUP_PATTERN_WORK_PER_STEP`.
 const COMPILE_WORK_FACTOR: usize = 20;
 
 /// A scan of all topic names that is in progress. It takes the patterns in turn, so that neither
 /// its memory nor the work for one name grows with their number.
 #[derive(Debug)]
 pub(super) struct Scan {
+    /// One search for each pattern, in the order in which they run.
     pub(super) searches: Vec<Search>,
     /// How many of the searches are complete.
     completed: usize,
@@ -32,6 +34,7 @@ pub(super) struct Scan {
 /// One pattern, and the topics that it has matched so far.
 #[derive(Debug)]
 pub(super) struct Search {
+    /// The pattern, as members subscribe with it.
     pub(super) text: Str,
     /// Limits the matches to the topics that a subscribing member's ACLs let it describe.
     viewer: Option<Viewer>,

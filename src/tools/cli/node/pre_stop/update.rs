@@ -3,8 +3,8 @@
 //!
 //! Kubernetes updates from the highest ordinal down, and does not look at the pods below. So while
 //! pod 0 is down, it would stop pods 2 and 1 in turn. It also reaches pod 0 last, although the
-//! update may be what repairs it. A waiting pod therefore deletes the outdated pods that are not
-//! ready, and Kubernetes creates them again from the new revision.
+//! update may be what repairs that pod. A waiting pod therefore deletes the outdated pods that are
+//! not ready, and Kubernetes creates them again from the new revision.
 //!
 //! This wait ends with the pod's grace period. If a pod is already down when the Helm upgrade
 //! begins, `node hold` keeps the pod from being deleted at all.
@@ -22,14 +22,19 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long the pod waits while the stop check gives no result. It then stops, since the update may
 /// be what repairs the cluster.
 const UNKNOWN_MAX: Duration = Duration::from_secs(30);
+/// How long one stop check may take.
 const CHECK_MAX: Duration = Duration::from_secs(20);
 
 /// Delays the stop of one pod until the stop check allows it.
 pub(super) struct StopWaiter<'a> {
     args: &'a PreStopArgs,
+    /// The client of the Kubernetes API.
     api: &'a Api<'a>,
+    /// The name of the StatefulSet.
     set: &'a str,
+    /// The name of this pod.
     pod: &'a str,
+    /// The cluster client of the last successful check, which the next check reuses.
     admin: Option<Admin>,
 }
 

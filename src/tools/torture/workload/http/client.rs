@@ -9,6 +9,7 @@ use serde_json::Value;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+/// The timeout for connecting to a node or the proxy.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The timeout for a whole response. It also cuts streams at an arbitrary byte.
@@ -47,10 +48,12 @@ impl From<purlin_client_core::Error> for Failure {
 
 #[derive(Debug)]
 pub(crate) struct Client {
+    /// The base URLs that take requests in turn. With a proxy, every second one is the proxy's.
     urls: Vec<String>,
     proxy: Option<String>,
     /// Counts requests, to pick the index into `urls` that each one tries first.
     turn: AtomicUsize,
+    /// The user name and password for HTTP basic authentication.
     login: Option<(String, String)>,
     connections: Mutex<reqwest::Client>,
 }
@@ -156,6 +159,7 @@ fn property(security: &Security, key: &str) -> Option<String> {
     security.properties().find(|(name, _)| *name == key).map(|(_, value)| value.to_owned())
 }
 
+/// Builds an HTTP client, with its own connections, that trusts only the CAs in `security`.
 fn pool(security: &Security) -> reqwest::Client {
     let pem = property(security, "ssl.ca.location").and_then(|path| std::fs::read(path).ok());
     let roots = pem.and_then(|pem| Certificate::from_pem_bundle(&pem).ok()).unwrap_or_default();

@@ -73,6 +73,7 @@ struct FetchBudget {
     loading: usize,
     /// Whether the next batch is returned even if it exceeds the limits. Only the first may be.
     at_least_one: bool,
+    /// The bytes of records that the response has so far.
     used_bytes: usize,
     /// Whether a nearly full response may skip reads from disk, and so omit records that would fit.
     may_end_early: bool,
@@ -83,6 +84,7 @@ impl FetchBudget {
         Self { left, loading: 0, at_least_one, used_bytes: 0, may_end_early: true }
     }
 
+    /// Counts `bytes` of records as added to the response.
     fn take(&mut self, bytes: usize) {
         self.at_least_one &= bytes == 0;
         self.left = self.left.saturating_sub(bytes);
@@ -106,11 +108,13 @@ pub(super) struct Reader<'a> {
     pub(super) call: &'a Call,
     pub(super) version: i16,
     pub(super) isolation: Isolation,
+    /// The kind of client, which decides which batches without records it gets.
     pub(super) audience: ReaderKind,
     /// The client's rack; empty if it names none, as before [`FOLLOWER_FETCH_SINCE`].
     pub(super) rack: &'a str,
     /// Whether the client wants this particular replica, even if it is behind.
     pub(super) is_debugging: bool,
+    /// The partitions that the fetch waits on. It remembers their topics' names.
     pub(super) watch: &'a Watch,
     /// Keeps a read from loading a batch that is larger than the reserved memory, and remembers the
     /// size of a batch that it refused.
@@ -118,9 +122,9 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// What a row without records or errors depends on besides its partition. While these inputs
-    /// and the partition stay the same, it need not be read again. This is `None` in read-only
-    /// mode, where responses also depend on time and on other nodes.
+    /// The inputs, besides the partition itself, on which a row without records or errors depends.
+    /// While these inputs and the partition stay the same, the row need not be read again. This is
+    /// `None` in read-only mode, where responses also depend on time and on other nodes.
     pub(super) fn inputs(&self) -> Option<FetchInputs> {
         ReadOnlyMode::of(self.broker, self.call).is_none().then(|| FetchInputs {
             applied_count: self.broker.context.metadata.image().applied_count(),
@@ -445,6 +449,7 @@ impl Reader<'_> {
         partition.reads_for(self.audience).in_parts(cursors)
     }
 
+    /// Loads the records of a read, and builds the partition's row from them.
     async fn load(
         &self,
         partition: &Partition,
@@ -510,8 +515,9 @@ impl Reader<'_> {
         if self.is_debugging || state.leader.is_none_or(|leader| leader == context.node_id) {
             return false;
         }
-        // The client is sent back only once all nodes have `FitFollowers`. A leader of an older
-        // release would offer this follower again at once, and starve the client.
+        // The client is sent back to the leader only once the metadata version has the feature
+        // `FitFollowers`. A leader of an older release would offer this follower again at once, and
+        // starve the client.
         let can_return = !self.rack.is_empty()
             && image.state().metadata_version().supports(Feature::FitFollowers);
         let view = View::of(context, self.call, image);
@@ -556,6 +562,7 @@ impl Reader<'_> {
             .epoch_end_offset_from_any(wanted.current_leader_epoch, wanted.last_fetched_epoch)?;
         let partition_id =
             PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
+        // If the topic is a mirror's copy, the client's epoch may be one of the source cluster.
         let at_source = self
             .broker
             .context
@@ -613,6 +620,7 @@ impl Reader<'_> {
     }
 }
 
+/// A row with the partition's offsets, and no records.
 fn only_offsets(key: &PartitionKey, offsets: Offsets) -> Row {
     let data = PartitionData {
         partition_index: key.1,
