@@ -45,13 +45,19 @@ fn refused<T>(cause: impl Into<String>, next: impl Into<String>) -> Result<T, Re
 /// What a recovery keeps and loses.
 #[derive(Debug, Serialize)]
 pub struct Plan {
+    /// The node whose metadata the new generation starts from.
     pub node: NodeId,
+    /// The cluster id before the recovery.
     pub cluster: String,
+    /// The Raft term at the end of this node's metadata.
     pub metadata_term: u64,
+    /// The Raft index at the end of this node's metadata.
     pub metadata_index: u64,
+    /// Evidence that some of this node's metadata is corrupt or missing.
     pub metadata_faults: Vec<String>,
     /// The other nodes that stay members.
     pub survivors: Vec<NodeId>,
+    /// The members that the recovery removes from the cluster.
     pub removed: Vec<NodeId>,
     /// Always true, because replication factors are restored as nodes join. Scripts read this
     /// field.
@@ -62,6 +68,8 @@ pub struct Plan {
     /// Sentences that say what the tiered storage bucket adds to the recovery, or why it was not
     /// read.
     pub bucket: Vec<String>,
+    /// The partitions' uploads that are in the bucket but not yet in this node's metadata, and that
+    /// the recovery takes over.
     #[serde(skip)]
     adoptions: Vec<Adoption>,
 }
@@ -82,7 +90,9 @@ pub struct StoppedNode {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     identity: MetaProperties,
+    /// The metadata version that the directory records.
     version: MetadataVersion,
+    /// The certificates for TLS between nodes, if the cluster uses it.
     trust: Option<Arc<Trust>>,
 }
 
@@ -123,8 +133,8 @@ impl StoppedNode {
     }
 
     /// Plans a new generation with this node, those in `keep`, and those that are running. With
-    /// `verify`, every local log is checked for corruption, and `verify` is called with its name
-    /// first.
+    /// `verify`, every local log is checked for corruption, and `verify` is called with each
+    /// partition's name before its log is checked.
     pub async fn plan(
         &self,
         survivor: &Survivor,
@@ -180,6 +190,7 @@ impl StoppedNode {
         }
     }
 
+    /// Builds the plan in which `survivors` stay and the other `members` are removed.
     fn plan_for(
         &self,
         survivor: &Survivor,
@@ -244,7 +255,8 @@ impl StoppedNode {
         }
     }
 
-    /// Asks every other member at its last known address. Silent ones are left out.
+    /// Asks every other member, at its last known address, how its metadata log compares with this
+    /// node's. Members that do not respond are left out.
     async fn poll_members(
         &self,
         survivor: &Survivor,
@@ -294,6 +306,7 @@ impl StoppedNode {
         Ok(running)
     }
 
+    /// This node's RPC address according to its metadata, or an empty string.
     fn address(&self, survivor: &Survivor) -> String {
         survivor
             .state()
@@ -362,7 +375,8 @@ impl StoppedNode {
         Ok(cluster_id)
     }
 
-    /// The id of the cluster at `seed`, which is a node that was recovered or separated.
+    /// The id of the cluster at `seed`, which is a node that was recovered, or separated (made a
+    /// new cluster from a copy of another's data). `kind` says which, for the error message.
     async fn cluster_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
         match purlin_rpc::identify(&seed.to_string(), self.trust.as_deref()).await {
             Ok(identity) => Ok(identity.cluster_id),
@@ -430,6 +444,8 @@ impl StoppedNode {
         self.switch(cluster_id, self.version, Some(joining), |_| Ok(()))
     }
 
+    /// Moves the directory to the generation with `cluster_id`. `write_raft` writes the new
+    /// generation's Raft files into the directory that it is given.
     fn switch(
         &self,
         cluster_id: ClusterId,

@@ -10,6 +10,7 @@ pub struct TierUsage {
     pub local_start_offset: Option<i64>,
     /// The first offset that is not uploaded; `None` before the first upload.
     pub remote_end_offset: Option<i64>,
+    /// The bytes of the partition's records in the object store.
     pub remote_bytes: Option<u64>,
     /// Bytes that are not uploaded. Only the leader knows them.
     pub pending_bytes: Option<u64>,

@@ -2,6 +2,10 @@
 //!
 //! Its methods work on any node: they forward to the controller where that is needed. A proposal
 //! returns only once its entry is applied here, so the caller finds its change in the next image.
+//!
+//! An *image* is the applied metadata at one Raft index. The *group* is the metadata's Raft group,
+//! and the *engine* is the Raft implementation that runs this node's member. A broker's *session*
+//! is the time after a heartbeat for which the controller does not fence it.
 
 mod channel;
 mod handover;
@@ -50,14 +54,21 @@ const DIVERGENCE_REPORT_MS_MAX: u64 = 30_000;
 pub struct Handle(Arc<Inner>);
 
 struct Inner {
+    /// This node's Raft member, with the checks that every proposal passes.
     proposer: Arc<Proposer>,
+    /// Sends calls to the controller, whichever node that is.
     channel: ControllerChannel,
+    /// Serves the Raft calls of other nodes.
     raft_service: raft::Service,
+    /// The member's state outside the engine, such as whether it is recovering or has failed.
     voter: Arc<Voter>,
+    /// Serves the calls that nodes send to the controller.
     control_service: Arc<controller::Service>,
+    /// What is known of the other members from their calls and responses.
     contacts: Arc<raft::Contacts>,
     /// When the controller last told this node that it is not fenced.
     lease: SessionLease,
+    /// The nodes whose connections have just broken.
     suspects: Arc<SuspectedNodes>,
     clock: Arc<dyn Clock>,
     /// The running Raft member, until the shutdown takes it.
@@ -101,7 +112,7 @@ pub struct Status {
 pub struct Faults {
     /// The age of this node's metadata write, if it should have finished.
     pub sync_overdue: Option<Duration>,
-    /// A metadata write waits for disk space or a descriptor.
+    /// A metadata write waits for disk space or a file descriptor.
     pub disk_full: bool,
     /// This node lost metadata, and does not vote until it has caught up.
     pub recovering: bool,
@@ -175,7 +186,7 @@ impl Handle {
         })
     }
 
-    /// Records that this node's replicas reflect the image with `applied_count` entries.
+    /// Records that this node's partition replicas reflect the image with `applied_count` entries.
     pub fn set_reconciled(&self, applied_count: u64) {
         self.0.proposer.publisher.set_reconciled(applied_count);
     }
@@ -315,7 +326,7 @@ impl Handle {
                     matches!(response, BrokerHeartbeatResponse::Known { may_stop: true, .. })
                         && !leaving
                         && self.image().state().is_active(proposer.node_id);
-                // It may have become the controller during the call.
+                // This node may have become the controller during the call.
                 let is_controller =
                     is_local_call || proposer.controller() == Some(proposer.node_id);
                 let start_ms = match is_controller && self.0.voter.has_other_voters() {
@@ -350,9 +361,9 @@ impl Handle {
         self.0.lease.is_lost(self.0.clock.elapsed_ms())
     }
 
-    /// Whether the controller has ever told this process that it is not fenced, which requires it
-    /// to have caught up. Until then its metadata may be older than what an earlier process showed
-    /// to clients.
+    /// Whether the controller has ever told this process that it is not fenced. The controller does
+    /// so only once the node's metadata has caught up. Until then its metadata may be older than
+    /// what an earlier process showed to clients.
     pub fn has_caught_up(&self) -> bool {
         self.0.lease.was_ever_confirmed()
     }
@@ -473,6 +484,7 @@ impl Handle {
         let image = self.image();
         let sets_password =
             changes.iter().any(|change| matches!(change, Change::SetCredential { .. }));
+        // The decoy key is the secret from which SCRAM makes up salts for unknown users.
         if sets_password && image.state().access().decoy_key().is_none() {
             changes.push(Change::SetDecoyKey(Some(DecoyKey::generate())));
         }
@@ -514,9 +526,9 @@ impl Handle {
         Ok(())
     }
 
-    /// Records the state of the links, by which the controller moves leaders and fences nodes. A
-    /// controller resigns if most voters cannot connect to it: its own appends still reach them, so
-    /// they would never elect another.
+    /// Records which nodes can connect to each other (the links), by which the controller moves
+    /// leaders and fences nodes. A controller resigns if most voters cannot connect to it: its own
+    /// appends still reach them, so they would never elect another controller.
     pub fn set_links(&self, links: Links) {
         let is_lost = |id: &u64| {
             links.locked_out.contains(&raft::node_id(*id))
@@ -529,7 +541,7 @@ impl Handle {
         self.0.contacts.set_links(links);
     }
 
-    /// The links, as they were last set.
+    /// The state of the links between nodes, as `set_links` last recorded it.
     pub fn links(&self) -> Arc<Links> {
         self.0.contacts.links()
     }

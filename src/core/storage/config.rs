@@ -32,10 +32,10 @@ pub struct LogConfig {
     pub compact: bool,
     /// `cleanup.policy` names `delete`: retention applies.
     pub delete: bool,
-    /// `min.cleanable.dirty.ratio`: the part of a compacted log that has to be dirty before the
-    /// next round.
+    /// `min.cleanable.dirty.ratio`: the part of a compacted log that has to be dirty (not yet
+    /// compacted) before the log is compacted again.
     pub dirty_ratio_min: f64,
-    /// `min.compaction.lag.ms`: how long a record stays as it is, at least.
+    /// `min.compaction.lag.ms`: the shortest time for which a record is not compacted.
     pub compaction_lag_ms_min: i64,
     /// `max.compaction.lag.ms`: how long a record may wait to be compacted.
     pub compaction_lag_ms_max: i64,

@@ -2,9 +2,9 @@
 //! config `KEPT_SETTINGS` lists their names. This module makes a restore preserve that list.
 //!
 //! The distinction matters: a node's own setting overrides a kept config, an AlterConfigs that
-//! omits it does not remove it, and mirrors treat it as a default. A snapshot stores the list apart
-//! from its configs, because an older release would otherwise send the list to a target that
-//! refuses it.
+//! omits it does not remove it, and mirrors treat it as a default. A backup's snapshot stores the
+//! list apart from its configs, because an older release would otherwise send the list to a target
+//! (the cluster that is restored into) that refuses it.
 
 use super::format::Snapshot;
 use super::{Error, Session, key_bytes};
@@ -17,8 +17,8 @@ pub(super) fn listed(configs: &Described) -> Vec<String> {
     KEPT_SETTINGS.get(&SingleLayer(Some(&configs.own)))
 }
 
-/// Extends the change of the cluster's configs, so that the target lists as kept those that no user
-/// of the source had set.
+/// Extends the restore's planned change of the cluster configs. The target then lists as kept those
+/// configs that no user of the backed-up cluster had set.
 pub(super) async fn plan(
     session: &Session<'_>,
     snapshot: &Snapshot,

@@ -7,7 +7,7 @@
 use purlin_base::env::{privacy, spawn};
 use std::path::{Path, PathBuf};
 
-/// The directory that a URL names.
+/// The directory that a `file://` URL names.
 #[derive(Clone)]
 pub(super) struct PrivateRoot(PathBuf);
 
@@ -16,6 +16,7 @@ impl PrivateRoot {
         Self(directory)
     }
 
+    /// Closes the subdirectory `name`.
     pub(super) async fn close(&self, name: &str) {
         let directory = self.0.join(name);
         spawn::blocking("closing a directory", move || privacy::close(&directory)).await;

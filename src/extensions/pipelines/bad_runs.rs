@@ -2,9 +2,9 @@
 //! *run* of them means a broken pipeline, and not bad data. The *filter* is the pipeline's jq
 //! transform.
 //!
-//! Each source topic or table has its own run, so that healthy ones do not hide a broken one.
-//! All files share one. Only a record that the sink accepts ends a run. A record that the filter
-//! drops shows that the filter works, but says nothing about the sink.
+//! Each source topic or table has its own run, so that healthy ones do not hide a broken one. The
+//! records of all source files share one run. Only a record that the sink accepts ends a run. A
+//! record that the filter drops shows that the filter works, but says nothing about the sink.
 
 use super::origin::Origin;
 use super::record::{FaultStage, Record};
@@ -19,13 +19,14 @@ const FILES: &str = "the files";
 struct BadRun {
     /// The length of the run.
     records: u64,
-    /// How many of these records passed the filter, and were refused after it.
+    /// How many of these records passed the filter, and were refused at a later stage, such as the
+    /// sink.
     refused: u64,
 }
 
 impl BadRun {
-    /// Adds a bad record. If the filter has dropped a record since the last bad one, it evidently
-    /// works, so its earlier failures no longer count.
+    /// Adds a bad record. If the filter has dropped a record since the last bad one, the filter
+    /// evidently works, so the records that failed in it earlier no longer count.
     fn extended_by(self, bad: &Record) -> Self {
         let Self { records, refused } = self;
         match bad.fault_stage {

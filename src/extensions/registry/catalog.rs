@@ -1,6 +1,6 @@
 //! Requests that the node itself makes to the schema registry: for mirrors, which replicate another
-//! cluster, and to save the schemas in tiered storage's catalog. These requests are not authorised,
-//! audited or counted in metrics.
+//! cluster, and to save the schemas in the catalog, which is the description of the cluster in the
+//! tiered storage bucket. These requests are not authorised, audited or counted in metrics.
 
 use super::Registry;
 use super::access::Caller;

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The longest wait for this node's metadata to catch up, while it lacks the registry's topic.
 const CATCH_UP_MS_MAX: u64 = 2_000;
 
+/// A registry call as it is sent to the leader, with the type of its reply.
 #[derive(Serialize, Deserialize)]
 struct ForwardedCall<C>(C, Reply<Result<ForwardResponse, Error>>);
 
@@ -38,7 +39,8 @@ fn no_leader(cause: impl std::fmt::Display) -> Error {
     Error::new(code::NO_LEADER, message)
 }
 
-/// Limits the calls in flight, separately for reads, lookups and writes.
+/// Limits the calls in flight, separately for clients' reads, lookups and writes. A lookup is a
+/// read for the validation of a produced batch.
 #[derive(Debug)]
 struct CallLimits([FairSemaphore; 3]);
 
@@ -51,9 +53,13 @@ impl Default for CallLimits {
 /// Sends a node's calls to the registry's leader, which may be the node itself.
 #[derive(Debug)]
 pub(super) struct Forwarder {
+    /// What the node's services share, such as the metadata and the connections to peers.
     host: Arc<Handles>,
+    /// The registry's topic and the state that is built from it.
     schemas: Arc<Schemas>,
+    /// Bounds the registry's slow work on this node.
     work: Arc<WorkerPools>,
+    /// The permits for calls in flight.
     slots: CallLimits,
 }
 

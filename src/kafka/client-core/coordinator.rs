@@ -14,7 +14,8 @@ use std::time::Duration;
 /// Key type of FindCoordinator: a transactional id.
 const TRANSACTION: i8 = 1;
 
-/// The first wait after CONCURRENT_TRANSACTIONS, which lasts only while markers are written.
+/// The first wait after CONCURRENT_TRANSACTIONS, which lasts only while the markers that end the
+/// previous transaction are written.
 pub(crate) const BUSY_BACKOFF_MS: u64 = 3;
 
 /// Sends requests to a group's coordinator, whichever broker that is at the moment.
@@ -23,7 +24,9 @@ pub struct Coordinator {
     pub(crate) cluster: Arc<Cluster>,
     /// The group id, or the transactional id.
     pub(crate) group: Str,
+    /// FindCoordinator's key type, which says whether `group` is a group id or a transactional id.
     key_type: i8,
+    /// The coordinator's node id, if it is cached.
     node: Mutex<Option<NodeId>>,
 }
 
@@ -53,6 +56,7 @@ impl Coordinator {
         if code.is_ok() { Ok(()) } else { Err(self.refusal(what, code)) }
     }
 
+    /// The error for a request that the coordinator refused. `what` names the operation.
     fn refusal(&self, what: &str, code: ErrorCode) -> Error {
         Error::refused(format!("{what} of {}", self.subject()), code, None)
     }
@@ -99,7 +103,7 @@ impl Coordinator {
     }
 
     /// Sends the request once. `code` extracts the response's error code. After an error, or when
-    /// the coordinator has moved, the next call looks for it anew.
+    /// the coordinator has moved, the next call looks up the coordinator again.
     pub(crate) async fn send_request<R: Request>(
         &self,
         request: &R,

@@ -25,7 +25,7 @@ use purlin_base::protocol::messages::offset_fetch::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
-/// The last version of OffsetFetch that names topics.
+/// The last version of OffsetFetch that identifies topics by name, and not by id.
 pub const OFFSET_FETCH_BY_NAME: i16 = 9;
 
 /// Kafka's resource type of a topic.

@@ -1,9 +1,9 @@
 //! The background cleaner: compacts logs one after another, the dirtiest first.
 //!
-//! The node runs one round at a time, so it needs memory for only one log's keys. The cleaner keeps
-//! to the configured I/O rate, and reads its settings again for each round. An audit, which
-//! compares the replicas of a partition, pauses the compaction of that partition for a limited
-//! time.
+//! A *round* is one compaction of one log. The node runs one round at a time, so it needs memory
+//! for only one log's keys. The cleaner keeps to the configured I/O rate, and reads its settings
+//! again for each round. An audit, which compares the replicas of a partition, pauses the
+//! compaction of that partition for a limited time.
 
 use crate::replicas::audit::Auditor;
 use crate::vitals::Vitals;
@@ -71,9 +71,12 @@ impl Settings {
 /// The handles that compaction works with.
 #[derive(Debug)]
 pub(crate) struct Cleaner {
+    /// Keeps this node's replicas in line with the metadata, and has the table of them.
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) metadata: purlin_metadata::Handle,
+    /// Runs the audits, for which a compaction may have to wait.
     pub(crate) auditor: Arc<Auditor>,
+    /// The node-wide state that health probes read, which includes the usable disk space.
     pub(crate) vitals: Arc<Vitals>,
 }
 
@@ -96,7 +99,8 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
             return;
         }
         let usable = conditions.usable_bytes();
-        // The back-off is skipped if the usable disk space has halved since the last scan.
+        // The back-off is skipped if the usable disk space has halved since the last scan, because
+        // compaction may free some.
         if last_scan.elapsed() >= backoff || usable < usable_before / 2 {
             history::advance_horizons(&reconciler.table, metadata, &mut shutdown).await;
             (unfinished, last_scan, usable_before) =
@@ -112,8 +116,8 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
     }
 }
 
-/// Compacts each log that is due once, so that a busy log cannot starve the others. Returns the
-/// partitions to check again soon.
+/// Runs one round on each log that is due, and no second one, so that a busy log cannot starve the
+/// others. Returns the partitions to check again soon.
 fn compact_due_logs(
     cleaner: &Cleaner,
     partitions: Vec<Arc<Partition>>,
@@ -184,6 +188,8 @@ fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> boo
         settings.enabled && throttle.pass(bytes, stopping)
     };
     let expiry = history::expiry(&metadata.image(), partition);
+    // Records from `held_from` on must not be compacted yet, because a share group may still have
+    // to copy them to its dead-letter topic.
     let held_from = DeadLetterTopics::of(&metadata.image(), reconciler.node, &reconciler.statics)
         .held_from(partition);
     match partition.compaction().compact_below(

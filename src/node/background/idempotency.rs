@@ -30,7 +30,9 @@ pub(crate) struct State(Mutex<Usage>);
 
 #[derive(Debug, Default)]
 struct Usage {
+    /// The memory that the keys and the node's index of them take.
     bytes: usize,
+    /// The names of the partitions that refuse new keys.
     full_partitions: Vec<String>,
 }
 
@@ -65,11 +67,14 @@ pub(crate) async fn watch(
     }
 }
 
+/// How long an idempotency key is remembered, by the setting that is in force on this node.
 pub(crate) fn lifetime_ms(node: &Handles) -> i64 {
     let image = node.metadata.image();
     image.in_force(None, node.node, &node.statics(), |layers| HTTP_IDEMPOTENCY_MS.get(layers))
 }
 
+/// Removes expired keys, sets the most keys that a partition may have, and records the usage in
+/// `keys`.
 fn sweep(node: &Handles, logs: &SharedResources, keys: &State) {
     let lifetime_ms = lifetime_ms(node);
     let partitions = node.table.all();
@@ -83,8 +88,8 @@ fn sweep(node: &Handles, logs: &SharedResources, keys: &State) {
     let total = counts.iter().sum::<usize>();
     usage.bytes = total * Keys::BYTES_EACH + logs.key_index().bytes();
     let budget = node.config.memory_budget();
-    // Idempotency keys are stored as producer state, so they may use the rest of the producers'
-    // pool.
+    // Idempotency keys are stored as producer state, so besides their own share of the memory
+    // budget they may use what producers leave of theirs.
     let spare = budget.share(Pool::PRODUCERS).saturating_sub(producer_bytes(&node.table));
     let bytes_max = budget.share(Pool::IDEMPOTENCY_KEYS).saturating_add(spare);
     // The number of keys that fit is scaled from the measured usage if there is any, because the

@@ -40,23 +40,28 @@ const BUDGET_BYTES_PER_CONNECTION: u64 = 96 * 1024;
 /// The longest time that a request waits for this node's metadata to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
-/// How long health reports that a client found the port full.
+/// For how long the health report says that the port has refused a client because it was full.
 const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(60);
 
 /// A node's HTTP service. Its port is only started when a listener opens or another node forwards a
 /// request.
 pub(crate) struct Gateway {
     node: Arc<Node>,
+    /// The server of the HTTP API, once it is started.
     port: OnceLock<Arc<Port>>,
+    /// The address of the HTTP listener, if one is open.
     address: OnceLock<SocketAddr>,
+    /// The memory budget for the admin port's responses.
     admin_responses: Responses,
 }
 
 /// The parts of this node that the HTTP port uses, through the `Host` trait.
 struct Node {
     handles: Arc<Handles>,
+    /// Accepts the delegated Kafka connections, and counts the HTTP port's sockets.
     delegated: Arc<Delegated>,
     kafka: Arc<kafka::Metrics>,
+    /// The HTTP port's direct access to this node's topics.
     topics: LocalTopics,
 }
 
@@ -144,6 +149,7 @@ impl Gateway {
         }
     }
 
+    /// The bytes that the HTTP port holds, by memory pool.
     pub(crate) fn memory(&self) -> impl Iterator<Item = (Pool, usize)> {
         self.port.get().into_iter().flat_map(|port| port.memory().held())
     }
@@ -167,6 +173,8 @@ impl Gateway {
         port.export_metrics(out);
     }
 
+    /// A finding for the health report, if the port has recently refused a client because it was
+    /// full.
     pub(crate) fn finding(&self) -> Option<Finding> {
         let port = self.address.get().and(self.port.get())?;
         port.last_refusal().filter(|at| at.elapsed() < REFUSAL_REPORT_TIME)?;
@@ -275,7 +283,8 @@ impl Host for Node {
         let layers = image.config_layers(None, self.handles.node, &statics);
         let per_address = address
             .map_or(layers.connection_limits().1, |address| layers.connection_limit_of(address));
-        // Kafka clients can always have half of the descriptors, and keep any more that they hold.
+        // Kafka clients can always have half of the file descriptors for clients. If they hold more
+        // than half, the HTTP port gets only the rest.
         let shared = Shares::current().clients();
         let kafka = kafka::Metrics::get(&self.kafka.connections_open);
         let descriptors = (shared / 2).min(shared.saturating_sub(kafka as usize));

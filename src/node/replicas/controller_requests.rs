@@ -36,11 +36,15 @@ const PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(crate) struct ControllerRequests {
     waiting: Mutex<QueuedRequests>,
+    /// Wakes the task that proposes the batches.
     wake: Notify,
     /// Notified whenever a report of failures has completed.
     reported: watch::Sender<()>,
+    /// The node's counters for metrics, such as those of ISR changes.
     pub(crate) counts: Counts,
+    /// The reports on this node's logs of leaderless partitions, for the controller's elections.
     pub(crate) evidence: Arc<Evidence>,
+    /// The advances of high watermarks that the metadata has yet to record.
     pub(crate) commits: super::commits::PendingCommits,
 }
 
@@ -48,6 +52,7 @@ pub(crate) struct ControllerRequests {
 /// replaces the older one.
 #[derive(Debug, Default)]
 struct QueuedRequests {
+    /// The latest proposal of each partition's leader.
     isr: BTreeMap<PartitionId, IsrProposal>,
     /// Replicas whose storage has failed.
     failed: BTreeSet<PartitionId>,
@@ -84,6 +89,7 @@ pub(crate) enum Request {
         partition_ids: Vec<PartitionId>,
         usable: bool,
     },
+    /// Changes the ISRs of partitions that this node leads.
     Isrs(Vec<(PartitionId, IsrProposal)>),
 }
 
@@ -135,8 +141,8 @@ impl ControllerRequests {
         self.wake.notify_one();
     }
 
-    /// Queues a report that a replica lacks records that it once had on disk, so that it is not
-    /// elected for them.
+    /// Queues a report that a replica lacks records that it once had on disk, so that the
+    /// controller does not elect it in the belief that it has them.
     pub(crate) fn lost(&self, partition_id: PartitionId) {
         self.waiting.lock().queue_loss(partition_id);
         self.wake.notify_one();
@@ -183,8 +189,8 @@ impl ControllerRequests {
             .collect()
     }
 
-    /// Handles the outcome of a request that was proposed at the image `before`. Returns false if
-    /// any of it was queued again.
+    /// Handles the outcome of a request that was proposed when the metadata was `before`. Returns
+    /// false if any of it was queued again.
     pub(crate) fn completed(
         &self,
         request: Request,
@@ -235,7 +241,8 @@ impl ControllerRequests {
     }
 
     /// Waits until the controller has answered for every failure and loss that was found so far.
-    /// Before that this node must not say that it is ready: it could be elected for what it lost.
+    /// Before that this node must not say that it is ready: the controller could elect it in the
+    /// belief that it still has the lost records.
     pub(crate) async fn all_reported(&self) {
         let mut completions = self.reported.subscribe();
         while !self.is_all_reported() && completions.changed().await.is_ok() {}
@@ -360,6 +367,7 @@ fn count(
     }
 }
 
+/// Converts a leader's proposal to its entry in the AlterPartitions command.
 fn change(
     (node_id, own_epoch): (NodeId, BrokerEpoch),
     PartitionId { topic_id, partition }: PartitionId,

@@ -16,7 +16,7 @@ pub(super) struct ValueHeader {
     pub(super) writer: u32,
     /// Nanoseconds from the beginning of the run to the moment at which it was due.
     pub(super) due_ns: u64,
-    /// Its number among those of its writer.
+    /// The record's sequence number among its writer's records.
     pub(super) number: u64,
 }
 

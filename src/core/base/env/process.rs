@@ -13,7 +13,8 @@ const SI_KERNEL: i32 = 0x80;
 /// In the mode of a link in `/proc/PID/fd`: the descriptor is open for writing.
 const WRITABLE: u32 = 0o200;
 
-/// The path of this program. On Linux the path holds even after an upgrade has replaced the file.
+/// The path of this program. On Linux the path stays valid even after an upgrade has replaced the
+/// file.
 pub fn executable() -> io::Result<PathBuf> {
     if is_linux() { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
 }
@@ -90,8 +91,8 @@ pub fn reading_parent() -> Option<Pid> {
 /// it kills the processes whose environment has `variable` set to `value`, and then its own process
 /// group.
 pub fn watchdog(variable: &str, value: &str) -> Command {
-    // `ps` shows arguments too, so the name and the value are passed separately. Otherwise the
-    // search would find itself.
+    // `ps` shows arguments too, so the name and the value are passed separately. If they were
+    // passed as one `NAME=VALUE` argument, the search would find the shell itself.
     let find = match is_linux() {
         true => r#"grep -lsF "$0=$1" /proc/[0-9]*/environ"#,
         false => {
@@ -111,8 +112,8 @@ kill -9 0"#
     shell
 }
 
-/// Lowers the priority of this thread, and of the processes that it starts. Does nothing on other
-/// systems, where it would slow down the whole process.
+/// Lowers the priority of this thread, and of the processes that it starts. Does nothing on systems
+/// other than Linux, where it would slow down the whole process.
 pub fn lower_thread_priority(niceness: i32) {
     if is_linux() {
         let _ = rustix::process::nice(niceness);

@@ -23,7 +23,7 @@ pub struct MetadataVersion(pub i16);
 /// Behaviour that the previous release lacks, and that finalising the latest version enables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
-    /// A partition move can have a throttle, which ends with it.
+    /// A partition move can have a throttle, which ends when the move ends.
     MoveThrottles,
     /// No leader directs consumers to a follower that is about to leave, so that follower can send
     /// them back to the leader.
@@ -31,7 +31,8 @@ pub enum Feature {
     /// A mirrored topic that is protected against deletion refuses those configs of its source that
     /// would shorten its retention.
     ProtectedCopies,
-    /// The metadata can store the host names of the HTTP ports without a login.
+    /// The metadata can store the host names by which HTTP ports that need no login may be
+    /// addressed.
     AllowedHosts,
     /// The metadata stores the number of voters, and an operator can move a voter's role to another
     /// node.

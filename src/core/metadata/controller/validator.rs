@@ -1,7 +1,8 @@
 //! Validates clients' commands against the controller's current state, then proposes them.
 //!
-//! Invariant: planning runs on the blocking pool. Raft and the heartbeats share two threads with
-//! this code, and placing thousands of partitions takes longer than an election timeout.
+//! Invariant: planning, which computes a command's effect from the current state, runs on the
+//! blocking pool. Raft and the heartbeats share two threads with this code, and placing thousands
+//! of partitions takes longer than an election timeout.
 
 use super::super::controller::proposer::{ProposalResult, Proposer};
 use super::super::state::configs::{defaults, voters};
@@ -28,6 +29,7 @@ pub(super) struct Validator {
     validation_lock: Arc<Mutex<()>>,
     /// This node's `purlin.metadata.voters`.
     pub(super) configured_voters: usize,
+    /// Hands the controller's role to another voter.
     pub(super) succession: Succession,
 }
 
@@ -84,8 +86,8 @@ impl Validator {
         }
     }
 
-    /// Stores the number of voters that this node aims at, unless the cluster has one. The caller
-    /// holds the lock.
+    /// Stores the number of voters that this node aims at, unless the metadata has a number
+    /// already. The caller holds the validation lock.
     async fn store_voters(&self, proposer: &Proposer) {
         if !matches!(timeout(TIMEOUT, catch_up(proposer)).await, Ok(Ok(_))) {
             return;
@@ -207,12 +209,13 @@ async fn unregister(
         }
     }
     let written = proposer.write(command, TIMEOUT).await?;
-    // The membership lock is held until the removal is applied, or `membership` would give the node
-    // its vote back.
+    // The membership lock is held until the removal is applied, because until then the `membership`
+    // module, which chooses the voters, would give the node its vote back.
     proposer.publisher.wait_applied(written.applied_count).await;
     Ok(written)
 }
 
+/// Validates `command` against `state`, and commits the entry that results.
 async fn write_validated(
     proposer: &Proposer,
     guard: &ValidationGuard,

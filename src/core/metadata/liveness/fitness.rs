@@ -19,10 +19,11 @@ pub(crate) struct Fitness(BTreeMap<NodeId, LastHeartbeat>);
 
 #[derive(Debug)]
 struct LastHeartbeat {
-    /// The registration, and its applied index.
+    /// The broker's epoch, and the index of the metadata that it has applied.
     position: (BrokerEpoch, u64),
     /// Since when the broker has been at this position while the controller was ahead.
     behind_since_ms: Option<u64>,
+    /// False if the broker has reported a hung or full disk.
     ready: bool,
     /// For how long the broker had been stuck at this position when it sent this heartbeat.
     stalled_ms: u64,

@@ -1,4 +1,5 @@
-//! What changed between two states, so that readers and the state store visit only that.
+//! What changed between two states, so that readers and the store that saves the state on disk
+//! visit only that.
 //!
 //! A delta names topics, configs, nodes and brokers, and the later state has their values. It does
 //! not name ACLs or group configs, for example; `record::changes` compares those itself.

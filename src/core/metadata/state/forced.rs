@@ -1,7 +1,8 @@
 //! Forced recovery: the state with which the survivors start again after the quorum is lost.
 //!
 //! The lost majority may have committed more than the survivors know. So leader epochs, partition
-//! epochs and producer ids skip ahead, to avoid reusing any that it issued.
+//! epochs and producer ids skip ahead, to avoid reusing any that it issued. The ELR of a partition
+//! is its set of eligible leader replicas (KIP-966).
 
 use super::configs::{ConfigResource, defaults};
 use super::election::in_order_of;
@@ -42,13 +43,14 @@ pub fn surviving_data(partition: &Partition, holders: impl Fn(NodeId) -> bool) -
     }
 }
 
-/// Removes every node but the `survivors`, which include `local_node`, and fences those. Every
-/// partition is left leaderless, so that ordinary elections choose among the surviving logs.
+/// Removes every node but the `survivors`, which include `local_node`, and fences the survivors.
+/// Every partition is left leaderless, so that ordinary elections choose among the surviving logs.
 pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>) -> State {
     let mut state = before.clone();
     for node in before.nodes().filter(|node| !survivors.contains(&node.id)) {
         state.nodes.update(Node { removed: true, ..Node::clone(node) });
         state.brokers.remove_mut(&node.id);
+        // `served` has the epoch of each broker's latest unfenced registration.
         state.served.remove_mut(&node.id);
         state.configs.remove_mut(&ConfigResource::Broker(node.id));
     }
@@ -82,7 +84,9 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
         }
         state.topics.insert_mut(topic.name.clone(), next);
     }
+    // `first_epochs` has the leader epochs at which new topics start.
     state.first_epochs.skip(FORCED_EPOCH_GAP);
+    // `diverged` lists the nodes that returned with committed entries which the cluster has lost.
     state.diverged.retain(|id| survivors.contains(id));
     state.bucket = Arc::new(before.bucket.with_prefix(None));
     state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);

@@ -1,7 +1,8 @@
 //! CreatePartitions, and the choice and checks of replicas for any new partition.
 //!
 //! A topic's partition count only grows. Every new partition needs a replica on an active broker,
-//! so that it starts with a leader.
+//! so that it starts with a leader. A broker is *active* if it is neither fenced nor shutting down.
+//! An operator *cordons* a broker so that it gets no new replicas.
 
 use super::capacity::ReplicaCounts;
 use super::command::{CreatePartitions, MorePartitions};
@@ -51,6 +52,7 @@ pub(super) fn create(
     results
 }
 
+/// Adds the partitions of one topic. `load` counts each node's replicas, to enforce their limit.
 fn create_one(
     state: &mut State,
     load: &mut ReplicaCounts,
@@ -67,6 +69,7 @@ fn create_one(
     load.add(state, &more.name, &added)?;
     append(state, &topic, added, delta);
     if more.assignments.is_some() {
+        // Manually assigned partitions are pinned, which keeps a rebalance from moving them.
         rebalance::pin_new(state, topic.id, topic.partition_count());
     }
     Ok(())
@@ -177,6 +180,7 @@ pub(super) fn place_new(
     }
 }
 
+/// Builds the requested partitions on brokers that are chosen among `candidates`.
 fn place_on(
     state: &State,
     candidates: &[Candidate],

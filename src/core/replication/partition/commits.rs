@@ -1,8 +1,9 @@
 //! The advances of the high watermark that the cluster metadata has to record as a `Commit`,
 //! because no log would show them in a later election.
 //!
-//! That is the case when a leader commits records of an older leader epoch, since it appends no
-//! no-op entry as a Raft leader would, and when it deletes every committed record.
+//! There are two such cases. First, a leader commits records of an older leader epoch. Unlike a
+//! Raft leader, it appends no no-op entry, so no log shows that its own epoch committed them.
+//! Second, a leader deletes every committed record.
 
 use super::{Inner, Partition};
 use purlin_base::types::Offset;
@@ -21,9 +22,10 @@ impl Partition {
 }
 
 impl Commits<'_> {
-    /// Must be called before [`Partition::assign`]. `records_commits` says that the node proposes
-    /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at the risk of
-    /// losing records while this replica was absent.
+    /// Sets the facts that decide how far this replica's log can be trusted in an election. Must be
+    /// called before [`Partition::assign`]. `records_commits` says that the node proposes each
+    /// [`Self::withheld_commit`] to the metadata. `missed_election` says that a leader was elected
+    /// at the risk of losing records while this replica was absent.
     pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {
         self.0.lock().log_trust.configure(records_commits, missed_election);
     }
@@ -44,6 +46,7 @@ impl Commits<'_> {
     }
 }
 
+/// The commit of all records below `end`, or `None` if the last one's leader epoch is unknown.
 fn commit_upto(leader: &Inner, end: Offset) -> Option<Commit> {
     let last_epoch = leader.log.as_ref()?.epochs().epoch_for(end.plus(-1))?;
     Some(Commit { leader_epoch: leader.replica.leader_epoch(), end, last_epoch })

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 /// An event that has already happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// The metadata says that this node leads. The same epoch again only brings new replicas
-    /// and ISR.
+    /// The metadata says that this node leads. If the leader epoch is unchanged, this only updates
+    /// the replicas and the ISR.
     Lead {
         /// The epoch of this leadership.
         epoch: LeaderEpoch,
@@ -69,10 +69,10 @@ pub enum Input {
         now_ms: i64,
     },
     /// The controller refused an ISR proposal for certain, and it will never be applied. A timeout
-    /// is no refusal, nor is "the partition epoch is old": that may be the second copy of a
-    /// proposal whose first copy was applied. Without this input the leader keeps waiting for the
-    /// members of both the old and the proposed ISR, until the metadata shows a newer partition
-    /// epoch.
+    /// is not such a refusal. Neither is the error "the partition epoch is old", which may answer
+    /// the retry of a proposal whose first attempt was applied. Without this input the leader keeps
+    /// waiting for the members of both the old and the proposed ISR, until the metadata shows a
+    /// newer partition epoch.
     IsrRefused {
         /// The partition epoch that the proposal was made against.
         partition_epoch: PartitionEpoch,

@@ -31,7 +31,9 @@ pub enum ClientExchange {
     /// The client has sent its proof. This holds the final message that it expects, by which the
     /// server proves that it knows the credential.
     ScramFinal(Secret),
+    /// The client has sent its PLAIN user name and password.
     Plain,
+    /// The client has sent its OAUTHBEARER token.
     Token,
 }
 

@@ -18,6 +18,7 @@ pub(super) struct History {
     /// The values that reloads have changed, which all clones share. `None` is a setting that was
     /// removed.
     reloaded: Arc<RwLock<BTreeMap<String, Option<String>>>>,
+    /// The number of reloads so far.
     reloads: Arc<AtomicU64>,
 }
 

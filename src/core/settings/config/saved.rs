@@ -1,4 +1,5 @@
-//! `node.toml`: the saved settings, each with a comment that names its origin.
+//! `node.toml`: the saved settings, each with a comment that names its origin, such as a flag or a
+//! file.
 //!
 //! A node must be able to roll back to the previous release, which rejects unknown keys. So
 //! whatever that release does not know is written as comments: the origins, and the settings that

@@ -2,7 +2,7 @@
 //!
 //! A layer is the settings of one source. "Saved" settings are those of `node.toml` in the data
 //! directory. "Kafka's variables" are the `KAFKA_*` variables of Kafka's container images, and "the
-//! image" is Purlin's own.
+//! image" is Purlin's own container image.
 
 use super::file::{self, Dialect};
 use super::kafka_variables::{KafkaFiles, KafkaVariables, PROPERTIES_VARIABLE, several_voters};
@@ -104,14 +104,19 @@ impl KnownBrokerKeys<'_> {
 pub struct Sources {
     /// The flags and the variables, merged so that a flag wins.
     overrides: Layer,
+    /// The `KAFKA_*` variables that are set.
     kafka: KafkaVariables,
+    /// The files of Kafka's settings that the container has.
     kafka_files: KafkaFiles,
+    /// The path and the settings of the config file, if one is given.
     file: Option<(PathBuf, Layer)>,
-    /// The config file's list of Kafka's voters, if it has several.
+    /// The config file's list of Kafka's controller quorum voters, if it names several.
     voters: Option<Setting>,
+    /// Set if the image's own command started the node.
     image: Option<Image>,
     /// Whether the Helm chart runs the node.
     is_pod: bool,
+    /// The errors and warnings found while the sources were read.
     problems: Problems,
 }
 
@@ -242,8 +247,9 @@ impl Sources {
             .cloned()
             .or_else(|| kafka_files.choose(is_new && is_enabled, config_file, &mut problems));
         let mut provisions = ClusterProvisioning::default();
-        // Kafka's variables are translated only in the image, or if any is set. A node that is
-        // started outside its container thus keeps the values that it saved from them.
+        // Kafka's variables are translated only in the image, or if any is set. Translating
+        // replaces the values that were saved from them, so a node that is started outside its
+        // container, without the variables, would lose those values.
         let mut kafka_layer = if is_enabled && (image.is_some() || !kafka.is_empty()) {
             Some(kafka.translate(properties.as_ref(), known.names, &mut provisions, &mut problems))
         } else {
@@ -371,6 +377,7 @@ fn is_same_file(left: &Path, right: &Path) -> bool {
     left.canonicalize().is_ok_and(|left| right.canonicalize().is_ok_and(|right| left == right))
 }
 
+/// The text of a `node.toml` that holds the layer's settings.
 fn render(layer: &Layer) -> String {
     saved::render(
         layer.iter().map(|(key, setting)| (key.as_str(), setting.value.as_str(), setting.origin)),
@@ -523,6 +530,7 @@ fn layer_of_flags(flags: &NodeFlags, known: KnownBrokerKeys<'_>, problems: &mut 
     layer
 }
 
+/// Reads the config file. Sets `voters` if the file lists several of Kafka's quorum voters.
 fn layer_of_file(
     path: &Path,
     overrides: &Layer,
@@ -569,6 +577,7 @@ fn reject_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     });
 }
 
+/// Checks the merged `settings`, and builds the node's config from them.
 fn build(
     mode: StartMode,
     data_dir: PathBuf,

@@ -29,6 +29,7 @@ impl Listing {
         Ok(listing)
     }
 
+    /// The offsets in the names of the files of this kind.
     pub(crate) fn offsets_of(&self, kind: FileKind) -> impl Iterator<Item = Offset> {
         let parsed = self.names.iter().filter_map(|name| parse_name(name));
         parsed.filter(move |file| file.1 == kind).map(|file| file.0)

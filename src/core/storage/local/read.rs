@@ -36,18 +36,21 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// One segment as it was when the plan was made.
+/// One segment as it was when the `ReadPlan` was made.
 #[derive(Debug)]
 struct SegmentView {
     files: Arc<SegmentFiles>,
+    /// The offsets and the number of bytes that the segment had.
     extent: Extent,
     /// The last offset index entry at or before the read's offset, if it is still buffered in
     /// memory, where a search of the index file would miss it.
     hint: Option<PositionEntry>,
 }
 
+/// Where a read finds its batches.
 #[derive(Debug)]
 enum Source {
+    /// The batches were in the tail cache.
     Cached(Batches),
     Disk {
         /// At most two segments. The second is read if the first has no batch at or after the
@@ -63,7 +66,9 @@ enum Source {
 /// Keeps a read from loading a batch that its reader has no memory for.
 #[derive(Debug, Default)]
 pub struct BatchLimit {
+    /// The size in bytes of the largest batch that may be read.
     allowed: AtomicUsize,
+    /// The size of the largest batch that was left unread, or 0 if there was none.
     refused: AtomicUsize,
 }
 
@@ -94,13 +99,20 @@ impl BatchLimit {
 pub struct ReadPlan {
     source: Source,
     from: Offset,
+    /// Only batches that end before this offset are read.
     pub(crate) upto: Offset,
     pub(crate) bytes_max: usize,
+    /// Whether the first batch is read even if it is larger than `bytes_max`.
     pub(crate) at_least_one: bool,
+    /// Limits the size of a first batch that is larger than `bytes_max`.
     limit: Option<Arc<BatchLimit>>,
+    /// Tracks the reads from this log's files.
     readers: Arc<Readers>,
+    /// Tells whether the log's files were rewritten after the plan was made.
     pub(crate) rewrites: RewriteWatch,
+    /// The pool of reusable read buffers.
     buffers: Arc<Buffers>,
+    /// Whether the partition has other replicas.
     has_peers: bool,
 }
 
@@ -507,6 +519,7 @@ fn is_base_offset_confirmed(
     }
 }
 
+/// Concatenates the chunks. A single chunk is not copied.
 fn join(chunks: &[Bytes]) -> Bytes {
     match chunks {
         [] => Bytes::new(),
@@ -518,6 +531,7 @@ fn join(chunks: &[Bytes]) -> Bytes {
 /// A buffered range of a file, which is read again only when it lacks the requested bytes.
 struct ReadBuffer<'a> {
     file: &'a dyn DiskFile,
+    /// The file position at which the segment's data ends.
     end: u64,
     bytes: Vec<u8>,
     at: u64,
@@ -528,6 +542,8 @@ impl<'a> ReadBuffer<'a> {
         Self { file, end, bytes: Vec::new(), at: 0 }
     }
 
+    /// Makes sure that `needed_bytes` from position `at` are buffered. If they are not, it reads
+    /// `wanted_bytes` or more, as far as the data goes.
     fn load(&mut self, at: u64, needed_bytes: usize, wanted_bytes: usize) -> io::Result<()> {
         let left = usize::try_from(self.end.saturating_sub(at)).unwrap_or(usize::MAX);
         let needed_bytes = needed_bytes.min(left);
@@ -542,6 +558,7 @@ impl<'a> ReadBuffer<'a> {
         Ok(())
     }
 
+    /// Converts a file position to an index into `bytes`.
     fn index(&self, at: u64) -> usize {
         usize::try_from(at - self.at).unwrap_or(usize::MAX).min(self.bytes.len())
     }
@@ -579,6 +596,7 @@ impl<'a> ReadBuffer<'a> {
 }
 
 impl Segments {
+    /// The first two segments with offsets, starting at the one that holds `from`.
     fn views(&self, from: Offset) -> Vec<SegmentView> {
         let view = |segment_index: usize| SegmentView {
             files: Arc::clone(&self[segment_index].files),
@@ -598,8 +616,9 @@ impl Segments {
 }
 
 impl JobMemory {
-    /// As [`ReadPlan::execute`], but reserves memory first if the batch is large. The reservation
-    /// ends when the last slice of the returned bytes is dropped.
+    /// As [`ReadPlan::execute`], but first reserves memory from the budget for background jobs if
+    /// the batch is large. The reservation ends when the last slice of the returned bytes is
+    /// dropped.
     pub fn read(
         &self,
         mut plan: ReadPlan,

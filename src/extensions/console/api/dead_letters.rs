@@ -1,6 +1,7 @@
-//! Lists a share group's dead letters for the web console, except those that were *redriven* (sent
-//! back to their queue). The list has no keys or values: the browser reads those from the
-//! dead-letter topic through `topics/NAME/records`.
+//! Lists a share group's dead letters (the entries for records that it gave up on) for the web
+//! console, except those that were *redriven* (sent back to their source topic). The list has no
+//! keys or values: the browser reads those from the dead-letter topic through
+//! `topics/NAME/records`.
 
 use super::call::{Call, to_json};
 use crate::error::Error;
@@ -52,6 +53,7 @@ pub(super) fn cause(error: Stopped) -> purlin_client_core::Error {
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
+    // This refuses the request if the console may not show records to this caller.
     call.check_exposure()?;
     let params = call.params(&["id", "skip", "limit"])?;
     let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;

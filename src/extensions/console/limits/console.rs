@@ -15,8 +15,8 @@ pub(crate) const REQUESTS_MAX: usize = 32;
 /// Milliseconds for which cached metadata and health reports are reused for a user's requests.
 pub(crate) const METADATA_AGE_MS: u64 = 1_000;
 
-/// The most sessions whose Kafka clients stay connected. The least recently used one is closed
-/// first.
+/// The most console sessions that stay open. A session holds the Kafka clients that act for one
+/// caller. The least recently used one is closed first.
 pub(crate) const SESSIONS_MAX: usize = 16;
 
 /// Milliseconds after which an unused client is closed.
@@ -56,7 +56,7 @@ pub(crate) const NAME_BYTES_MAX: usize = i16::MAX as usize;
 /// Milliseconds for which a produced record is retried.
 pub(crate) const DELIVERY_MS_MAX: u64 = 12_000;
 
-/// Searches that a node runs at once. One user may run half of them.
+/// Searches through a topic's records that a node runs at once. One user may run half of them.
 pub(crate) const SEARCHES_MAX: usize = 4;
 
 /// Memory for decoding one key or value with its schema.

@@ -31,9 +31,10 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(6);
 /// expires keys only once a second, and may lower its limit on their number at the same time.
 const KEY_EXPIRY_SLACK: Duration = Duration::from_secs(2);
 
+/// The first wait between two attempts.
 pub(super) const BACKOFF_MS: u64 = 20;
 
-/// Until when a session has used up its quota.
+/// The time until which a caller must not write, because it has used up its produce quota.
 #[derive(Default)]
 pub(super) struct Throttle(Mutex<Option<Instant>>);
 
@@ -47,7 +48,7 @@ impl Throttle {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StoredPosition {
     pub(crate) offset: Offset,
-    /// The leader's time, if the topic stamps it.
+    /// The leader's time of the append, if the topic's timestamp type is `LogAppendTime`.
     pub(crate) append_time: Option<TimestampMs>,
     /// If an earlier request with the same idempotency key had already stored the batch, the number
     /// of records that it stored.
@@ -113,8 +114,10 @@ impl From<Failure> for Error {
 #[derive(Clone)]
 pub(super) struct TopicClient {
     pub(super) port: Arc<Port>,
+    /// The Kafka client that acts with the caller's identity.
     pub(super) session: Arc<Session>,
     pub(super) throttle: Arc<Throttle>,
+    /// The topic's id, leaders and settings, as this node knew them when the write began.
     pub(super) topic: Arc<TopicRules>,
 }
 
@@ -203,6 +206,7 @@ impl TopicClient {
     }
 }
 
+/// One encoded batch, and what its attempts have shown so far.
 struct Batch {
     bytes: Bytes,
     /// The batch's final result, or `None` while another attempt may help.
@@ -251,6 +255,8 @@ impl SendAttempts<'_> {
         let has_key = |batch: &Batch| {
             BatchHeader::parse(&batch.bytes).is_ok_and(|header| header.has_idempotency_key())
         };
+        // With an idempotency key, the leader is told how many partitions this node knows of, so
+        // that it can refuse records that were assigned with an outdated count.
         if self.batches.first().is_some_and(has_key) {
             let count = self.client.topic.leaders.len();
             topic.unknown_tagged_fields.push_count(KNOWN_PARTITIONS_TAG, count);

@@ -2,7 +2,7 @@
 //! recognizes a retry as a duplicate. It also lists the topic's former partition counts, under
 //! which an earlier attempt may have stored its records.
 //!
-//! Every node and release must derive the same numbers: docs/contributing/FORMAT.md has them.
+//! Every node and release must derive the same numbers. docs/contributing/FORMAT.md specifies how.
 
 use super::TopicRules;
 use super::plan::ProducerStamp;
@@ -24,6 +24,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
+    /// The request's idempotency key, or `None` if it has no such header.
     pub(crate) fn of(call: &Call, topic: &str) -> Result<Option<Self>, Error> {
         let mut values = call.headers().get_all("idempotency-key").iter();
         let Some(value) = values.next() else { return Ok(None) };

@@ -1,5 +1,6 @@
 //! The unused tickets that one node has issued. A ticket is a login for one HTTP read, which fits
-//! in a URL. Its grant is the serialized login and read that it allows.
+//! in a URL. Its *grant* is the serialized description of the caller's login and of the read that
+//! the ticket allows.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The approximate memory that a ticket takes beside its grant.
 const ENTRY_BYTES: usize = 192;
 
+/// The random part of a ticket, which its bearer must present.
 pub(super) type Secret = [u8; 16];
 
 struct Entry {
@@ -28,7 +30,9 @@ struct Entry {
 pub(super) struct TicketStore {
     /// The tickets by number, which is the order of issue.
     entries: BTreeMap<u64, Entry>,
+    /// The number of the ticket that was issued last.
     last_number: u64,
+    /// The memory that all tickets take.
     bytes: usize,
     bytes_by_owner: BTreeMap<Principal, usize>,
 }

@@ -3,7 +3,8 @@
 //! begin.
 //!
 //! An item is one thing to copy, such as a topic or an ACL, and a gap is an item that is not
-//! copied. A waiver is the operator's acceptance of a gap.
+//! copied. A waiver is the operator's acceptance of a gap. To *promote* a mirror is to end it, so
+//! that clients can write to its topics.
 
 use crate::api::items::{Item, ItemState, Readiness, Scope, join_first_names};
 use crate::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
@@ -84,8 +85,9 @@ async fn preview(
 }
 
 /// Runs on the old source, and refuses a failback if the mirror in the reverse direction would have
-/// a gap. It is no gap that the `returning` topics already exist here. Returns the old mirror's
-/// waivers, which also apply to the new one.
+/// a gap. The `returning` topics are those that the old mirror copied from this cluster, so it is
+/// no gap that they already exist here. Returns the old mirror's waivers, which also apply to the
+/// new one.
 pub(crate) async fn check_failback(
     task: &Task,
     source: &Source,
@@ -116,6 +118,7 @@ pub(crate) async fn check_failback(
     refusal.map_or(Ok(scope.waivers), crate::error::fail)
 }
 
+/// Builds the report. It changes nothing in either cluster.
 pub(crate) async fn write(
     task: &Task,
     source: &Source,
@@ -160,6 +163,7 @@ pub(crate) async fn write(
     Ok(report)
 }
 
+/// Adds to the report each selected topic's size, and the partitions with an old message format.
 async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Report) -> Result<()> {
     let topics = &source_topics.selected;
     report.topics = topics
@@ -226,6 +230,7 @@ async fn old_formats(
     Ok(())
 }
 
+/// Adds the source's transactional ids to the report, as not copied.
 async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
     let ids: Vec<_> =
         or_empty(source.admin.list_transactions(&TransactionFilter::default()).await)?
@@ -241,6 +246,8 @@ async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
+/// Adds to the report the source's resource configs that are not copied, and the `FEATURES` that it
+/// uses.
 async fn features(source: &Source, report: &mut Report) -> Result<()> {
     let all = source.session().resource_configs().await?;
     for config in all.into_iter().filter(|config| config.resource != bulk::Resource::Group) {

@@ -1,4 +1,6 @@
-//! How sinks read change events, their keys and their truncations.
+//! How sinks read change events, their keys and their truncations. A change event describes a
+//! change of a database table, and a truncation is one that empties the table. "The source" is
+//! Purlin's PostgreSQL source.
 //!
 //! A record without a value is a tombstone, which deletes the row of its [`Key`]. A value is an
 //! [`Event`], or else a plain row.
@@ -41,8 +43,8 @@ pub(super) fn table_of(record: &Record) -> Option<&[u8]> {
 }
 
 /// The header of an event that contains the text `UNCHANGED`. It has a JSON list of the columns in
-/// which that text is a stand-in, and not the real value. Unlike the event, it outlasts a
-/// transform.
+/// which that text is a stand-in, and not the real value. A transform may replace the event, but it
+/// keeps this header.
 pub(super) const UNCHANGED_HEADER: &str = "purlin.unchanged";
 
 /// Debezium's stand-in for a large value that an update left unchanged, and the WAL omits.
@@ -58,11 +60,15 @@ pub enum Action {
 
 /// A change event in Debezium's envelope.
 pub struct Event<'a> {
+    /// Debezium's code of the operation: `c` (create), `r` (read in a snapshot), `u` (update), `d`
+    /// (delete) or `t` (truncate).
     pub op: Cow<'a, str>,
     pub action: Action,
+    /// The row before the change, if the event has it.
     pub before: Option<&'a RawValue>,
     /// `before` for a delete, and otherwise `after`.
     pub row: Object<'a>,
+    /// The event's `source` member, which says where the change comes from.
     pub source: Object<'a>,
     /// The event's position, if it comes from Purlin's PostgreSQL source and not from Debezium.
     pub source_position: Option<SourcePosition<'a>>,
@@ -129,7 +135,7 @@ pub struct SourcePosition<'a> {
     /// The random name of the source's history, which changes when the source starts anew.
     /// Sequences of different generations cannot be compared.
     pub generation: Cow<'a, str>,
-    /// The commit's LSN, and the count within the transaction.
+    /// The commit's LSN, and the number of the change within its transaction.
     pub sequence: (u64, i64),
 }
 
@@ -139,7 +145,7 @@ pub enum Key<'a> {
     Columns(Object<'a>),
     /// The text of a single column, without the quotes of a JSON string.
     Single(Cow<'a, str>),
-    /// It is not UTF-8.
+    /// A key that is not UTF-8.
     Binary,
 }
 

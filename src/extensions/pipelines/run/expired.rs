@@ -3,8 +3,9 @@
 //!
 //! A *captured* table is one whose changes a PostgreSQL source sends to a topic, and a *copy* is a
 //! pass that sends all its rows. A topic holds all rows of a table if it still has its first
-//! record, or a truncation of the table in each partition that has lost records. Every later copy
-//! of a table begins with a truncation.
+//! record, or a truncation of the table in each partition that has lost records. A *truncation* is
+//! a record that tells sinks to empty the table. Every copy of a table after the first begins with
+//! one.
 
 use super::read_ahead::ReadAhead;
 use super::reader::{self, LogStarts};
@@ -73,7 +74,8 @@ impl TruncationScan {
         tables.into_iter().cloned().collect()
     }
 
-    /// Returns the table's last truncation, if each partition that has lost records still has that.
+    /// Returns the table's last truncation, if each partition that has lost records still holds
+    /// that truncation.
     fn copy_start(&self, table: &str, starts: &LogStarts) -> Option<CopyStart> {
         let truncations = self.tables.get(table)?;
         let (_, copy) = truncations.values().next()?;
@@ -88,19 +90,20 @@ impl TruncationScan {
 }
 
 /// Finds where a new pipeline begins in a topic whose partitions begin at `starts`. Returns `None`
-/// if the topic holds no captured tables, and fails if it no longer has all their rows. If its
-/// former content is unknown, the result has no tables.
+/// if the topic holds no captured tables, and fails if it no longer has all their rows. If it is
+/// unknown which tables the topic's deleted records belonged to, the result lists no tables.
 pub(super) async fn find_reload(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,
     topic: &str,
     starts: &LogStarts,
 ) -> Result<Option<Reload>, Error> {
-    // Another instance may have begun there already.
+    // Another instance of the pipeline may already have chosen and stored where to begin.
     let stored = reload::load(cluster, &pipeline.name).await?.remove(topic);
     if let Some(stored) = stored.filter(|stored| stored.offsets(starts).is_some()) {
         return Ok(Some(stored));
     }
+    // Each capture names a table that is sent to this topic, and the pipeline that sends it.
     let mut captures = captures::in_topic(cluster, topic).await?;
     let mut ahead = open(cluster, topic, starts).await?;
     let mut scan = TruncationScan::default();
@@ -205,6 +208,7 @@ pub(super) async fn remedy(cluster: &Arc<Cluster>, topic: &str) -> Result<Option
     )))
 }
 
+/// Opens a reader of the topic from `starts` to its current ends.
 async fn open(cluster: &Arc<Cluster>, topic: &str, starts: &LogStarts) -> Result<ReadAhead, Error> {
     let ends = reader::ends_after(cluster, topic, starts).await?;
     let range = |(partition, start): (&i32, &Offset)| {

@@ -1,4 +1,5 @@
-//! Keeps the group's offsets in the state topic too, on a cluster that would let them expire.
+//! Copies the offsets of a pipeline's consumer group to the state topic, in which pipelines store
+//! their state, on a cluster that would let those offsets expire.
 //!
 //! Apache Kafka forgets the offsets of a group that has been empty for a week. A pipeline to a
 //! topic or a webhook has no other position, so it would deliver everything again.
@@ -63,9 +64,9 @@ impl OffsetCopy {
         attempt: &Attempt<'_>,
         source: &TopicSource,
     ) -> Result<Offsets, Error> {
-        // This reads only up to the last stable offset, because `View::Complete` would wait for a
-        // crashed predecessor's transaction. Any offsets that this misses are so recent that the
-        // group still has them.
+        // This reads only up to the last stable offset, because `View::Complete` would wait for the
+        // transaction of an earlier instance of the pipeline that has crashed. Any offsets that
+        // this misses are so recent that the group still has them.
         let positions = store::load(attempt.cluster, &self.pipeline, View::Stable).await?.positions;
         let mut offsets = Offsets::new();
         for topic in &source.topics {

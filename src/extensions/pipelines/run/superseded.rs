@@ -48,7 +48,8 @@ impl SupersededFilter {
     }
 
     /// Removes the records that are known to be superseded. A marked tombstone stays unless the
-    /// sink refuses it, because a transform may drop the truncation.
+    /// sink refuses it. A transform may drop the truncation, and then only the tombstone deletes
+    /// its row.
     pub(super) fn remove_from(&self, records: &mut Vec<Record>) {
         if self.is_enabled {
             records.retain(|record| {
@@ -133,13 +134,15 @@ pub(crate) async fn remove_from_sample(
 }
 
 impl Lookahead {
+    /// Records that the table's records below the offset `before` are superseded.
     fn skip(&mut self, table: &[u8], before: i64) {
         let end = self.tables.entry(table.to_vec()).or_default();
         *end = before.max(*end);
     }
 
     /// Searches the partition from `start` to its end for the truncations that follow an `ALTER
-    /// TABLE`. A truncation counts only if it passes the pipeline's steps and so reaches the sink.
+    /// TABLE`. A truncation counts only if it passes the pipeline's processing steps, such as its
+    /// transform, and so reaches the sink.
     async fn search(
         &mut self,
         cluster: &Arc<Cluster>,
@@ -190,6 +193,7 @@ impl Lookahead {
     }
 }
 
+/// Whether the source has marked the record as superseded.
 fn is_marked(record: &Record) -> bool {
     record.headers.iter().any(|header| header.key == SUPERSEDED_HEADER)
 }

@@ -1,8 +1,8 @@
 //! Runs users' jq programs, for connectors, `purlin consume --filter` and the console's search.
 //!
-//! jaq limits neither time, memory nor stack, and a stack overflow or a failed allocation aborts a
-//! Rust process. Programs therefore run in a child process, so that a bad record ends only that
-//! one.
+//! jaq, the jq implementation in use, limits neither time, memory nor stack, and a stack overflow
+//! or a failed allocation aborts a Rust process. Programs therefore run in a child process, so that
+//! a bad record ends only the child.
 
 mod ambiguity;
 mod filter;

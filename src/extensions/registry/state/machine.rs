@@ -14,12 +14,13 @@ use std::convert::Infallible;
 #[derive(Debug, Default)]
 pub(super) struct SchemaShard {
     pub(super) store: Store,
-    /// When the load began, on the monotonic clock.
+    /// When this state began to be loaded from the log, on the monotonic clock.
     pub(super) created_ms: i64,
     /// How long it took to load the state from the log.
     pub(super) load_ms: i64,
 }
 
+/// What the registry asks of its state machine.
 #[derive(Debug)]
 pub(super) enum Request {
     /// Completes once all earlier writes are committed. With `must_be_current`, it fails if another
@@ -27,6 +28,7 @@ pub(super) enum Request {
     Confirm {
         must_be_current: bool,
     },
+    /// Changes the registry's contents.
     Change(Change),
 }
 
@@ -41,9 +43,10 @@ impl SchemaShard {
         Ok((plan.outcome, records.collect()))
     }
 
+    /// Stores `entry` under `key`, or removes the key for `None`. Returns the record for the log.
     fn write(&mut self, key: &Key, entry: Option<Entry>) -> EncodedRecord {
         // An entry keeps its serial, which is its position in exports of the registry. A
-        // hard-deleted schema that is stored again gets a new one, so that an export in progress
+        // hard-deleted schema that is stored again gets a new serial, so that an export in progress
         // still lists it.
         let is_retired = |old: &StoredEntry| {
             matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }))

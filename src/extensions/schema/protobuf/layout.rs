@@ -2,9 +2,10 @@
 //! messages.
 //!
 //! A Kafka record names a nested message by its index among its siblings. Purlin, like protoc,
-//! counts the entry message of every map. Java counts the `message` declarations of the text, so it
-//! skips a `map<>` field. If an entry was declared as a message and another message follows it, it
-//! is therefore also printed as a message, so that Java's indexes stay the same.
+//! counts the entry message of every map. Confluent's Java client ("Java" below) counts the
+//! `message` declarations of the text, so it skips a `map<>` field. If an entry was declared as a
+//! message and another message follows it, Purlin also prints the entry as a message, so that
+//! Java's indexes stay the same.
 
 use super::compile::options;
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
@@ -23,6 +24,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
+    /// Finds the entries of `file`. `written` is the descriptor that `file` was built from.
     pub(super) fn of(
         file: &FileDescriptor,
         written: &FileDescriptorProto,
@@ -35,6 +37,7 @@ impl Layout {
         layout
     }
 
+    /// Records the entries that are nested in `outer`, at any depth.
     fn add(&mut self, outer: &MessageDescriptor, written: &DescriptorProto) {
         let nested: Vec<_> = outer.child_messages().zip(&written.nested_type).collect();
         for (message, written) in
@@ -92,6 +95,7 @@ impl Layout {
             == Some(message)
     }
 
+    /// A warning for the schema's author, if Java numbers some nested messages differently.
     pub(super) fn warning(&self) -> Option<String> {
         let (outer, _) = self.hidden.first()?.rsplit_once('.')?;
         Some(format!(

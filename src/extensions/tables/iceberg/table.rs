@@ -1,8 +1,9 @@
 //! An Iceberg table, as the sink uses it. After an error, the sink loads it again.
 //!
 //! The table stores the pipeline's *position*: its offsets, and the epoch of the instance that may
-//! write. An instance *claims* the table by committing the next epoch. *Upkeep* expires snapshots,
-//! and deletes unused files, including the *orphans* that were uploaded but never committed.
+//! write. An *instance* is one running copy of the pipeline. It *claims* the table by committing
+//! the next epoch. *Upkeep* expires snapshots, and deletes unused files, including the *orphans*
+//! that were uploaded but never committed.
 
 use super::catalog::NewTable;
 use super::contents::{Formats, unwritable};
@@ -22,21 +23,25 @@ use purlin_pipelines::{Error, Reply};
 use std::sync::Arc;
 
 pub(crate) struct Table {
+    /// The table's metadata and files as they were last read, and the means to reach the table.
     view: TableView,
     /// The position that this writer has committed last or, before its claim, the one that it has
     /// read.
     position: Position,
+    /// Whether this instance has claimed the table, and so may commit.
     is_claimed: bool,
     /// Whether a failure may have left uncommitted files of this epoch.
     may_have_orphans: bool,
+    /// Names the new files of this epoch.
     names: FileNames,
     columns: Columns,
+    /// A cache of the Avro formats of manifests.
     formats: Formats,
     upkeep: Upkeep,
 }
 
-/// What the sink writes its files with. Another writer's change takes effect when the sink adopts
-/// it.
+/// The schema and partition spec with which the sink writes its files. If another writer changes
+/// them, the sink uses the new ones only after `Table::adopt`.
 struct Columns {
     version: SchemaVersion,
     schema: Schema,
@@ -119,6 +124,8 @@ impl Table {
         properties::codec(&|key| self.metadata().property(key)).unwrap_or_default()
     }
 
+    /// Passes on the sink's setting for whether upkeep expires old snapshots. `None` means that it
+    /// is not set.
     pub(super) fn set_expires_history(&mut self, setting: Option<bool>) {
         self.upkeep.set_expires_history(setting);
     }
@@ -174,7 +181,7 @@ impl Table {
         })
     }
 
-    /// The spec that a file was written with, unless Purlin cannot read that.
+    /// The partition spec that a file was written with, or `None` if Purlin cannot parse that spec.
     pub(crate) fn spec_of(&self, file: &LiveFile) -> Option<PartitionSpec> {
         let json = self.view.metadata().find("partition-specs", "spec-id", file.spec_id.into());
         PartitionSpec::from_json(&json).ok()
@@ -202,12 +209,13 @@ impl Table {
         Ok(has_changed)
     }
 
-    /// Commits the next epoch, which fences other instances. They may have moved the position
-    /// before that commit.
+    /// Commits the next epoch, which fences other instances. Those may have moved the position
+    /// before that commit, so it can differ from the one that was read earlier.
     ///
-    /// After an outage, an instance that still owns the stored epoch keeps it, because a snapshot
-    /// for each retry would push useful snapshots out of the history. If a commit from before the
-    /// outage arrives late, the next commit finds the position moved.
+    /// After an outage, an instance that still owns the stored epoch keeps it, because each new
+    /// epoch adds a snapshot, and one for each retry would push useful snapshots out of the
+    /// history. If a commit from before the outage arrives late, the next commit finds the position
+    /// moved.
     pub(super) async fn claim(&mut self) -> Result<(), Error> {
         self.view.access.catalog.probe().await?;
         self.view.reload().await?;
@@ -239,6 +247,7 @@ impl Table {
         self.begin_epoch().await
     }
 
+    /// Starts to write under the epoch in `position`.
     async fn begin_epoch(&mut self) -> Result<(), Error> {
         (self.names, self.is_claimed) = (self.view.names(self.position.epoch()), true);
         self.view.access.catalog.publish().await

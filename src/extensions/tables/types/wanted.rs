@@ -69,10 +69,12 @@ impl ReservedColumn {
 /// The columns that a table needs for the setting `columns` and one record schema.
 #[derive(Clone, Debug)]
 pub(crate) struct WantedColumns {
+    /// The wanted columns, including `_rest` if it is needed.
     fields: Vec<Field>,
+    /// The names of the declared columns.
     declared: Vec<String>,
     shape: Option<Shape>,
-    /// The key of the source table, if the schema describes one.
+    /// The key columns of the source's database table, if the schema describes that table.
     key: Option<Vec<String>>,
 }
 
@@ -83,8 +85,8 @@ impl WantedColumns {
         declared: &[Field],
         shape: Option<&Shape>,
     ) -> Result<Self, IncompatibleSchema> {
-        // If the schema names no members, as for a map or any JSON, but columns are declared for
-        // some, the schema is ignored.
+        // A schema for a map or for arbitrary JSON names no members. If columns are declared for
+        // members of such a value, the schema is ignored.
         let declares_members = declared.iter().any(|field| field.name != VALUE_COLUMN);
         let shape = shape.filter(|shape| {
             !(declares_members && matches!(shape.bare(), Shape::Json | Shape::Map(..)))

@@ -27,8 +27,10 @@ const FETCH_SCAN_MS_MAX: u64 = 5_000;
 pub(super) struct FetchInputs {
     /// The version of the metadata, which covers topics, leaders, racks and ACLs.
     pub(super) applied_count: u64,
+    /// The version of the Fetch request.
     pub(super) version: i16,
     pub(super) isolation: Isolation,
+    /// The client's rack.
     pub(super) rack: Box<str>,
 }
 
@@ -42,15 +44,18 @@ pub(super) enum DuePartitions {
 /// The watches of one fetch session, or of one fetch without a session.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
+    /// The partitions that are marked for the next read.
     changes: Arc<Changes>,
     /// The subscriptions to the watched partitions. Dropping one ends it.
     guards: Mutex<HashMap<PartitionKey, ChangeGuard>>,
-    /// The names that topic ids had when the client added them. They outlive a deletion.
+    /// The names that topic ids had when the client added them. They are kept after the topic is
+    /// deleted.
     names: Mutex<HashMap<PartitionKey, TopicName>>,
     /// The inputs and time of the last read of all partitions.
     scan: Mutex<Option<(FetchInputs, Instant)>>,
 }
 
+/// The partitions that are marked as changed, and the signal that wakes the waiting fetch.
 #[derive(Debug, Default)]
 struct Changes {
     keys: Mutex<HashSet<PartitionKey>>,
@@ -88,7 +93,8 @@ impl std::task::Wake for Changes {
 }
 
 impl Watch {
-    /// Takes the changed partitions. Without `inputs`, every partition is due.
+    /// Takes the changed partitions. Every partition is due if `inputs` are `None` or have changed,
+    /// or if all were last read `FETCH_SCAN_MS_MAX` ago.
     pub(super) fn take_due(&self, inputs: Option<FetchInputs>) -> DuePartitions {
         let changed = self.changes.take();
         let age_max = Duration::from_millis(FETCH_SCAN_MS_MAX);
@@ -109,8 +115,8 @@ impl Watch {
         self.changes.keys.lock().insert(key.clone());
     }
 
-    /// Marks the partition at its first change after `seen_changes`. If it has too many watchers,
-    /// this marks it at once and returns false: the caller must poll.
+    /// Marks the partition at its first change after `seen_changes`. If the partition has too many
+    /// watchers, this marks it at once and returns false: the caller must poll.
     pub(super) fn watch(
         &self,
         key: &PartitionKey,

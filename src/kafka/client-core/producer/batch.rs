@@ -13,13 +13,14 @@ use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A batch's position among those of its partition: its number, and the first of its records when
-/// it was split.
+/// A batch's position among those of its partition: its number, and the index of its first record
+/// in the batch that it was split from (or 0).
 pub(super) type BatchOrder = (u64, u32);
 
 /// The producer id, epoch and first sequence number of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProducerSequence {
+    /// The producer id and epoch.
     pub(super) identity: Identity,
     pub(super) sequence: Sequence,
 }
@@ -35,18 +36,21 @@ pub(super) struct Batch {
     pub(super) outcome: Arc<Outcome>,
     /// The bytes of the producer's buffer that the batch holds.
     pub(super) memory: usize,
+    /// How often the batch has been sent.
     pub(super) attempts: u32,
     /// The producer id, epoch and first sequence, once an idempotent producer has assigned them.
     pub(super) stamp: Option<ProducerSequence>,
     pub(super) last_error: Option<String>,
     pub(super) is_transactional: bool,
     compression: Compression,
+    /// The number of records.
     count: u32,
     records: Records,
 }
 
 #[derive(Debug)]
 enum Records {
+    /// The batch still takes records.
     Open(BatchBuilder),
     /// The batch takes no more records, and is not encoded yet.
     Closed(BatchBuilder),
@@ -55,7 +59,7 @@ enum Records {
 }
 
 impl Batch {
-    /// An empty batch, with capacity for so many bytes.
+    /// An empty batch, with capacity for `capacity_hint` bytes.
     pub(super) fn open(number: u64, compression: Compression, capacity_hint: usize) -> Self {
         Self {
             number,
@@ -86,7 +90,8 @@ impl Batch {
         self.count == 0 || self.bytes() + record_bytes <= batch_bytes
     }
 
-    /// Adds a record and returns its index.
+    /// Adds a record and returns its index. `memory` is the bytes of the producer's buffer that the
+    /// record holds.
     ///
     /// # Panics
     /// When the batch is closed.
@@ -119,7 +124,7 @@ impl Batch {
         self.count
     }
 
-    /// The batch's size, which is an upper bound until it is packed.
+    /// The batch's size, which is an upper bound until it is packed (encoded).
     pub(super) fn bytes(&self) -> usize {
         match &self.records {
             Records::Open(builder) | Records::Closed(builder) => builder.estimated_bytes(),

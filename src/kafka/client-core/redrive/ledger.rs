@@ -1,10 +1,10 @@
 //! Stores the progress of redrives, so that a later run can continue. A redrive sends a share
 //! group's dead letters (the records that it gave up on) back to their source partitions.
 //!
-//! A letter is *done* once it needs no redrive any more. The offsets of done letters are stored as
-//! a share group's state, which does not expire. The *intent*, the batch that a run is about to
-//! write, is the metadata of a committed offset. The transaction that commits it fences earlier
-//! runs.
+//! A *run* is one execution of a redrive. A dead letter is *done* once it needs no redrive any
+//! more. The offsets of done letters are stored as a share group's state, which does not expire.
+//! The *intent*, the batch that a run is about to write, is the metadata of a committed offset. The
+//! transaction that commits it fences earlier runs.
 
 use super::RUNNING_PREFIX;
 use crate::admin::TopicPartition;
@@ -31,17 +31,21 @@ const BATCH_EPOCHS: RangeInclusive<i16> = 1..=32_000;
 /// The progress in one partition of the dead-letter topic.
 #[derive(Default)]
 pub(super) struct PartitionProgress {
+    /// The offsets of the dead letters that need no redrive any more.
     pub(super) done: Done,
+    /// The batch that a run was about to write, and may or may not have written.
     pub(super) intent: Option<Intent>,
 }
 
 /// The stored progress of one group's redrives, kept in the cluster itself.
 pub(super) struct Ledger {
     admin: Admin,
-    /// The name of both the transactional id and the share group.
+    /// The transactional id, which is also the name of the share group that stores the done
+    /// offsets.
     name: String,
-    /// The consumer group with the intents.
+    /// The coordinator of the consumer group whose committed offsets carry the intents.
     intent_group: Coordinator,
+    /// The dead-letter topic.
     topic: String,
     /// The producer that commits intents. It is `None` in a dry run, which writes nothing.
     producer: Option<TransactionalProducer>,
@@ -94,6 +98,7 @@ impl Ledger {
         Ok(all)
     }
 
+    /// Reads the stored progress, by partition of the dead-letter topic.
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, PartitionProgress>, Error> {
         // Intents are read first, because a run saves its progress before it clears its intent.
         let intents = self.committed(self.producer.is_some()).await?;
@@ -168,6 +173,7 @@ impl Ledger {
         producer.commit().await
     }
 
+    /// Stores which dead letters of `partition` are done. A dry run stores nothing.
     pub(super) async fn save(&self, partition: i32, done: &Done) -> Result<(), Error> {
         if self.producer.is_none() {
             return Ok(());
@@ -210,7 +216,8 @@ impl Ledger {
             position.set(topic, *partition, Offset::NONE);
         }
         self.commit(&position).await.ok()?;
-        // Waits for the marker, so that a dry run or a listing sees the result.
+        // This read waits for the transaction's commit marker, so that a dry run or a listing sees
+        // the result.
         self.committed(true).await.ok().map(drop)
     }
 }

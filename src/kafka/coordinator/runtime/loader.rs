@@ -42,6 +42,7 @@ pub(crate) async fn load<M: Machine>(
     mut machine: M,
 ) -> Result<M, Error> {
     let end = wait_for_committed_end(partition, epoch).await?;
+    // A `Mutant` is a bug that tests inject, to check that they find it.
     if Mutant::GroupsServedUnread.is_active() {
         return Ok(machine);
     }

@@ -1,4 +1,5 @@
-//! Decides whether retention is about to delete a group's next record. This module does no I/O.
+//! Decides whether retention is about to delete the next record that a consumer group has to read.
+//! This module does no I/O.
 
 use super::leader::Extent;
 use purlin_admin_api::lag::GroupPosition;
@@ -16,6 +17,8 @@ pub(crate) struct RetentionRisk {
 }
 
 impl RetentionRisk {
+    /// The risk for a group at `position` in a log whose offsets and size are `extent`. Returns
+    /// `None` if no limit is near, or if the topic does not delete by retention.
     pub(super) fn of(
         config: &TopicConfig,
         extent: &Extent,

@@ -42,6 +42,7 @@ pub(crate) struct FinalizeArgs {
 
 #[derive(Serialize)]
 struct Status {
+    /// The metadata version that the cluster runs now.
     finalized: MetadataVersion,
     /// The newest version that this tool or any node supports.
     latest: MetadataVersion,

@@ -1,6 +1,6 @@
 //! `purlin group redrive`: sends a share group's dead letters back to their source partitions. A
 //! dead letter is an entry in the group's dead-letter topic, for a record that the group has given
-//! up on.
+//! up on. Messages call such a record a job.
 
 use super::group_failure;
 use purlin_base::protocol::ErrorCode;
@@ -77,6 +77,7 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
         }
     })?;
     warn_of_skipped(&group, &report, options.discards && !options.is_dry_run);
+    // `report.foreign` counts the dead letters of topics that the group does not consume.
     let rows: Vec<&Row> = report.rows.values().collect();
     args.cluster.output.list(&rows, || match rows.as_slice() {
         [] if !report.foreign.is_empty() => Ok(String::new()),

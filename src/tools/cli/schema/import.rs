@@ -98,6 +98,8 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), Failure> {
     let status = StatusLine::new();
     let outcome = copy(&args, &source, &target, &status).await;
     status.finish();
+    // `plan.skipped` lists the source's settings that Purlin does not support, and `plan.present`
+    // counts the versions that the target has already.
     let (subjects, plan) = outcome?;
     if !plan.skipped.is_empty() {
         warn(&format!(

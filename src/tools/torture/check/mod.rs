@@ -2,8 +2,10 @@
 //! injected, for anomalies.
 //!
 //! The anomalies are those of Jepsen's Kafka workload (`jepsen.tests.kafka`), with more for groups,
-//! registers, high watermarks and service after healing. A mark is an entry in the form of a fault
-//! that records an observation. A caveat is a reason why a result is inconclusive.
+//! registers, high watermarks and service after healing. A register is a single value that clients
+//! write and read. Healing is the end of all injected faults. A mark is an entry in the form of a
+//! fault that records an observation. A caveat is a reason why a result is inconclusive. A machine
+//! is starved if it is short of CPU time.
 //!
 //! Invariants:
 //! - A finding names the entries of the history that contradict one another.
@@ -61,6 +63,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     for fault in ops.iter().filter_map(service::injection) {
         *results.injected.entry(fault.name.clone()).or_default() += 1;
     }
+    // `covered` names the anomalies that the workloads' own checkers have looked for.
     let mut covered = [state::check(ops, &mut results), share::check(ops, &mut results)].concat();
     covered.extend(http::check(ops, &mut results));
     let was_all_read = service::check_caveats(ops, &mut results);

@@ -2,7 +2,8 @@
 //! ended: every process runs, and every partition (called a key) accepts writes.
 //!
 //! This file also has the names of marks. A mark is a history entry that has the form of a fault,
-//! but records an observation.
+//! but records an observation. The *final read* reads every partition from its start at the end of
+//! the run. A caveat is a reason why a result is inconclusive.
 
 use super::http::HTTP;
 use super::results::{Anomaly, Bounds, CheckResults, Totals};
@@ -47,7 +48,8 @@ pub(crate) const BAD_BACKUP: &str = "bad-backup";
 /// Marks that a mirror stopped, differs from its source, or cannot be promoted.
 pub(crate) const BAD_MIRROR: &str = "bad-mirror";
 
-/// Marks that the replica audit found a difference, or did not pass after healing.
+/// Marks that the audit that compares the replicas' logs found a difference, or did not pass after
+/// healing.
 pub(crate) const AUDIT_ALARM: &str = "audit-alarm";
 
 /// Marks that retention deleted records that were not due.
@@ -69,12 +71,14 @@ const OBSERVED: [(&str, Anomaly); 12] = [
     (UNFENCED, Anomaly::LostWrite),
 ];
 
+/// The anomaly that this entry stands for, if it is a mark in `OBSERVED`.
 fn observed(fault: &Fault) -> Option<Anomaly> {
     OBSERVED.iter().find(|(name, _)| *name == fault.name).map(|(_, anomaly)| *anomaly)
 }
 
-/// The texts of a [`DOWN`] mark for a node that only missed a deadline.
+/// The text of a [`DOWN`] mark for a node that only missed its deadline to start.
 pub(crate) const NOT_READY: &str = "was not ready in time";
+/// The text of a `DOWN` mark for a node that only missed its deadline to stop.
 pub(crate) const NOT_STOPPED: &str = "did not stop in time after SIGTERM";
 
 /// Whether a mark says only that something took too long.
@@ -155,7 +159,8 @@ pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
     was_all_read && !is_unfinished
 }
 
-/// The entry that began the final read of a finished run: the last assignment from the start.
+/// The entry that began the final read of a finished run: the last one that assigned partitions to
+/// a consumer to read them from their start.
 pub(super) fn last_reader(ops: &[Op]) -> Option<&Op> {
     let is_ended =
         |op: &Op| matches!(&op.action, Action::Fault(fault) if fault.name == RUN && !fault.begins);
@@ -165,6 +170,9 @@ pub(super) fn last_reader(ops: &[Op]) -> Option<&Op> {
     ops.iter().any(is_ended).then(|| ops.iter().rev().find(is_full_read)).flatten()
 }
 
+/// Reports the violations that the run observed itself, and the keys that took no write in time
+/// after healing. A missed deadline is no finding if `starvation`, the machine's lack of CPU time,
+/// explains it.
 pub(super) fn check(
     ops: &[Op],
     bounds: Bounds,

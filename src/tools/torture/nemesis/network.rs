@@ -1,4 +1,4 @@
-//! Injects the different forms of network partition.
+//! Injects the different forms of network partition into a torture run's cluster.
 
 use super::testbed::Testbed;
 use super::{FaultKind, FaultTarget};
@@ -6,7 +6,7 @@ use crate::test_cluster::{Error, Links};
 use purlin_base::env::rng::Seeded;
 use std::io;
 
-/// How many leaders are drawn to find one that is not the controller.
+/// How many partition leaders are picked at random to find one that is not the controller.
 const LEADERS_TRIED: usize = 10;
 
 /// Draws a form of partition that `count` nodes allow. The commonest isolates one node.

@@ -1,6 +1,7 @@
 //! Maintenance tasks (chores) of a routine torture run that change leaders while followers are
 //! still in the ISR, but far behind. The lag comes from slowing replication and then writing a
-//! burst with `acks=1`.
+//! burst with `acks=1`. In a routine run, a simulated `Operator` does everyday maintenance, and a
+//! `Service` says which requests must succeed meanwhile.
 
 use super::{Chore, Operator, Service, StopReason};
 use crate::workload::REPLICAS;
@@ -9,7 +10,7 @@ use std::io;
 use std::time::{Duration, Instant};
 use tokio::time::sleep_until;
 
-/// What a slow follower receives from each leader. Heartbeats need far less.
+/// The rate at which a slow follower receives from each leader. Heartbeats need far less.
 const BYTES_PER_SECOND: u32 = 25_000;
 
 /// The longest slowdown, however long the burst takes. Followers must catch up before they leave
@@ -17,6 +18,7 @@ const BYTES_PER_SECOND: u32 = 25_000;
 const SLOW_MAX: Duration = Duration::from_secs(25);
 
 impl Operator<'_> {
+    /// Slows followers, does the chore, and waits until the slowdown ends.
     pub(super) async fn work_with_lag(&mut self, chore: Chore) -> Result<(), StopReason> {
         let order = self.shuffled();
         let id = self.id(order[0]);

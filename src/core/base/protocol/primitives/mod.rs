@@ -44,7 +44,7 @@ pub enum DecodeError {
     /// `TAGGED_FIELDS_MAX`.
     #[error("{0} tagged fields in one structure")]
     TaggedFields(usize),
-    /// A field is null, which this version does not allow.
+    /// A field is null, which this version of the message does not allow.
     #[error("null where a value must be")]
     Null,
     /// Text that is not UTF-8.
@@ -106,7 +106,7 @@ impl TaggedFields {
         self.push(tag, (count as u32).to_be_bytes().to_vec().into());
     }
 
-    /// Reads a field of [`Self::push_count`].
+    /// Reads a field that [`Self::push_count`] wrote.
     pub fn count(&self, tag: u32) -> Option<usize> {
         Some(u32::from_be_bytes(*self.get(tag)?.first_chunk()?) as usize)
     }

@@ -4,7 +4,9 @@
 //! A *head* is the object that points to a partition's newest manifest, which describes its
 //! uploaded records. The metadata *adopts* a head by taking over its pointer. A *claim* is a number
 //! that a cluster writes to the bucket to mark itself as the writer. A *history* is the sequence of
-//! metadata changes that a cluster has committed.
+//! metadata changes that a cluster has committed. A deleted topic's objects are kept for a *grace
+//! period*. A *restore point* is a consistent state of the cluster's topics that is saved in the
+//! bucket.
 //!
 //! Commands are stored, so the order of their fields and variants is a format.
 
@@ -37,7 +39,9 @@ const DELETED_TIERS_MAX: usize = 10_000;
 pub struct Adoption {
     topic: TopicId,
     index: PartitionIndex,
+    /// The head's pointer to the newest manifest.
     pointer: Pointer,
+    /// The log start offset that the head records.
     start: Offset,
 }
 
@@ -53,7 +57,8 @@ pub enum Change {
     Collected(Vec<TopicId>),
     /// Takes these heads of the bucket into the metadata.
     Adopt(Vec<Adoption>),
-    /// Separates this copy of a cluster from the original, under this new prefix.
+    /// Separates this copy of a cluster from the original, by giving it this new prefix for its
+    /// objects' keys.
     Leave(ClusterId),
     /// Announces the write of the restore point with this id.
     Point(u64),
@@ -69,12 +74,14 @@ pub enum Change {
 /// How the heads in a bucket differ from the metadata.
 #[derive(Debug, Default)]
 pub struct Comparison {
+    /// The heads that are newer than the metadata and can be adopted.
     pub adoptions: Vec<Adoption>,
     /// What the adoptions would change, for the operator to read.
     pub effects: Effects,
-    /// The topics that this history lacks, by id.
+    /// The names of the bucket's topics that this cluster's metadata lacks, by id.
     pub unknown: BTreeMap<TopicId, String>,
-    /// The topics that are not tiered here, or have too few partitions.
+    /// The topics whose heads cannot be adopted, because the topic is not tiered in this cluster or
+    /// has too few partitions.
     pub unfit: BTreeMap<TopicId, String>,
 }
 
@@ -171,6 +178,8 @@ pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
     }
 }
 
+/// Takes over one head, unless the metadata is at least as new. The partition's local log then
+/// starts no earlier than `local_start`.
 fn adopt(
     state: &mut State,
     adoption: Adoption,

@@ -1,4 +1,4 @@
-//! The condition of each node's storage, as that node publishes it.
+//! The condition of each node's storage, as that node publishes it in one of its broker configs.
 //!
 //! A node with slow or failed storage leads, and gets new replicas, only where no other node can. A
 //! slow node also stays out of the ISRs that do not need it.
@@ -11,7 +11,7 @@ use purlin_settings::broker::PUBLISHED_CONDITION;
 /// A problem with a node's storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// The node's syncs delay writes.
+    /// The node's disk syncs are so slow that they delay writes.
     Slow,
     /// The node can open no log.
     Failed,

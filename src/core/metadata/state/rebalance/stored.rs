@@ -15,9 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The latest rebalance, and what starts the next one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rebalancing {
-    /// Whether a join starts a rebalance by default. See [`super::super::migration`].
+    /// Whether a node's joining the cluster starts a rebalance by default. See
+    /// [`super::super::migration`].
     pub(in crate::state) auto_by_default: bool,
-    /// The nodes that the layout was made for. Any other usable node calls for a rebalance.
+    /// The nodes over which the replicas were last balanced. Any other usable node calls for a
+    /// rebalance.
     pub(super) nodes: BTreeSet<NodeId>,
     pub(super) run: Run,
 }
@@ -25,14 +27,18 @@ pub struct Rebalancing {
 /// The latest rebalance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Run {
+    /// Identifies the rebalance. Each one has a higher number than the one before.
     pub(super) number: u64,
     pub(super) phase: Phase,
     /// Whether a node's join started it, rather than an operator.
     pub(super) automatic: bool,
-    /// Its own catch-up rate, in bytes per second.
+    /// The rate at which this rebalance copies replicas, in bytes per second, if it has its own.
     pub(super) throttle: Option<u64>,
+    /// The amount of work that is finished.
     pub(super) done: Work,
+    /// The amount of work that has not started yet.
     pub(super) queued: Work,
+    /// The moves in progress.
     pub(super) moving: Vec<Move>,
 }
 
@@ -52,6 +58,7 @@ pub(crate) struct Move {
 pub(in crate::state) struct Healing {
     /// Whether self-healing is on by default. See [`super::super::migration`].
     pub(in crate::state) on_by_default: bool,
+    /// How long each node that is down has been down.
     pub(super) absences: BTreeMap<NodeId, Downtime>,
     pub(super) disks: BTreeMap<NodeId, Disk>,
 }
@@ -62,8 +69,8 @@ pub(crate) enum Downtime {
     /// The node has been down for at least this many milliseconds, by the controllers' monotonic
     /// clocks.
     Down(u64),
-    /// The node has been down for longer than the timeout, or a new node has taken over its
-    /// address. It is being replaced.
+    /// The node has been down for longer than self-healing's timeout, or a new node has taken over
+    /// its address. It is being replaced.
     Dead,
 }
 
@@ -123,7 +130,7 @@ impl Rebalancing {
         setting.unwrap_or(self.auto_by_default)
     }
 
-    /// The catch-up rate of the running rebalance, if it has its own.
+    /// The rate at which the running rebalance copies replicas, if it has its own.
     pub fn throttle(&self) -> Option<u64> {
         let run = &self.run;
         run.throttle.filter(|_| run.phase == Phase::Running)

@@ -1,6 +1,9 @@
 //! The stop check ("can I stop these nodes?"): its request, its response, and their text for users.
 //!
 //! [`StopCheckRequest`] and [`StopCheckResponse`] travel as JSON between the CLI and a node.
+//!
+//! A *cost* is a harm that the stop would cause, such as partitions without a leader. It is
+//! *unavoidable* if waiting for other nodes to return or catch up would not prevent it.
 
 use super::{Absence, Cost, NodeAvailability, StopCost, StopImpact};
 use purlin_base::ordered::CollectTree as _;
@@ -68,8 +71,9 @@ impl StopCheckRequest {
         }
     }
 
-    /// Corrects the availability in the metadata by the nodes that the requester knows to be
-    /// leaving, and by those that have just `responded` to the controller.
+    /// Updates `availability`, which says why each node is absent according to the metadata, with
+    /// newer facts: the nodes that the requester knows to be leaving, and those that have just
+    /// `responded` to the controller.
     #[must_use]
     pub fn availability(
         &self,
@@ -175,8 +179,8 @@ impl StopCost {
         self.costs.iter().flat_map(|cost| &cost.waits_for).map(|(id, absence)| (*id, *absence))
     }
 
-    /// A sentence for each cost. Lost writes are left out for partitions that lose their leader
-    /// too.
+    /// A sentence for each cost. The sentence that partitions would refuse writes is left out if
+    /// they would also lose their leader.
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let is_implied = |cost: &Cost| {

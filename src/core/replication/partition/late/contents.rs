@@ -1,4 +1,5 @@
-//! Distinguishes the retry of a batch from a different batch with the same sequence.
+//! Distinguishes the retry of a batch from a different batch with the same producer sequence
+//! number.
 
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, Record, TimestampKind, decode_records};

@@ -1,6 +1,7 @@
 //! Translates Kafka's listeners and voters into a node's addresses. The settings come from the
 //! `KAFKA_*` variables of Kafka's images, or a mounted `server.properties`. Purlin's rpc port, on
-//! which nodes talk to each other, replaces Kafka's controller listener.
+//! which nodes talk to each other, replaces Kafka's controller listener. A `Layer` is the settings
+//! of one source, and a node's *seeds* are the nodes that it asks in order to join their cluster.
 
 use crate::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
 use crate::config::layer::{Layer, Problems, Setting};
@@ -47,12 +48,13 @@ fn listeners(setting: Option<&Setting>) -> Vec<Listener> {
         .collect()
 }
 
+/// A setting with this `value`, and with the origin of `source`.
 fn with_value(source: &Setting, value: String) -> Setting {
     Setting { value, ..source.clone() }
 }
 
 /// Rewrites Kafka's settings in `layer` so that only the client listeners remain, and returns the
-/// settings of the rpc port. `provisions` learns whether this node creates the cluster.
+/// settings of the rpc port. It records in `provisions` whether this node creates the cluster.
 pub(super) fn translate(
     layer: &mut Layer,
     provisions: &mut ClusterProvisioning,
@@ -142,10 +144,13 @@ fn check_roles(layer: &mut Layer, problems: &mut Problems) {
 /// Kafka's voters, each with its id if that is given.
 struct Quorum {
     voters: Vec<(Option<i32>, HostPort)>,
+    /// The setting that listed the voters.
     source: Setting,
 }
 
 impl Quorum {
+    /// Removes the list of voters from `layer` and parses it. A malformed list is added to
+    /// `problems`.
     fn take(layer: &mut Layer, problems: &mut Problems) -> Option<Self> {
         let [voters, servers] = [VOTERS, BOOTSTRAP_SERVERS].map(|key| layer.remove(key));
         let source = voters.or(servers)?;

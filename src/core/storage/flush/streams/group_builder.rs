@@ -11,16 +11,20 @@ use crate::limits::wal::{STREAM_GATHER_WAIT, STREAM_STRAGGLER_WAIT, WAL_ENTRY_BY
 use std::time::Duration;
 
 struct QueuedFlush<T> {
+    /// Identifies the log.
     id: usize,
+    /// The number of bytes that the log has to flush.
     bytes: u64,
     log: T,
 }
 
 /// Collects the flushes of the next commit group, and decides when it starts.
 pub(super) struct GroupBuilder<T> {
+    /// The flushes that wait for the next group.
     waiting: Vec<QueuedFlush<T>>,
-    /// The last group's number, and how many of its flushes are still syncing.
+    /// The number of the group that started last.
     group: u64,
+    /// How many flushes of the last group are still syncing.
     unfinished: usize,
     /// When the last group started.
     began: Duration,

@@ -17,6 +17,7 @@ const STREAM_THREADS_MAX: usize = 16;
 /// One log's part in a commit group.
 pub(crate) struct GroupFlush<T> {
     pub(crate) log: T,
+    /// The number of the commit group.
     pub(crate) group: u64,
     /// The flush's place at the barrier that lets the group's syncs start together.
     pub(crate) participant: Participant,
@@ -27,20 +28,25 @@ pub(crate) enum StreamStep<T> {
     Flush(GroupFlush<T>),
     /// Wake these tasks, whose flushes have ended.
     Wake(Vec<Waker>),
-    /// Sleep until then, unless it is woken.
+    /// Sleep until this time, unless another thread wakes this one.
     WaitUntil(Duration),
     Idle,
 }
 
 /// The flushes of streams that wait or sync. Times count from the flusher's start.
 pub(crate) struct StreamQueue<T> {
+    /// Decides which logs are treated as streams.
     policy: StreamPolicy,
+    /// The logs that wait for the next commit group to start.
     next_group: GroupBuilder<T>,
     /// The flushes of started groups that no thread has taken yet.
     ready_flushes: VecDeque<GroupFlush<T>>,
+    /// The tasks whose flushes have ended, and that are woken when the rest of their group has
+    /// ended.
     waiters: Waiters,
     /// The number of logs that wait or sync here.
     logs: usize,
+    /// The number of threads that were started to serve this queue.
     threads: usize,
     /// The time by which some thread will wake up and call `next`.
     next_wake_up: Option<Duration>,
@@ -107,8 +113,8 @@ impl<T> StreamQueue<T> {
         None
     }
 
-    /// Starts a group of these logs, whatever the policy says, for a caller that runs all its
-    /// flushes.
+    /// Starts a group of these logs, whatever the policy says, for a caller that runs all of the
+    /// group's flushes itself.
     pub(crate) fn force_group(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
         for (id, log) in logs {
             self.logs += 1;
@@ -141,6 +147,7 @@ impl<T> StreamQueue<T> {
         self.ready_flushes.pop_front().map_or(StreamStep::Idle, StreamStep::Flush)
     }
 
+    /// When the next group must start or waiting tasks must be woken, whichever is earlier.
     fn due(&self) -> Option<Duration> {
         self.next_group.due().into_iter().chain(self.waiters.due()).min()
     }

@@ -15,6 +15,7 @@ use purlin_security::limits::access::SCRAM_ITERATIONS;
 use purlin_security::tls::Secret;
 use serde_json::{Value, json};
 
+/// Reads and checks the user name in a request's body.
 fn user(fields: Fields<'_>) -> Result<&str, Error> {
     let name = fields.required("user")?;
     if name.starts_with("User:") {
@@ -34,6 +35,7 @@ async fn mechanisms(session: &Session, user: &str) -> Result<Vec<ScramMechanism>
         .collect())
 }
 
+/// The error for a user that does not exist.
 fn unknown(user: &str) -> Error {
     Error::NotFound(format!("user '{user}' does not exist"))
 }
@@ -88,6 +90,7 @@ pub(super) async fn delete_user(call: &Call<'_>, body: &Value) -> Result<Value, 
     Ok(json!({}))
 }
 
+/// Parses one ACL of a request's body.
 fn acl(value: &Value) -> Result<Acl, Error> {
     let known =
         ["permission", "principal", "operation", "resource_type", "pattern_type", "name", "host"];

@@ -1,6 +1,6 @@
-//! Tracks the published transactions that may have written to a new partition of a PostgreSQL
-//! table. They help to tell whether the partition has older rows that were never published. The
-//! module does no I/O.
+//! Tracks the transactions that may have written to a new partition of a PostgreSQL table. A change
+//! is *published* if the replication stream carries it. These transactions help to tell whether the
+//! partition has older rows that were never published. The module does no I/O.
 //!
 //! A change in the replication stream does not name its partition. So once the partition has had
 //! its first change, every transaction that changes the table counts as a writer.
@@ -18,6 +18,7 @@ pub(super) fn precedes(xid: u32, other: u32) -> bool {
 /// The transactions that may have written to one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PartitionWriters {
+    /// The partition's OID in PostgreSQL.
     partition: u32,
     /// The transaction that made the partition's first published change.
     first: u32,
@@ -50,14 +51,15 @@ impl PartitionWriters {
         self.first_row
     }
 
-    /// Returns the id of the oldest writer. No published row has an older one, since the id of a
-    /// savepoint follows its transaction's.
+    /// Returns the id of the oldest writer. No published row carries an older transaction id. A row
+    /// written after a savepoint carries the id of a subtransaction, but that is always newer than
+    /// its transaction's id.
     pub(super) fn oldest(&self) -> u32 {
         self.later.first().copied().filter(|xid| precedes(*xid, self.first)).unwrap_or(self.first)
     }
 
     /// Returns a transaction that must have begun after the first writer had ended, because no
-    /// server runs `PARTITION_WRITERS_MAX` of them at once.
+    /// server runs `PARTITION_WRITERS_MAX` transactions at once.
     pub(super) fn successor(&self) -> Option<u32> {
         self.later.get(PARTITION_WRITERS_MAX - 1).copied()
     }

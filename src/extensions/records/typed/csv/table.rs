@@ -44,11 +44,13 @@ impl ParseError {
 pub(super) enum Column {
     /// The cells go into the JSON. The string is the column's name as a JSON key, with its colon.
     Kept(String),
+    /// The cells are left out of the JSON.
     Skipped,
     /// The header gives the column no name, so its cells must be empty.
     Unnamed,
 }
 
+/// A CSV file's parsed header, against which the file's rows are checked and converted.
 pub(super) struct Table {
     header: Header,
     /// The total length of the JSON keys of the `Column::Kept` columns.
@@ -77,7 +79,8 @@ impl Table {
             .escaping_only_quotes(self.header.escapes_only_quotes)
     }
 
-    /// Checks the form of a row, and pads it if that is allowed.
+    /// Checks the quotes and the number of cells of a row. If the options allow it, a short row is
+    /// first padded with empty cells.
     fn check(
         &self,
         raw: &[u8],

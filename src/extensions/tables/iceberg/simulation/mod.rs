@@ -20,7 +20,9 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 use world::{URL, World};
 
+/// The name of the pipeline under test.
 const PIPELINE: &str = "pipeline";
+/// The name of the other writer of the same table.
 const FOREIGN: &str = "foreign";
 
 /// A run lasts for this many audits, about a second apart.
@@ -29,9 +31,12 @@ const AUDITS: usize = 10;
 /// A broken invariant, or an error where no fault was injected.
 type CheckResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
+/// The simulation of one seed.
 struct Run {
+    /// The simulated store and catalog, with their faults.
     world: World,
-    /// Whether the run tests the `parquet` sink's journal instead of an Iceberg table.
+    /// Whether the run tests the journal in which the `parquet` sink records its commits, instead
+    /// of an Iceberg table.
     is_journal: bool,
     /// The notes of the commits that a writer was told are done.
     confirmed: RefCell<Vec<Value>>,
@@ -83,6 +88,8 @@ impl Run {
         }
     }
 
+    /// One simulated process of the writer `name`. It retries after outages, until it is done or
+    /// fenced.
     async fn process(&self, name: &str, instance: &WriterInstance) -> CheckResult {
         loop {
             let result = match name {
@@ -108,6 +115,7 @@ impl Run {
         }
     }
 
+    /// Checks that the stored `notes` include those of all confirmed commits.
     fn audit_notes(&self, notes: &[Value]) -> CheckResult {
         require(
             self.confirmed.borrow().iter().all(|note| notes.contains(note)),
@@ -162,7 +170,7 @@ impl Run {
         require(live.is_empty(), "a live file was deleted").map(|()| stored)
     }
 
-    /// Checks that one run without faults cleans up after all earlier runs.
+    /// Checks that one pipeline process without faults cleans up after all earlier processes.
     async fn recover(&self) -> CheckResult {
         let mut table = self.claim(PIPELINE, &self.world.instance()).await?;
         while table.upkeep(true).await? {}
@@ -182,6 +190,7 @@ impl Run {
         require(BTreeSet::from_iter(others) == last, "the hint is wrong, or old versions are left")
     }
 
+    /// Audits the stored data at intervals. For a table, it finally checks the cleanup.
     async fn watch(&self) -> CheckResult {
         for _ in 0..AUDITS {
             self.pause(2000).await;

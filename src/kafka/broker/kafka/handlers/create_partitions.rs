@@ -18,7 +18,7 @@ use purlin_metadata::state::{Command, CreatePartitions, MorePartitions, Response
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 3;
 
-/// Handles the request. Every requested topic appears once.
+/// Handles the request. Every requested topic appears once in the response.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
@@ -57,6 +57,8 @@ pub(in crate::kafka) async fn handle(
     if !wanted.is_empty() {
         let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
         if !request.validate_only {
+            // The old partitions' end offsets are stored first, for readers that need each key's
+            // records in order although the key moves to another partition.
             ends::record(&broker.context, &wanted).await;
         }
         rows.extend(create(broker, wanted, request.validate_only).await);

@@ -113,9 +113,9 @@ async fn fetch(
 /// The result for a group whose coordinator did not respond.
 ///
 /// After a transient error, each partition is also reported as UNSTABLE_OFFSET_COMMIT, which makes
-/// librdkafka ask again. On NOT_COORDINATOR alone, it finds the new coordinator but never asks it,
-/// and so never reads its partitions. Other clients act on the group's error, and ignore the
-/// partitions.
+/// librdkafka ask again. On NOT_COORDINATOR alone, librdkafka finds the new coordinator but never
+/// asks it for the offsets, and so never reads its partitions. Other clients act on the group's
+/// error, and ignore the partitions.
 fn failed_group(
     version: i16,
     group: OffsetFetchGroup,

@@ -1,8 +1,9 @@
 //! ShareFetch: applies a member's acknowledgements, and then acquires records for it (KIP-932,
 //! KIP-1206, KIP-1222).
 //!
-//! A request for an HTTP worker has no share session. Its record locks belong to *receipts*, the
-//! tokens that the worker gets with the records.
+//! An HTTP worker consumes a share group through Purlin's HTTP API. A request on its behalf has no
+//! share session. Its record locks belong to *receipts*, the tokens that the worker gets with the
+//! records.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -64,6 +65,7 @@ fn check(request: &ShareFetchRequest, acks: &Acks) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Serves the request. The lease is the memory reserved for the response's records.
 async fn fetch(
     broker: &Broker,
     call: &Call,

@@ -77,9 +77,9 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) protocol: Option<Str>,
     /// Counts the rebalances.
     pub(in crate::group) generation: i32,
-    /// The member that assigns.
+    /// The id of the group's leader, the member that computes the assignment.
     pub(in crate::group) leader: Option<Str>,
-    /// Whether a record says that the group exists.
+    /// Whether the log has a record of the group.
     pub(in crate::group) is_stored: bool,
     /// The members by their ids.
     members: BTreeMap<Str, Member>,
@@ -99,8 +99,8 @@ pub(in crate::group) struct ClassicGroup {
     pub(super) rejoined_static_members: Vec<RejoinedStaticMember>,
     /// When the new ids of static members were last stored, on the monotonic clock.
     pub(super) static_ids_stored_at_ms: i64,
-    /// The sorted hashes of the subscribed topics, or `None` if they are unknown. A collision only
-    /// keeps an offset that could have expired.
+    /// The sorted hashes of the subscribed topics, or `None` if they are unknown. A hash collision
+    /// is harmless, because it only keeps an offset that could have expired.
     topics: Option<Vec<u64>>,
     /// The estimated memory of members and pending ids.
     pub(super) members_bytes: usize,
@@ -187,6 +187,8 @@ impl ClassicGroup {
             && protocols.iter().any(is_supported_by_all)
     }
 
+    /// Adds the member's protocols to `member_count_by_protocol` if `sign` is 1, or subtracts them
+    /// if it is -1.
     fn count_protocols(&mut self, member: &Member, sign: isize) {
         for protocol in &member.protocols {
             let count = self.member_count_by_protocol.entry(protocol.name.clone()).or_default();
@@ -411,6 +413,8 @@ impl ClassicGroup {
         self.topics = self.read_topics();
     }
 
+    /// The sorted hashes of the members' topics, or `None` if they are not consumers or a
+    /// subscription cannot be parsed.
     fn read_topics(&self) -> Option<Vec<u64>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;

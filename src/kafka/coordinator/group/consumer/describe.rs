@@ -15,7 +15,8 @@ use purlin_base::protocol::messages::consumer_group_describe::{
 };
 
 impl ConsumerGroups<'_> {
-    /// Handles ConsumerGroupDescribe for one group.
+    /// Handles ConsumerGroupDescribe for one group. `step` is the context in which the coordinator
+    /// handles this request, and supplies the topics' names.
     pub(in crate::group) fn describe_consumer_group(
         &self,
         step: &Step<'_>,

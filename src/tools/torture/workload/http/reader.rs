@@ -1,5 +1,5 @@
-//! A torture client that reads a topic from its start over HTTP, and sends each request to another
-//! node. A key is the number of a partition in the run's history.
+//! A torture client that reads a topic from its start over HTTP, and sends each request to a
+//! different node. A key is the number of a partition in the run's history.
 
 use super::cursor::{Cursor, Mode};
 use super::{Failure, Http, STALL_MAX, back_off_after, record_wait};
@@ -14,15 +14,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+/// The name of this client in the history and in messages.
 const ROLE: &str = "HTTP reader";
 
 pub(super) struct Reader {
+    /// What all clients of the run share, including the recorder of the history.
     world: Arc<World>,
+    /// What the run's HTTP clients share.
     http: Arc<Http>,
+    /// The key of each of the topic's partitions, by partition index.
     keys: Vec<Key>,
+    /// Where the next request continues to read.
     cursor: Cursor,
     /// The records that were read, but are not yet in the history.
     seen: Seen,
+    /// The offset of the last record that was read from each partition.
     last_offsets: BTreeMap<Key, LogOffset>,
     /// When the reader last received a record.
     advanced: Instant,

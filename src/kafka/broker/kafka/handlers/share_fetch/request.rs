@@ -110,6 +110,7 @@ pub(in crate::kafka::handlers) fn admit<'a>(
     Ok((delivery, group.as_str(), member.as_str()))
 }
 
+/// Decodes an acknowledgement type. `may_renew` says whether the request may renew records' locks.
 fn kind_of(number: i8, may_renew: bool) -> Result<AckKind, Refusal> {
     match number {
         0 => Ok(AckKind::Gap),
@@ -122,7 +123,8 @@ fn kind_of(number: i8, may_renew: bool) -> Result<AckKind, Refusal> {
     }
 }
 
-/// Checks the batches of one partition, and joins neighbours of the same type.
+/// Checks the acknowledgement batches of one partition, and joins adjacent offset ranges of the
+/// same type.
 fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, Refusal> {
     let mut acks: Vec<Ack> = Vec::new();
     for batch in batches {
@@ -160,6 +162,7 @@ fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, 
 pub(in crate::kafka::handlers) struct ShareRequest<'a> {
     pub(in crate::kafka::handlers) broker: &'a Broker,
     pub(in crate::kafka::handlers) call: &'a Call,
+    /// The node's share group service, which delivers records to the members.
     pub(in crate::kafka::handlers) delivery: &'a Arc<Delivery>,
     pub(in crate::kafka::handlers) member: Member,
 }
