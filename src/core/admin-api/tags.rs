@@ -2,12 +2,13 @@
 //!
 //! A number must be unique only within one message. Each comment names the message that has the
 //! tag, and then what the tag does there, or the `purlin` command whose request it carries. The
-//! *bucket* is the object store of tiered storage.
+//! *bucket* is the object store of tiered storage. A *mirror* copies topics from another cluster.
+//! An *idempotency key* lets a broker recognise the retry of an HTTP write.
 
 /// DescribeCluster: requests a health report, and carries it.
 pub const REPORT_TAG: u32 = 10_000;
-/// Produce: marks the request as part of a restore from a backup. The value repeats that of the
-/// topic config `purlin.restore`.
+/// Produce: marks the request as part of a restore from a backup. The tag's value equals that of
+/// the topic config `purlin.restore`.
 pub const RESTORE_TAG: u32 = 10_001;
 /// ListOffsets: requests each partition's compaction horizon, and carries it in the response. That
 /// is the offset below which compaction may have removed tombstones and transaction markers.
@@ -44,8 +45,8 @@ pub const CONTROLLER_TAG: u32 = 10_151;
 pub const CONTROL_TAG: u32 = 10_200;
 /// The SCRAM APIs: a stored credential, for backups (docs/contributing/FORMAT.md).
 pub const CREDENTIAL_TAG: u32 = 10_200;
-/// DescribeUserScramCredentials: requests the memberships of groups, and carries them. An item of
-/// AlterUserScramCredentials: the group that its user joins or leaves.
+/// DescribeUserScramCredentials: asks which users belong to which access groups, and carries the
+/// answer. An item of AlterUserScramCredentials: the access group that its user joins or leaves.
 pub const MEMBERSHIP_TAG: u32 = 10_201;
 /// DescribeCluster: `cluster verify`.
 pub const VERIFY_TAG: u32 = 10_300;
@@ -72,7 +73,8 @@ pub const UNSAVED_TAG: u32 = 10_503;
 /// A partition of a DeleteRecords response: why the deletion was refused, as text. Kafka's response
 /// has no field for that.
 pub const REFUSAL_TAG: u32 = 10_504;
-/// DescribeCluster: has the cluster take a restore point now.
+/// DescribeCluster: has the cluster take a restore point, to which it can later be restored from
+/// the bucket.
 pub const RESTORE_POINT_TAG: u32 = 10_502;
 /// DescribeCluster: `purlin mirror`. A stored offset: marks it as copied by a mirror.
 pub const MIRROR_TAG: u32 = 10_600;

@@ -1,8 +1,8 @@
 //! The rpc port of a node that does not know yet whether it may start.
 //!
-//! The port gives the node's identity, so that nodes that start together neither wait for each
-//! other nor miss each other. It accepts no call, so no other node counts this one as the owner of
-//! its id.
+//! The port already tells probes the node's identity. Nodes that start together can thus see each
+//! other without waiting for the other's start to finish. The port accepts no call yet, so no other
+//! node counts this one as the owner of its node id.
 
 use super::gate::TlsGate;
 use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, write_response};
@@ -55,6 +55,7 @@ pub(super) async fn accept_each<'a>(
     }
 }
 
+/// Answers the hello, which is the first message, of one connection. Returns `None` on a failure.
 async fn respond(
     socket: TcpStream,
     from: SocketAddr,
@@ -71,6 +72,7 @@ async fn respond(
     };
     let (class, hello) = read_hello(&mut socket).await.ok()?;
     let response = if class == Class::Probe && hello.cluster_id.is_none() {
+        // `STARTING` is the protocol version that is offered while the node starts.
         Ok(Welcome { identity: local.clone(), version: hello.versions.1.min(STARTING) })
     } else {
         Err(Refusal::new(local.clone(), Reason::Busy, "the node is starting"))

@@ -5,7 +5,7 @@
 //! settings from flags, variables and files.
 //!
 //! Invariants:
-//! - Every list of settings, every default and the reference derive from the rows.
+//! - Every list of settings, every default and the reference documentation derive from the rows.
 //! - Each table is sorted by name, because [`find`] searches it by bisection.
 
 pub mod address_limits;
@@ -47,10 +47,12 @@ pub fn find(rows: &'static [Setting], name: &str) -> Option<&'static Setting> {
     rows.binary_search_by(|row| row.name().cmp(name)).ok().map(|at| &rows[at])
 }
 
+/// The broker setting of this name.
 pub fn broker(name: &str) -> Option<&'static Setting> {
     find(BROKER, name)
 }
 
+/// The topic config of this name.
 pub fn topic(name: &str) -> Option<&'static Setting> {
     find(TOPIC, name)
 }
@@ -69,7 +71,8 @@ impl Setting {
         TOPIC.iter().find(is_default)
     }
 
-    /// Whether a reload applies a change of a broker setting.
+    /// Whether a change of this broker setting takes effect when the node reloads its settings,
+    /// without a restart.
     pub fn is_reloadable(&self) -> bool {
         self.is_reloadable || self.topic_config().is_some()
     }

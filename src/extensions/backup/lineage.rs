@@ -20,7 +20,8 @@ use purlin_client_core::bulk::{Change, Resource};
 impl Session<'_> {
     /// Adds the topics' hidden configs to their saved ones. A topic that is still gaining replicas
     /// is saved with its intended replication factor. For a mirrored topic, the time from when it
-    /// last had all of its source's records until `taken` is excluded from retention.
+    /// last had all of its source's records until `taken`, the time of the backup, is excluded from
+    /// retention.
     pub(super) async fn save_lineage(
         &self,
         topics: &mut [Topic],

@@ -1,5 +1,6 @@
-//! Records that this node alone cannot use the bucket. The controller then moves its leaders of
-//! tiered partitions away. An outage of the whole bucket moves nothing.
+//! Records in the metadata that this node is *cut off*: it cannot use the bucket, the object store
+//! of tiered storage, although another node can. The controller then moves the leadership of tiered
+//! partitions away from this node. An outage of the whole bucket moves nothing.
 
 use super::peers::{Call, call};
 use super::service::CatalogService;
@@ -19,6 +20,7 @@ const PROBES_NEEDED: u32 = 2;
 /// off from it.
 pub(super) async fn watch(service: &Arc<CatalogService>) {
     let node = service.node;
+    // The number of consecutive probes whose result contradicts what the metadata records.
     let mut streak = 0;
     let mut errors = 0;
     loop {
@@ -67,6 +69,7 @@ fn is_bucket_failing(service: &CatalogService, errors: &mut u64) -> bool {
             .is_some_and(|problem| problem.0 > Duration::from_millis(PROBE_MS))
 }
 
+/// Asks every other live node to probe the bucket, and returns whether any succeeds.
 async fn other_node_reaches_bucket(service: &Arc<CatalogService>) -> bool {
     let image = service.metadata.image();
     let others = image

@@ -9,8 +9,8 @@ use purlin_client_core::coordinator::Coordinator;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a request waits for a coordinator. The first group of a cluster waits for the offsets
-/// topic to be created.
+/// How long a request waits for a coordinator. The wait is long enough for a cluster's first group,
+/// which must wait for the offsets topic to be created.
 pub(crate) const COORDINATOR_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn coordinator(

@@ -1,5 +1,6 @@
 //! Fences a mirror's source after a failover: when the lost cluster returns, its topics are made to
-//! refuse writes, so that both clusters do not accept them.
+//! refuse writes, so that only one cluster accepts them. A mirror copies topics from a source
+//! cluster, and a topic's *link* is its state in that mirror.
 //!
 //! Each topic's fence is `Ordered` until the source is reached, and then `Done` or `Failed`. It is
 //! `Withheld` if the source is to be left writable. The source itself records its fence as
@@ -36,6 +37,7 @@ use tokio::time::{Instant, sleep, timeout};
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 /// The cause that is reported if a topic cannot be fenced because the source does not list it.
 const MISSING: &str = "the topic is deleted there, or hidden from the mirror's user";
+/// The most topics that a description names. The others are only counted.
 const NAMED_TOPICS_MAX: usize = 3;
 
 /// The state in which a check of the source finds one topic.
@@ -44,9 +46,12 @@ enum SourceTopicState {
     Unreachable,
     /// The topic is deleted or hidden.
     Missing,
+    /// The source has a topic of this name, but with another id.
     Recreated,
+    /// The source refuses writes to the topic.
     ReadOnly,
     Writable,
+    /// The check or the fencing failed, for this reason.
     Unfenceable(String),
 }
 
@@ -66,6 +71,7 @@ fn next(fence: &Fence, observed: SourceTopicState) -> Option<Fence> {
     })
 }
 
+/// Whether the topic's copying is ending or has ended, by a promotion or a failover.
 fn is_cut_over(link: &Link) -> bool {
     matches!(link.phase, Phase::Ending | Phase::Open)
 }
@@ -172,7 +178,8 @@ pub(super) async fn maintain_fences(task: &Task) {
                 }
                 Err(Error(cause)) => {
                     failing_since = Some(since);
-                    // A source that is starting fails for a while.
+                    // A source that is starting returns errors for a while. So no topic is reported
+                    // as unfenceable until the errors have lasted for `STALL_TIMEOUT`.
                     let count = if since.elapsed() > STALL_TIMEOUT { rows.len() } else { 0 };
                     vec![SourceTopicState::Unfenceable(cause); count]
                 }
@@ -203,6 +210,7 @@ async fn check_and_fence(
     // This call fails if the source has no quorum. Its metadata could then lack an existing fence.
     source.session().all_topics().await?;
     let listed = source.topics(None).await?;
+    // A topic's lineage says, among other things, whether the source refuses writes to it.
     let lineages = source.lineages().await?;
     // The fences are read again, because the operator may have cancelled one while the source was
     // being contacted.
@@ -236,6 +244,7 @@ async fn check_and_fence(
     Ok(observed)
 }
 
+/// Asks the source to refuse writes to `topics`, given by their ids there. Returns their new state.
 async fn fence_topics(
     task: &Task,
     source: &Source,

@@ -1,6 +1,6 @@
 //! Implements `purlin connect recopy`, which asks a PostgreSQL source to send all rows of its
-//! tables again. The request is written to the state topic, as one of the pipeline's stored source
-//! positions.
+//! tables again. The request is written to the topic in which pipelines keep their state, as one of
+//! the pipeline's stored source positions.
 
 use super::captures::{ALL_TABLES, REQUEST_PREFIX};
 use super::error::Error;
@@ -15,7 +15,8 @@ use std::sync::Arc;
 pub struct Recopy {
     /// The pipeline.
     pub name: String,
-    /// The tables that the pipeline will copy again, among those that it has captured so far.
+    /// The tables that the pipeline will copy again, among those that it has read from the database
+    /// so far.
     pub tables: Vec<String>,
 }
 

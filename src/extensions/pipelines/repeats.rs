@@ -17,7 +17,8 @@ use purlin_client_core::Cluster;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What a topic held when a pipeline began, if its first records were gone by then.
+/// A topic's end offsets when a pipeline began. They are stored if its first records were gone by
+/// then, because a repeated row below those offsets may be one that the sink has never had.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Backlog {
     pub(super) topic_id: String,
@@ -63,6 +64,8 @@ impl RepeatFilter {
         !self.is_requested
     }
 
+    /// Removes the repeated rows from `records`. Fails if the sink may lack one of those rows, and
+    /// the pipeline file does not say what to do.
     pub(super) async fn remove_from(&mut self, records: &mut Vec<Record>) -> Result<(), Error> {
         let doubtful_rows = self.doubtful_rows;
         let repetition = |record: &Record| {
@@ -130,6 +133,7 @@ impl RepeatFilter {
         )))
     }
 
+    /// The end offsets of the stored `Backlog` of `topic`, or none if it has no backlog.
     async fn backlog(&self, topic: &str) -> Result<Vec<Offset>, Error> {
         // The state topic may not exist yet, because `connect check` can precede the first run.
         if topics::find(&self.cluster, store::STATE_TOPIC).await?.is_none() {

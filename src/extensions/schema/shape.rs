@@ -23,10 +23,12 @@ pub enum Shape {
         scale: usize,
     },
     Date,
-    /// A time of day. In this variant and the next two, a value is text, or a number in a unit with
-    /// this many digits of a second.
+    /// A time of day. In this variant and the next two, a value is text, or a number. The field
+    /// gives the number's unit as decimal digits of a second: 3 means milliseconds.
     Time(u32),
+    /// An instant in time.
     Timestamp(u32),
+    /// A date and time without a time zone.
     LocalTimestamp(u32),
     String,
     /// A string, or the number of a value that has no name, as in Protobuf's open enums.
@@ -35,7 +37,8 @@ pub enum Shape {
     Bytes,
     /// A value without one fixed form: a union, or a recursive or empty type.
     Json,
-    /// An open record may have further members.
+    /// An object with named fields. If `is_open` is set, it may also have members that are not
+    /// listed.
     Record {
         fields: Vec<(String, Shape)>,
         is_open: bool,
@@ -87,6 +90,7 @@ impl Shape {
 pub(super) struct ShapeBuilder {
     /// The identities of the types that are being described, outermost first.
     enclosing: Vec<String>,
+    /// How many types have been entered so far, which `PARTS_MAX` limits.
     parts: usize,
 }
 

@@ -16,14 +16,20 @@ use std::sync::{Arc, OnceLock, Weak};
 /// requests to join the cluster, and the calls of extensions such as the schema registry.
 #[derive(Debug)]
 pub(crate) struct ControlService {
+    /// The node's core services, such as its metadata and coordinators.
     pub(crate) handles: Arc<Handles>,
+    /// The share-partitions that this node leads, and its share sessions.
     pub(crate) delivery: Arc<Delivery>,
+    /// This node's part in copying topics from other clusters.
     pub(crate) mirrors: Arc<purlin_mirror::Node>,
     pub(crate) clock: Arc<CheckedClock>,
+    /// Answers pings, and knows which of this node's connections to other nodes work.
     pub(crate) links: Arc<links::Monitor>,
-    /// Set once the node has partitions.
+    /// Compares the replicas of partitions. It is set once the node has partitions.
     pub(crate) auditor: OnceLock<Arc<Auditor>>,
     pub(crate) registry: Arc<Registry>,
+    /// Answers calls about the catalog and the restore points in the bucket, the cluster's object
+    /// store. It is unset while the node starts.
     pub(crate) catalog: OnceLock<Weak<CatalogService>>,
     /// Answers other nodes' calls about the administrator's login. It is present only on a secure
     /// node.
@@ -35,6 +41,7 @@ impl ControlHandler for ControlService {
         self.handles.metadata.serve_control_boxed(&request).await
     }
 
+    /// Answers a node's request to join the cluster.
     async fn admit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         self.handles.metadata.serve_admission(&request).await
     }
@@ -83,6 +90,7 @@ impl ControlHandler for ControlService {
         Some(self.clock.own_time())
     }
 
+    /// The reason to refuse `node` as a peer, if it has been removed from the cluster.
     fn refuses(&self, node: NodeId) -> Option<String> {
         let image = self.handles.metadata.image();
         let removed = image.state().node(node).is_some_and(|node| node.removed);

@@ -1,7 +1,8 @@
 //! What `/metrics` shows: the recorded counters, and gauges that are computed for each scrape.
 //!
 //! Metrics use base units (seconds and bytes). Values of partitions are summed per topic, to keep
-//! the number of series low.
+//! the number of series low. A *finding* is one item of the node's health report. Each function
+//! that takes a `Page` writes one family of metrics to it.
 
 use super::memory::{PoolGauges, forget_deleted_topics};
 use crate::background::lag::{GroupLag, Lags};
@@ -31,16 +32,22 @@ use std::time::Instant;
 /// Reads the gauges of the node's services for a scrape.
 #[derive(Debug)]
 pub(crate) struct Exporter {
+    /// The node's start time and its conditions, such as a hung disk.
     pub(crate) vitals: Arc<Vitals>,
     pub(crate) handles: Arc<Handles>,
     pub(crate) kafka: Arc<kafka::Metrics>,
+    /// Owns this node's partition replicas, and keeps them in line with the metadata.
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) quorum: Arc<QuorumMonitor>,
+    /// Compares the replicas of partitions.
     pub(crate) auditor: Arc<Auditor>,
+    /// The last measured lag of the groups that this node coordinates.
     pub(crate) lags: Arc<Lags>,
+    /// The share-partitions that this node leads, and its share sessions.
     pub(crate) delivery: Arc<Delivery>,
     pub(crate) http: Arc<Gateway>,
+    /// The usage of the node's memory pools.
     pub(crate) memory: PoolGauges,
     pub(crate) extensions: Extensions,
 }
@@ -146,6 +153,7 @@ fn health(out: &mut Page, findings: &[Finding]) {
     out.gauges("purlin_health_finding", "1 for each current finding of this node.", ["code"], rows);
 }
 
+/// What the scrub, which verifies stored logs in the background, has found and what was repaired.
 fn integrity(out: &mut Page, reconciler: &Reconciler) {
     let counts = reconciler.shared.integrity();
     out.counter("purlin_scrub_bytes", "Bytes verified by the scrub.", counts.scrubbed_bytes);

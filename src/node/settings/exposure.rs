@@ -10,7 +10,8 @@ fn needs_login(listener: &ListenerConfig) -> bool {
         || tls.is_some_and(|tls| tls.files.client_auth == ClientAuth::Required)
 }
 
-/// The error for a node that is not secure, if its rpc port is the only way around its logins or ACLs.
+/// The error for a node that is not secure, meaning that it does not authenticate other nodes, if
+/// its rpc port is the only way around its logins or ACLs.
 pub(super) fn open_rpc_port(config: &NodeConfig) -> Option<Error> {
     if config.rpc.is_loopback() || RPC_WITHOUT_LOGIN_ENABLE.get(&config.broker) {
         return None;

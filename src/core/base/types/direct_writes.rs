@@ -1,4 +1,4 @@
-//! Which writes bypass the page cache (decisions 041 and 042).
+//! Which writes to partition logs bypass the page cache (decisions 041 and 042).
 
 /// The values of `purlin.direct.writes`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,6 +14,7 @@ pub enum DirectWrites {
 impl DirectWrites {
     pub const NAMES: &[&str] = &["none", "followers", "all"];
 
+    /// Parses one of `NAMES`, ignoring case and surrounding spaces.
     pub fn named(name: &str) -> Option<Self> {
         let at = Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name.trim()))?;
         Some([Self::None, Self::Followers, Self::All][at])

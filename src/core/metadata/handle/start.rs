@@ -1,4 +1,5 @@
-//! Starts this node's member of the metadata quorum, and its background tasks.
+//! Starts this node's member of the metadata quorum, and its background tasks. The *group* is the
+//! Raft group of that quorum, and the *engine* is openraft.
 
 use super::channel::ControllerChannel;
 use super::{Handle, Inner};
@@ -52,7 +53,8 @@ impl Pause {
     fn applies_to(self, state: &State) -> bool {
         match self {
             Self::Never => false,
-            // A state without nodes is not old, but has not been founded or replayed yet.
+            // A state without nodes needs no migration, whatever its version: the cluster is new,
+            // or its log has not been replayed yet.
             Self::IfStateIsOld => {
                 state.metadata_version().needs_migration() && state.nodes().next().is_some()
             }
@@ -75,6 +77,7 @@ async fn start_member(options: MetadataOptions, pause: Pause) -> Result<Handle, 
     let running = member.map_err(|error| failed(error.to_string()))?.run(&options).await;
     let running = running.map_err(failed)?;
     let raft = running.raft.clone();
+    // A founder is the first node of a new cluster. It forms a group of one.
     let founder = options.start_as == StartAs::Founder;
     if founder && !raft.is_initialized().await.map_err(|error| failed(error.to_string()))? {
         let members = BTreeMap::of([(node, Peer { rpc: options.rpc.clone() })]);
@@ -98,8 +101,8 @@ impl Handle {
     ) -> Self {
         let cluster_id = options.cluster_id;
         let node_id = options.node_id;
-        // A leader without a quorum stops acting after the time in which a broker counts as
-        // isolated.
+        // A Raft leader that has lost its quorum stops acting as the controller after two session
+        // timeouts, which is also when a broker counts as isolated.
         let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
         let engine = running.raft.clone();
         let log = running.log();
@@ -135,14 +138,15 @@ impl Handle {
         }))
     }
 
-    /// Reports each lost connection to the voter and the controller, since the Raft leader or a
-    /// broker may have died.
+    /// Reports each lost connection to this node's Raft voter and to the controller service, since
+    /// the Raft leader or a broker may have died.
     fn watch_disconnections(&self, options: &MetadataOptions) {
         let Some(mut disconnections) = options.peers.disconnections() else { return };
         let voter = Arc::clone(&self.0.voter);
         let service = Arc::clone(&self.0.control_service);
         let suspects = Arc::clone(&self.0.suspects);
         let clock = Arc::clone(&self.0.clock);
+        // This channel is watched only because it closes when the engine ends, which ends the task.
         let mut roles = self.0.proposer.raft.role_changes();
         spawn::spawn("metadata suspicions", async move {
             loop {

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Writes that may wait for the Raft log's thread.
+/// The most writes that may be queued for the Raft log's thread.
 const METADATA_LOG_QUEUE_MAX: usize = 64;
-/// Retries of a metadata flush that found no free descriptor; about a minute's worth.
+/// Retries of a metadata flush that found no free file descriptor; about a minute's worth.
 const FLUSH_RETRIES_MAX: u32 = 300;
 
 /// The log, with its lock: readers and appenders on one side, the writer thread on the other.
@@ -29,8 +29,8 @@ impl SharedLog {
 
     /// Locks the log. Callers hold the lock briefly, and never across an await or a sync.
     pub(super) fn lock(&self) -> MutexGuard<'_, Log> {
-        // A holder cannot leave a half-done change for the next one, because a failed write marks
-        // the log as failed for good.
+        // No thread sees another's half-done change, because a failed write marks the log as failed
+        // for good.
         self.0.lock()
     }
 
@@ -48,6 +48,7 @@ impl SharedLog {
         self.flush_once()
     }
 
+    /// Makes one attempt to sync. The sync itself runs without the log's lock.
     fn flush_once(&self) -> io::Result<()> {
         let job = self.lock().flushing().start_flush();
         let Some(job) = job else {
@@ -65,7 +66,7 @@ impl SharedLog {
 /// A queued write, which sends its own result.
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Sends work to the thread. The thread ends when the last of these is gone.
+/// Sends work to the thread. The thread ends when the last `Writer` is dropped.
 #[derive(Debug, Clone)]
 pub(super) struct Writer(mpsc::Sender<Job>);
 

@@ -42,7 +42,13 @@
 //!
 //! A *pin* keeps a rebalance from moving a partition, and a hard one also stops self-healing. The
 //! *bucket* is the cluster's object storage, and a *receipt* notes whether deleted records had
-//! reached it. A *mirror* copies topics from another cluster.
+//! reached it. A *mirror* copies topics from another cluster. A *link* ties a topic to its
+//! counterpart there, a *fence* makes the source refuse writes after a failover, and a *rewind* is
+//! a mirror's decision to truncate its copy of a partition.
+//!
+//! A *membership* puts a user into an access group. A node holds a *lost history* if it has
+//! returned with committed metadata entries that the cluster has lost. Below a *horizon*,
+//! compaction may have removed tombstones.
 //!
 //! Invariants: [`visit`] and [`Loader`] are each other's inverse; [`changes`] between two states
 //! turns the records of the one into those of the other.
@@ -91,6 +97,7 @@ pub enum RecordError {
     Mismatch(String),
 }
 
+/// The value of a topic's own record. Its partitions are separate records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct TopicRecord {
     name: TopicName,
@@ -144,6 +151,7 @@ fn stored_rebalancing(state: &State) -> Option<&Rebalancing> {
     Some(&*state.rebalancing).filter(|stored| **stored != Rebalancing::default())
 }
 
+/// The key of the state of self-healing, which moves replicas off dead nodes and full disks.
 fn healing_key() -> Vec<u8> {
     b"h".to_vec()
 }
@@ -461,10 +469,12 @@ pub(crate) fn digest(state: &State) -> u64 {
 /// Puts a state together from records in any order.
 #[derive(Debug, Default)]
 pub struct Loader {
+    /// The state so far. It has no topics until `finish` assembles them from the fields below.
     state: State,
     topics: BTreeMap<TopicId, TopicRecord>,
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, Partition>>,
     risky_elections: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, RiskyElection>>,
+    /// The replication factor that each topic grows to as nodes join.
     replenish_to: BTreeMap<TopicId, i16>,
     first_epochs: BTreeMap<TopicId, LeaderEpoch>,
     pins: BTreeMap<TopicId, Pins>,

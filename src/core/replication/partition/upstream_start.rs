@@ -1,4 +1,5 @@
-//! The log start of the upstream partition, which limits the retention of its copy.
+//! The log start of the upstream partition, which is the one in another cluster that a mirrored
+//! partition copies. Retention in the copy deletes no records from that offset on.
 
 use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,10 +1,11 @@
 //! Lets a distant follower join the ISR of a busy partition.
 //!
-//! A follower joins when it has reached the high watermark. One that is further away than the ISR's
-//! members is always a round trip behind that, so the high watermark waits for it.
+//! A follower joins when it has reached the high watermark. Under constant writes, a follower with
+//! a longer round trip than the ISR's members never gets there, because the high watermark has
+//! moved on by each of its fetches. So the leader briefly holds the high watermark back for it.
 //!
 //! Invariant: a wait lasts at most one tick (the interval of the leader's periodic ISR check), and
-//! is only for a follower that should need a tenth of that time.
+//! is only for a follower that should catch up within a tenth of that time.
 
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
@@ -21,7 +22,8 @@ const TICKS_BETWEEN_WAITS_MAX: u32 = 64;
 pub(super) struct CatchUp {
     /// The high watermark at the last tick, if the follower was below it.
     before: Option<Offset>,
-    /// The number of ticks at which the follower kept up, which spaces the waits.
+    /// The number of ticks at which the follower kept up, which decides at which ticks the leader
+    /// waits for it.
     ticks_kept_up: u32,
     /// Whether the high watermark waits for this follower until the next tick.
     is_awaited: bool,

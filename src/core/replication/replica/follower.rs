@@ -1,7 +1,11 @@
 //! The follower's rules: whether a fetch response means to append, truncate or restart the log.
 //!
 //! A follower is matched once its leader has served it in this epoch. Only then may it send flush
-//! reports, because until then its log may hold divergent records.
+//! reports, because until then its log may hold divergent records. A *flush report* tells the
+//! leader how much of the follower's log is on disk. To *restart* a log is to drop it and begin an
+//! empty one at some offset.
+//!
+//! A `Mutant` is a deliberate bug that a test can switch on.
 
 use super::{Effect, FetchReply, FlushReport, LogView, Role, State, lose_leadership, watermark};
 use purlin_base::types::mutant::Mutant;
@@ -87,8 +91,9 @@ pub(super) fn on_response(
     if is_other_epoch || is_other_offset {
         return;
     }
-    // A matched log stays a prefix of the leader's for the whole epoch. A response that says
-    // otherwise is about another position, and must truncate nothing.
+    // A matched log stays a prefix of the leader's for the whole epoch. A response that claims
+    // divergence must therefore describe another position of the log than its current end, and is
+    // ignored.
     let claims_divergence = match reply {
         FetchReply::Records { .. } => false,
         // If the leader's log starts exactly where this non-empty one ends, the reply only restarts
@@ -149,6 +154,7 @@ pub(super) fn on_response(
 /// Adopts the truncated log, which the leader must match again.
 pub(super) fn truncated(state: &mut State, log: LogView, effects: &mut Vec<Effect>) {
     state.log = log;
+    // `markers` is the range of the log that may hold uncommitted transaction markers.
     state.markers.from = state.markers.from.min(log.end);
     state.markers.end = state.markers.end.min(log.end);
     let before = state.high_watermark;

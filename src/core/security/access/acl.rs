@@ -14,6 +14,7 @@ pub const WILDCARD: &str = "*";
 /// The name of the only cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
+/// Defines an enum whose discriminants are Kafka's wire numbers, with its parsing and printing.
 macro_rules! wire_enum {
     ($(#[$meta:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal,)* }) => {
         $(#[$meta])*
@@ -166,7 +167,8 @@ impl Acl {
         })
     }
 
-    /// Rejects an ACL that could never match, since a Deny would then be silently ineffective.
+    /// Rejects an ACL that could never match a request, because such a Deny would silently protect
+    /// nothing.
     pub fn check(&self) -> Result<(), String> {
         check_name("resource name", &self.name)?;
         check_name("principal", &self.principal)?;

@@ -26,7 +26,8 @@ pub struct Policy {
     allows_without_acls: bool,
 }
 
-/// The cluster's ACLs and group memberships, as one node enforces them at one moment.
+/// The cluster's ACLs and the memberships of users in access groups, as one node enforces them at
+/// one moment.
 #[derive(Debug, Clone, Copy)]
 pub struct EnforcedRules<'a> {
     pub rules: &'a Rules,
@@ -44,7 +45,8 @@ impl EnforcedRules<'_> {
         }
     }
 
-    /// Whether the caller is known to be in the group, by its token or by a stored membership.
+    /// Whether the caller is known to be in the access group, by its login token or by a stored
+    /// membership.
     pub fn is_member(self, session: &Session, group: &str) -> bool {
         session.groups.contains(group)
             || self.rules.memberships().has(session.principal.name(), group)
@@ -140,7 +142,7 @@ impl Policy {
         }
     }
 
-    /// Decides without an audit line, as for the items of a listing.
+    /// Decides without writing a denial to the audit log, as for the items of a listing.
     pub fn allows(
         &self,
         enforced: EnforcedRules<'_>,
@@ -177,7 +179,7 @@ impl Policy {
         kind: ResourceType,
     ) -> bool {
         // This stands for a resource that no ACL names literally. No real name contains a NUL, so
-        // only prefixes and the wildcard select a name that does.
+        // no literal ACL matches a name that ends in one. Only prefixes and the wildcard do.
         const UNNAMED: &str = "\0";
         let allows =
             |name: &str| self.allows(enforced, session, operation, Resource { kind, name });

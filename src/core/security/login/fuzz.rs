@@ -47,6 +47,7 @@ pub fn sasl(data: &[u8]) {
             }
         }
     }
+    // The same bytes are then fed to a SCRAM client, as the messages of a server.
     let (_, client) =
         scram::Client::start(ScramMechanism::Sha256, "user", Secret::new("password"), "n".into());
     let mut client = ClientExchange::ScramFirst(client);

@@ -84,7 +84,9 @@ pub struct MappingRules(Vec<Rule>);
 enum Rule {
     /// Uses the whole subject as the user name.
     Default,
+    /// Applies to a subject that the pattern matches as a whole, and rewrites it.
     Replace {
+        /// `pattern` between `^` and `$`, which decides whether the rule applies.
         anchored_pattern: Regex,
         pattern: Regex,
         replacement: Vec<ReplacementPart>,
@@ -96,6 +98,7 @@ enum Rule {
 #[derive(Debug, Clone)]
 enum ReplacementPart {
     Character(char),
+    /// The text of the pattern's capture group with this index.
     Group(usize),
 }
 

@@ -52,6 +52,8 @@ impl Verifier {
             Anchor::Any => return Ok(ServerCertVerified::assertion()),
             Anchor::Roots(roots) => &**roots,
             Anchor::Trusted(store) => {
+                // webpki cannot verify a certificate that is in the store itself, is of X.509
+                // version 1, or is a CA. The store verifies those.
                 if store.is_outside_web_pki(certificate) {
                     store.verify(certificate, chain, Role::Server, now)?;
                 } else {

@@ -24,6 +24,7 @@ const FORMAT: u32 = 1;
 /// One CA.
 #[derive(Clone)]
 pub struct Authority {
+    /// The CA's certificate, of which `der` is the binary form.
     pem: String,
     der: CertificateDer<'static>,
     key_pem: Zeroizing<String>,
@@ -46,6 +47,7 @@ pub enum Stage {
 /// rotations that began at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Revision {
+    /// The number of stages so far, which is 1 for a new keyring.
     serial: u64,
     digest: [u8; 32],
 }
@@ -60,6 +62,7 @@ impl Revision {
 /// The CAs that a cluster trusts.
 #[derive(Clone)]
 pub struct Keyring {
+    /// The cluster's name, which is also part of the name of each CA.
     cluster: String,
     serial: u64,
     stage: Stage,
@@ -68,6 +71,7 @@ pub struct Keyring {
     previous: Option<Authority>,
 }
 
+/// A keyring as it is written to its JSON file.
 #[derive(Serialize, Deserialize)]
 struct StoredKeyring {
     format: u32,
@@ -86,6 +90,7 @@ impl StoredKeyring {
     }
 }
 
+/// A CA's certificate and private key, both as PEM.
 #[derive(Serialize, Deserialize)]
 struct StoredAuthority {
     certificate: String,
@@ -98,6 +103,7 @@ pub struct IssuedCertificate {
     pub(super) key: Zeroizing<String>,
 }
 
+/// The common fields of a new certificate. Its validity is backdated by `BACKDATE_S`.
 fn parameters(name: &str, now_s: i64, lifetime_s: i64) -> CertificateParams {
     let at = |unix_s: i64| {
         rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(unix_s.max(0).unsigned_abs())
@@ -229,8 +235,9 @@ impl Keyring {
         Revision { serial: self.serial, digest: self.newest.fingerprint() }
     }
 
-    /// The newest CA. A join token holds its fingerprint, and a secret derived from its key. A
-    /// rotation therefore revokes all tokens as soon as it begins.
+    /// The newest CA. A join token, with which a new node enters the cluster, holds its
+    /// fingerprint, and a secret derived from its key. A rotation therefore revokes all tokens as
+    /// soon as it begins.
     pub(crate) fn newest(&self) -> &Authority {
         &self.newest
     }

@@ -16,6 +16,8 @@ const PLACEHOLDER: TimestampMs = TimestampMs(-3);
 
 type Encoded = [u8; BatchHeader::SIZE];
 
+/// Builds the header of a batch of `bytes` bytes that has no records, and no checksum yet. `tag` is
+/// `FILLER` or `PLACEHOLDER`.
 fn header(offsets: Range<Offset>, bytes: u64, epoch: LeaderEpoch, tag: TimestampMs) -> BatchHeader {
     BatchHeader {
         base_offset: offsets.start,

@@ -43,9 +43,11 @@ pub struct FlushJob {
     pub(super) files: Vec<Arc<dyn DiskFile>>,
     /// The log's directory, if it needs a sync because files were created, renamed or removed.
     pub(super) dir: Option<Box<(Arc<dyn Disk>, PathBuf)>>,
+    /// Where the log ended when the job was made. It becomes the flushed offset.
     pub(super) upto: Offset,
+    /// The number of appended bytes that this flush makes durable.
     pub(super) bytes: u64,
-    /// `None` unless the log may use the write-ahead log.
+    /// The log's handle on the node's write-ahead log, or `None` if it may not use that.
     pub(super) wal_member: Option<Arc<WalMember>>,
     /// The write-ahead log entry of a small flush, for which syncing the segment is only the
     /// fallback. It is boxed, because a job is moved many times.
@@ -57,6 +59,7 @@ pub struct FlushJob {
     pub(super) epochs: Option<Arc<EpochStarts>>,
 }
 
+/// A flush that is small enough to be made durable by one entry in the write-ahead log.
 #[derive(Debug)]
 pub(super) struct SmallFlush {
     pub(super) entry: Entry,
@@ -105,8 +108,8 @@ impl FlushJob {
         self.run_with(None)
     }
 
-    /// As [`Self::run`]. With a `participant`, the sync starts together with the others at that
-    /// barrier.
+    /// As [`Self::run`]. A `participant` is this job's place at a barrier that several flushes
+    /// share, so that their syncs start together.
     pub(super) fn run_with(&self, participant: Option<Participant>) -> io::Result<()> {
         self.epochs.iter().try_for_each(|file| file.sync()).map_err(io::Error::other)?;
         if let Some(SmallFlush { entry, .. }) = self.small.as_deref()

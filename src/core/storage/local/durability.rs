@@ -21,12 +21,16 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Durability<'a> {
     pub(super) dir: &'a LogDir,
+    /// The log's handle on the node's write-ahead log, if it has one.
     pub(super) wal_member: &'a Option<Arc<WalMember>>,
     pub(super) segments: &'a Segments,
     pub(super) unsynced: &'a UnsyncedChanges,
+    /// The offsets at which the log's leader epochs begin.
     pub(super) epochs: &'a Epochs,
     pub(super) checkpoints: &'a Checkpoints,
+    /// The in-memory cache of the newest batches.
     pub(super) tail: &'a Tail,
+    /// Counts the log's truncations and rewrites, so that an outdated update can be detected.
     pub(super) rewrites: &'a RewriteCounter,
 }
 
@@ -54,8 +58,8 @@ impl Durability<'_> {
         self.unsynced.in_flight().is_some() || self.checkpoints.is_writing()
     }
 
-    /// The offset up to which the flush in flight will make the log durable. A truncation lowers
-    /// that.
+    /// The offset up to which the flush in flight will make the log durable. A truncation during
+    /// the flush lowers that offset.
     pub fn flush_in_flight(&self) -> Option<Offset> {
         self.unsynced.in_flight()
     }
@@ -110,7 +114,7 @@ impl Durability<'_> {
         })
     }
 
-    /// Records the flushed offset.
+    /// Writes the flushed offset to `durable-offsets`.
     pub(crate) fn record_flushed(&self) {
         if let Some(update) = self.durable_update(false) {
             update.write();

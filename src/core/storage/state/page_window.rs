@@ -67,6 +67,7 @@ pub(crate) struct Readers {
     cached_bytes_left: AtomicU64,
 }
 
+/// The latest reads of one log's files, by any reader.
 #[derive(Debug, Default)]
 struct Reads {
     /// The segment's base offset and the position at which the last read ended.
@@ -90,6 +91,7 @@ impl Readers {
         self.cached_bytes_left.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 
+    /// Records a read of `piece`, and whether it continued the previous read.
     fn note<F>(&self, piece: &Span<F>, now: u64) {
         let mut reads = self.reads.lock();
         // A read at the start of a segment counts as sequential, because the reader may have just
@@ -114,10 +116,12 @@ impl Readers {
     }
 }
 
+/// One entry of the window: a write or a read of a piece.
 #[derive(Debug)]
 struct PageAccess<F> {
     piece: Span<F>,
     access: Access,
+    /// The readers of the log that the piece belongs to.
     readers: Arc<Readers>,
     /// The value of `passed_bytes` when the piece was queued.
     since: u64,
@@ -128,15 +132,18 @@ struct PageAccess<F> {
 
 #[derive(Debug)]
 struct State<F> {
+    /// The pieces in the window, oldest first.
     recent: VecDeque<PageAccess<F>>,
     /// The total bytes that have entered the window, which serves as its clock.
     passed_bytes: u64,
 }
 
-/// What was written to and read from all logs of a data directory last.
+/// The pieces that were most recently written or read, in all logs of a data directory. `F` is a
+/// handle of a file.
 #[derive(Debug)]
 pub(crate) struct PageWindow<F> {
     state: Mutex<State<F>>,
+    /// The size of the window, or `u64::MAX` if it is off.
     bytes_max: u64,
 }
 

@@ -7,6 +7,10 @@
 //!
 //! An *extent* says which offsets of a partition are attached and which are copied. A *block* is an
 //! object with record batches, and a partition's *manifest* lists its blocks.
+//!
+//! The *target* is the cluster that is restored into. *Idempotency keys* are the keys by which a
+//! broker recognises the retry of an HTTP write. A *gap* is a range of offsets that the bucket
+//! lacks.
 
 use super::contents::Contents;
 use super::extent::Extent;
@@ -31,6 +35,7 @@ use std::ops::Range;
 
 /// The partitions to attach.
 pub(super) struct Attachments<'a> {
+    /// What the restore found in the bucket, with the extent of each partition.
     pub(super) contents: &'a Contents<'a>,
     /// The partitions that an earlier run has attached.
     pub(super) attached: BTreeSet<PartitionId>,
@@ -76,7 +81,9 @@ impl Attachments<'_> {
         if restored > end && loader.topic.content_hash.is_none() {
             check_markers_begin_at(loader, end).await?;
         }
+        // The rewriter builds the batches to send. Its `fill` pads the log with empty batches.
         let mut rewriter = Rewriter::attaching(restored, attached).keeping_keys(loader.keeps_keys);
+        // The source may have uploaded more records since an earlier run copied this partition.
         let has_grown = extent.may_grow && start < restored && restored <= end;
         let last = if has_grown { batch_before(loader, restored).await? } else { None };
         let marker = last.filter(BatchHeader::is_control);
@@ -90,6 +97,7 @@ impl Attachments<'_> {
         sent_bytes += loader.send(rewriter.take()).await?;
         if attached > Offset::ZERO {
             let url = (*url).to_owned();
+            // `retired` names a manifest to attach in place of the partition's newest one.
             let retired = extent.retired.map(|pointer| (pointer, start));
             loader
                 .attach(&Attachment {
@@ -150,8 +158,8 @@ impl Attachments<'_> {
         Ok(sent_bytes)
     }
 
-    /// Treats a lost object as empty. The retry of a lost record has to be stored, so its
-    /// idempotency key is not needed.
+    /// Treats an object that the bucket has lost as empty. Its idempotency keys are not needed: its
+    /// records are gone, so a producer's retry must be stored and not dropped as a duplicate.
     fn ignore_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
         result.or_else(|error| {
             if error.is_loss() { Ok(T::default()) } else { Err(self.bucket_error(error)) }
@@ -196,8 +204,8 @@ impl Attachments<'_> {
                 sent_bytes += loader.push(rewriter, batches).await?;
                 next = end;
             }
-            // Transactions are ended before a gap, or a later marker would decide those whose
-            // markers are missing.
+            // Open transactions are ended before a gap, because their markers may have been in it.
+            // The same producer's next marker would otherwise commit or abort them.
             let end = blocks.entries.last().map(|block| block.end);
             if let Some(gap) = extent.gaps.iter().find(|gap| Some(gap.start) == end)
                 && gap.end.since(gap.start)
@@ -229,6 +237,7 @@ async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
     Ok(value.unwrap_or_else(|| HTTP_IDEMPOTENCY_MS.default()))
 }
 
+/// Adds a commit or abort marker for each transaction, with the given timestamp.
 fn append_markers(rewriter: &mut Rewriter, markers: &[(UnfinishedTransaction, TimestampMs)]) {
     for (transaction, time) in markers {
         let kind = if transaction.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
@@ -246,8 +255,8 @@ async fn batch_before(loader: &Loader<'_>, end: Offset) -> Result<Option<BatchHe
     })
 }
 
-/// Fails unless the target's markers begin exactly at `end`. Markers that an earlier run wrote for
-/// a lower end could end the wrong transactions.
+/// Fails unless the transaction markers that an earlier run added to the target's log begin exactly
+/// at `end`. Markers that an earlier run wrote for a lower end could end the wrong transactions.
 async fn check_markers_begin_at(loader: &Loader<'_>, end: Offset) -> Result<(), Error> {
     let last = batch_before(loader, end).await?;
     let fits = last.is_some_and(|header| !header.is_control() && header.next_offset() == end);

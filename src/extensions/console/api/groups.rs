@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most groups that can be sorted by lag, which reads the offsets of all of them.
 const LAG_SORT_GROUPS_MAX: usize = 2_000;
 
+/// A group's committed offset in each partition. The `Detail` has the age of the next record, and
+/// the number of offsets that were deleted unread.
 type Offsets = BTreeMap<TopicPartition, (Offset, Option<Detail>)>;
 
 /// Lists the groups that the caller may see, sorted by name: the share groups if
@@ -54,7 +56,7 @@ pub(super) async fn listing(
     (groups.into_values().collect(), missing.into_iter().collect())
 }
 
-/// Finds one group in a [`listing`].
+/// Finds one group in a [`listing`]. `missing` names the coordinators that did not respond.
 pub(super) fn find(
     groups: Vec<GroupListing>,
     missing: &[NodeId],
@@ -68,6 +70,7 @@ pub(super) fn find(
     })
 }
 
+/// One member as JSON. `partitions` is the number of partitions that it is assigned.
 pub(super) fn member_row(member: &GroupMember, partitions: usize) -> Value {
     json!({
         "id": member.id,
@@ -137,7 +140,8 @@ impl Progress {
         self.bounds.get(topic, *number).copied().unwrap_or_default()
     }
 
-    /// The group's lag, its age and its deleted unread records, over all of its partitions.
+    /// The group's lag in offsets and in time, and the offsets that were deleted before it read
+    /// them, over all of its partitions.
     fn total(&self, group: &str) -> GroupPosition {
         let offsets = self.committed.get(group).into_iter().flatten();
         GroupPosition::total(offsets.map(|(topic_partition, (at, detail))| {
@@ -145,6 +149,7 @@ impl Progress {
         }))
     }
 
+    /// One group as JSON, with its total lag. `members` is its member count, if that is known.
     fn summary(&self, group: &GroupListing, members: Option<usize>) -> Value {
         let offsets = self.committed.get(&group.group).into_iter().flat_map(BTreeMap::keys);
         let position = self.total(&group.group);
@@ -162,6 +167,7 @@ impl Progress {
     }
 }
 
+/// Responds with one page of the groups, sorted by name or by lag.
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "sort", "skip", "limit"])?;
     let by_lag = params.choice("sort", &["name", "lag"])? == "lag";
@@ -246,6 +252,7 @@ pub(super) async fn member_count(
     Some(members.iter().filter(counts).count())
 }
 
+/// Responds with one group, its members, and one page of its partitions with their lag.
 pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["id", "sort", "skip", "limit"])?;
     let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;

@@ -26,16 +26,16 @@ pub struct Alteration {
     /// The changes of type, by the columns' present names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retyped: BTreeMap<String, Retyping>,
-    /// The types that the names in `gone` have had. Only the source needs them, until a name
-    /// returns.
+    /// The types that the names in `gone` have had. Only the source keeps them, to report a change
+    /// of type if a column takes such a name again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     former_types: BTreeMap<String, Vec<ColumnType>>,
     /// Whether `gone` may lack names, because an earlier release ran the source and did not store
     /// them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
-    /// The table as it is now. Only a truncation has it, and only if no transform has changed the
-    /// rows.
+    /// The table as it is now. Only the alteration on a truncate event has it, and only if no
+    /// transform has changed the rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<Description>,
 }
@@ -43,7 +43,9 @@ pub struct Alteration {
 /// The types that a column or its name has had.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retyping {
+    /// The earlier types, oldest first.
     pub from: Vec<ColumnType>,
+    /// The present type.
     pub to: ColumnType,
 }
 
@@ -78,7 +80,8 @@ impl Alteration {
         header(record).is_some()
     }
 
-    /// The JSON of the alteration that a record tells of, also if it is no part of a copy.
+    /// The JSON of the alteration in any of a record's headers. Unlike `is_in`, this also finds the
+    /// headers that records outside a copy of the table carry.
     pub(crate) fn reported_by(record: &Record) -> Option<&[u8]> {
         let has_alteration =
             |header: &&Header| header.key == SUPERSEDED_HEADER || header.key == GONE_HEADER;

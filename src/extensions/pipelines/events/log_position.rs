@@ -15,6 +15,7 @@ const HEADER: &str = "purlin.position";
 /// The bits of a position that count the bytes within a binlog file.
 const FILE_BITS: u32 = 40;
 
+/// Where and when a change happened in the database's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogPosition {
     /// MySQL's `file` and `pos`, or Oracle's `scn`. 0 if the event has neither.
@@ -28,6 +29,7 @@ pub(super) struct LogPosition {
 pub(super) enum Side {
     Before,
     After,
+    /// The positions and times do not tell which came first.
     Unclear,
 }
 
@@ -44,6 +46,7 @@ impl LogPosition {
         (event.op != "r").then_some(Self { number, time_ms })
     }
 
+    /// Reads the position that `to_header` stored in a record's header.
     pub(super) fn in_header(record: &Record, time_ms: i64) -> Option<Self> {
         let header = record.headers.iter().find(|header| header.key == HEADER)?;
         let number = str::from_utf8(header.value.as_deref()?).ok()?.parse().ok()?;
@@ -54,8 +57,9 @@ impl LogPosition {
         Header { key: HEADER.into(), value: Some(self.number.to_string().into()) }
     }
 
-    /// Tells on which side of `truncation` this change is. Positions start again on another server,
-    /// so the result is unclear if the times disagree with them.
+    /// Tells on which side of `truncation` this change is. Position numbers start again when the
+    /// database moves to another server. So the result is `Unclear` if the order of the times
+    /// contradicts that of the numbers.
     pub(super) fn side_of(self, truncation: Self) -> Side {
         if self.time_ms == 0 || truncation.time_ms == 0 {
             return Side::Unclear;

@@ -34,10 +34,15 @@ pub(super) struct Input {
 
 /// A compiled [`Program`].
 pub(super) struct Filters {
+    /// The filter that turns a value into any number of results. Without it, values pass unchanged.
     value: Option<Compiled>,
+    /// The filter that computes the key of each result.
     key: Option<Compiled>,
+    /// The filter that turns a tombstone's key into another, or into no result to drop the record.
     tombstone_key: Option<Compiled>,
+    /// Whether a value is read as text instead of JSON, as with `jq -R`.
     is_text_input: bool,
+    /// Whether a result that is a string is written without quotes, as with `jq -r`.
     is_text_output: bool,
     /// Whether a key that is a string keeps its quotes.
     is_json_key: bool,
@@ -85,6 +90,8 @@ impl Filters {
         outcome
     }
 
+    /// Does the work of `run` after parsing. `subject` is the parsed record, with the state that
+    /// the filters collect while they run.
     fn run_on(
         &self,
         input: &Input,
@@ -146,6 +153,8 @@ impl Filters {
         })
     }
 
+    /// The key of one result: what the key filter gives for it, or without that filter the input's
+    /// key.
     fn key_of(
         &self,
         input: &Input,
@@ -171,8 +180,8 @@ impl Filters {
     }
 }
 
-/// Writes compact JSON, or with `is_raw` a string as it is. jaq's own writer also emits what is not
-/// JSON, such as `NaN`.
+/// Writes compact JSON, or with `is_raw` a string as it is. The writer of jaq, the jq library, is
+/// not used because it can emit invalid JSON, such as `NaN`.
 fn write(out: &mut Vec<u8>, value: &Val, is_raw: bool) -> Result<(), String> {
     match value {
         Val::TStr(text) | Val::BStr(text) if is_raw => out.extend_from_slice(text),

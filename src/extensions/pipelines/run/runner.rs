@@ -35,8 +35,11 @@ pub struct Options {
 pub struct Runner {
     pub(super) pipeline: Pipeline,
     pub(super) options: Options,
+    /// What the source and sink connectors know about the pipeline, and their status report.
     pub(super) context: Context,
+    /// The name that this instance has claimed.
     pub(super) instance: Instance,
+    /// The cluster's client, once `Options::connect` has succeeded.
     pub(super) cluster: OnceCell<Arc<Cluster>>,
     /// Whether a webhook sink is running. A shutdown then waits for its last commit, even if the
     /// state is `Retrying` because some requests have failed.
@@ -66,6 +69,7 @@ pub(crate) fn context(pipeline: &Pipeline) -> Context {
         registry: None,
         sample: Vec::new(),
     };
+    // External state is what the source or sink keeps outside the cluster.
     let external_state = match &pipeline.route {
         Route::Import(source, _) => source.external_state(&context),
         Route::Export(_, sink) => sink.external_state(&context),

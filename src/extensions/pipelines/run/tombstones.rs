@@ -46,8 +46,9 @@ pub(super) fn with_gaps(
     before.iter().filter(has_gap).map(|(topic_partition, _)| topic_partition.clone()).collect()
 }
 
-/// Asks the leaders up to which offset compaction has applied and removed the tombstones of these
-/// partitions. Kafka, and Purlin before 0.1.4, report nothing.
+/// Asks the leaders up to which offset compaction has applied the tombstones of these partitions,
+/// by deleting their keys' earlier records, and up to which it has removed the tombstones
+/// themselves. Kafka, and Purlin before 0.1.4, report nothing.
 pub(super) async fn query(
     cluster: &Cluster,
     topic_partitions: &[TopicPartition],
@@ -104,6 +105,8 @@ pub(super) fn unneeded_below(
     starts: &[Offset],
     index: usize,
 ) -> Offset {
+    // Each addition has the partitions' end offsets at a time when partitions were added. This
+    // finds the first addition that the sink begins to read before.
     let reads_before =
         |ends: &&Vec<Offset>| ends.iter().zip(starts).any(|(end, start)| start < end);
     match partition_additions.additions().iter().find(reads_before) {

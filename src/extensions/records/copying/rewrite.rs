@@ -7,7 +7,8 @@
 //!   theirs, and get ids from a range that no cluster allocates. Idempotency keys are the same in
 //!   every cluster, so they stay if the target supports them, also where their records are gone.
 //! - Delete horizons are removed, so readers of the target get the full `delete.retention.ms` to
-//!   see a tombstone. The records that it deletes may be back, from an earlier increment.
+//!   see a tombstone. They need it, because an earlier part of an incremental backup may bring back
+//!   the records that the tombstone deletes.
 //! - A transaction that is open at the end is aborted there. No coordinator would ever end it.
 //!
 //! Invariant: the output depends only on the input, so a restore can resume at any batch.
@@ -36,6 +37,7 @@ pub struct Rewriter {
     open: BTreeMap<ProducerId, (ProducerEpoch, TimestampMs)>,
     /// Whether batches keep their idempotency keys.
     keeps_keys: bool,
+    /// The rewritten batches that have not been taken yet.
     output: Vec<u8>,
 }
 
@@ -80,8 +82,9 @@ impl Rewriter {
     }
 
     /// Maps a producer id into the range for restored producers, which no cluster allocates. If the
-    /// log has an open transaction under the original id, as after a failback, that id is used, so
-    /// that the copied marker ends the transaction.
+    /// log has an open transaction under the original id, as when mirroring returns to the cluster
+    /// that the records first came from, that id is used, so that the copied marker ends the
+    /// transaction.
     fn map_producer_id(&self, id: ProducerId) -> ProducerId {
         let original_id = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
         if self.open.contains_key(&original_id) {
@@ -201,6 +204,8 @@ impl Rewriter {
         }
     }
 
+    /// Advances past a batch, and outputs it with a new checksum unless it ends before
+    /// `target_end`.
     fn emit(&mut self, header: &BatchHeader, records: &[u8]) {
         self.next = header.next_offset();
         if self.next < self.target_end {

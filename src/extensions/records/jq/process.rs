@@ -14,6 +14,7 @@ use tokio::net::unix::pipe;
 /// The most bytes that are read from the stderr of a jq process that has ended.
 const STDERR_BYTES_MAX: u64 = 1_000;
 
+/// Whether `allow` has been called.
 static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
 
 /// Declares that this executable is `purlin`, which allows jq processes to start. They run the
@@ -107,6 +108,7 @@ impl Process {
 }
 
 impl KillOnDrop {
+    /// Waits for the child to end, and derives the cause from its exit status and its stderr.
     fn exit_cause(&mut self, record_ms_max: u64) -> Option<ExitCause> {
         let mut stderr_output = Vec::new();
         if let Some(stderr) = self.0.stderr.take() {

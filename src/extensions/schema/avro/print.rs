@@ -4,6 +4,7 @@ use super::model::{PRIMITIVES, defined_name, full_name, split_name};
 use crate::document::{Node, Value};
 use std::collections::BTreeSet;
 
+/// The keys and values of a JSON object, in order.
 type Members = Vec<(String, Node)>;
 
 /// The reserved keys of a type. Any other key is a custom *property*, which is printed as it is.
@@ -11,6 +12,7 @@ type Members = Vec<(String, Node)>;
 const TYPE_KEYS: [&str; 10] =
     ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
 
+/// The reserved keys of a record's field.
 const FIELD_KEYS: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
 
 /// Prints the text to store. With `normalize`, properties and aliases are sorted.
@@ -23,6 +25,7 @@ struct Printer {
 }
 
 impl Printer {
+    /// Rewrites one type. `enclosing` is the namespace of the definition that contains it.
     fn schema(&self, node: &Node, enclosing: &str) -> Node {
         if let Some(branches) = node.as_array() {
             return Value::Array(branches.iter().map(|b| self.schema(b, enclosing)).collect())
@@ -51,6 +54,7 @@ impl Printer {
         Value::Object(out).into()
     }
 
+    /// Appends the members that define a named type: a record, an error, an enum or a fixed.
     fn definition(&self, node: &Node, keyword: &str, enclosing: &str, out: &mut Members) {
         let (namespace, name) = defined_name(node, enclosing);
         out.push(member("name", name));
@@ -99,6 +103,8 @@ impl Printer {
         Value::Object(out).into()
     }
 
+    /// The `aliases` member without duplicates, if there are any aliases. `spell` gives each one's
+    /// text.
     fn aliases(&self, node: &Node, spell: &dyn Fn(&str) -> String) -> Option<(String, Node)> {
         let mut seen = BTreeSet::new();
         let all = items(node, "aliases").iter().filter_map(Node::as_str).map(spell);
@@ -110,6 +116,7 @@ impl Printer {
         (!aliases.is_empty()).then(|| member("aliases", Value::Array(nodes.collect())))
     }
 
+    /// The custom properties of `node`: its members whose keys are not `reserved`.
     fn properties(&self, node: &Node, reserved: &[&str]) -> Members {
         let declared = node.members().iter().filter(|(key, _)| !reserved.contains(&key.as_str()));
         let mut properties: Members =
@@ -163,6 +170,7 @@ fn member(key: &str, value: impl Into<Node>) -> (String, Node) {
     (key.to_owned(), value.into())
 }
 
+/// A copy of the member `key` of `node`, if its value is a string.
 fn string(node: &Node, key: &str) -> Option<(String, Node)> {
     Some(member(key, node.get(key)?.as_str()?))
 }

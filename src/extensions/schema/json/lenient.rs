@@ -19,6 +19,7 @@ pub(super) fn remove_ineffective(schema: &mut Value, draft: Draft) {
     });
 }
 
+/// Removes the ineffective keywords from the members of one subschema.
 fn remove_from(members: &mut Map<String, Value>, is_draft_4: bool) {
     let has_any = |keywords: &[&str]| keywords.iter().any(|keyword| members.contains_key(*keyword));
     let is_if_used = has_any(&["then", "else", "unevaluatedProperties", "unevaluatedItems"]);

@@ -24,9 +24,12 @@ pub(super) enum Datum {
     Null,
     Boolean(bool),
     Integer(i64),
+    /// An Avro `float` or `double`.
     Real(f64),
+    /// An Avro `bytes`, `string` or `fixed`.
     Bytes(Bytes),
     List(Vec<Datum>),
+    /// A record's values, each with its field id.
     Record(Vec<(i32, Datum)>),
 }
 
@@ -82,9 +85,11 @@ pub(super) enum Encoding {
     Float,
     Double,
     Bytes,
+    /// Exactly this many bytes.
     Fixed(usize),
     Union(Vec<Encoding>),
     List(Box<Encoding>),
+    /// A record's fields in their encoded order, each with its field id.
     Record(Vec<(i32, Encoding)>),
 }
 
@@ -206,6 +211,7 @@ impl Encoding {
     }
 }
 
+/// Appends an Avro `long`, which is a zigzag varint.
 fn put_integer(number: i64, out: &mut Vec<u8>) {
     let mut rest = ((number << 1) ^ (number >> 63)).cast_unsigned();
     while rest >= 0x80 {
@@ -320,8 +326,11 @@ fn decompress(codec: &[u8], block: Bytes) -> Option<Bytes> {
 
 /// An Avro file that is being written. It uses deflate, which every reader supports.
 pub(super) struct Container {
+    /// The header and the finished blocks.
     file: Vec<u8>,
+    /// The encoded records of the current block, not yet compressed.
     block: Vec<u8>,
+    /// The number of records in `block`.
     count: i64,
 }
 

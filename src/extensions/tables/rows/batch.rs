@@ -25,6 +25,7 @@ struct Extent {
 #[derive(Clone, Copy)]
 pub(crate) struct Run<'a> {
     pub(crate) partition: &'a Partition,
+    /// The encoded values of the rows, one row after another.
     pub(crate) cells: &'a [u8],
     pub(crate) rows: u64,
 }

@@ -42,7 +42,8 @@ impl Scalar {
         }
     }
 
-    /// Reads the single-value serialization, also from before the column was widened.
+    /// Reads the single-value serialization, also of a value that was written before its column was
+    /// widened from `int` to `long`, or from `float` to `double`.
     pub(crate) fn from_bytes(kind: &Type, bytes: &[u8]) -> Option<Self> {
         let four = bytes.try_into().ok();
         let eight = bytes.try_into().ok();
@@ -101,7 +102,8 @@ impl Scalar {
         }
     }
 
-    /// The first `length` characters or bytes, which are a lower bound.
+    /// The first `length` characters or bytes, which sort at or below the whole value, and so can
+    /// serve as its lower bound.
     pub(crate) fn shortened(self, length: usize) -> Self {
         match self {
             Self::String(text) => Self::String(text.chars().take(length).collect()),
@@ -131,8 +133,9 @@ impl Scalar {
         }
     }
 
-    /// The key by which values are ordered and compared. Widening a column does not change it, so a
-    /// partition stays the same partition.
+    /// The key by which values are ordered and compared. An `int` has the same key as the equal
+    /// `long`, and a `float` as the equal `double`. So partition values still match after their
+    /// column is widened.
     fn sort_key(&self) -> (i128, &[u8]) {
         let total = |value: f64| {
             let bits = value.to_bits().cast_signed();

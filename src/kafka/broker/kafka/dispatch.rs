@@ -38,6 +38,7 @@ use purlin_storage::Cursors;
 #[derive(Debug)]
 struct AuthenticatedSession {
     session: Arc<Session>,
+    /// The access checks that apply to the session, or `None` if it may do everything.
     restrictions: Option<Arc<Restrictions>>,
 }
 
@@ -90,13 +91,14 @@ impl Requests {
         }
     }
 
-    /// Connects the node's tap, if it has one.
+    /// Attaches the node's fault injector to this connection, if the node has one.
     pub(super) fn tapped(mut self, shutdown: &Shutdown) -> Self {
         self.tap = self.broker.hooks.tap.clone().map(|tap| tap.connect(shutdown.clone()));
         self
     }
 
-    /// Notes a login. A connection keeps its first principal, and has the groups of its last token.
+    /// Notes a login. When a connection logs in again, it keeps its first principal, but takes the
+    /// access groups that the new login's token names.
     pub(super) fn authenticate(&self, principal: Principal, groups: TokenGroups) {
         let mut authenticated = self.authenticated.lock();
         let first = authenticated.as_ref().map(|login| login.session.principal.clone());
@@ -130,6 +132,7 @@ impl Service for Requests {
     async fn call(&self, frame: Bytes) -> Outcome {
         let metrics = &self.broker.context.metrics;
         Metrics::add(&metrics.requests, 1);
+        // `interest` is set if the fault injector wants to act on this request's outcome.
         let interest = self.tap.as_ref().and_then(|tap| tap.request(&frame));
         let outcome = self.dispatch(frame).await.unwrap_or_else(Outcome::Close);
         if matches!(outcome, Outcome::Close(_)) {
@@ -211,6 +214,7 @@ impl Requests {
         is_flexible
     }
 
+    /// Gathers what a handler needs to know about one request and its connection.
     fn build_call(&self, header: RequestHeader, frame_bytes: usize) -> Call {
         let can_retry = self.record_flexible_version(&header);
         let (session, access, quotas) = match &*self.authenticated.lock() {

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// memory budget. The entries of its response then take at most a quarter of that budget.
 const BUDGET_BYTES_PER_ITEM: u64 = 1024;
 
+/// A node's budgets and limits for serving Kafka requests.
 #[derive(Debug)]
 pub struct Pools {
     /// The memory that a request holds until its response is written.
@@ -28,12 +29,15 @@ pub struct Pools {
     pub(super) builders: ResponseBuilders,
     /// The most topics, partitions and other small items that one request may name.
     pub(super) items_max: usize,
+    /// The limits on the size of a record batch, which follow from the memory budget.
     pub(super) batch_sizes: BatchSizeLimits,
+    /// Limits work that takes much memory or time, such as the validation of batches.
     pub(super) decoders: Decoders,
     /// Limits searches by timestamp in local partitions, which decompress on a blocking thread.
     pub(super) local_lookups: FairSemaphore,
     /// Limits searches by timestamp in tiered partitions, which mostly wait for the object store.
     pub(super) tiered_lookups: FairSemaphore,
+    /// The number of connections that were closed to free memory, or for lack of it.
     pub(super) evictions: AtomicU64,
 }
 

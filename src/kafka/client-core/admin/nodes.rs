@@ -79,7 +79,8 @@ impl<'a> Nodes<'a> {
         Ok(response.unknown_tagged_fields.get(STOP_TAG).map(|json| json.to_vec()))
     }
 
-    /// The `min.insync.replicas` of those topics that have one, of their own or from the cluster.
+    /// The `min.insync.replicas` of those topics for which it is set, on the topic or as a dynamic
+    /// default of the cluster.
     pub async fn configured_min_isr(self, topics: &[&str]) -> Result<BTreeMap<String, i32>, Error> {
         let mut minimums = BTreeMap::new();
         for names in topics.chunks(TOPICS_PER_REQUEST) {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 /// Milliseconds that `cluster verify` tries to reach a partition's leader.
 const LEADER_WAIT_MS: u64 = 15_000;
 
+/// The name of the operation, for error messages.
 const SUBJECT: &str = "verifying replicas";
 
 /// Compares the replicas of partitions, and lets an operator clear a node's reports of lost
@@ -53,6 +54,7 @@ impl<'a> Audits<'a> {
         progress: &dyn Fn(u64),
     ) -> Result<Outcome, Error> {
         let Target { topic, partition, mut leader } = target.clone();
+        // The request is repeated until the audit is done, each time with this same token.
         let token = u64::from(rng::positive_i32().unsigned_abs());
         let request =
             request_for(&Request::Verify { topic, partition, token, bytes_per_second, tier });
@@ -115,6 +117,7 @@ fn request_for(request: &Request) -> DescribeClusterRequest {
     requests::command(VERIFY_TAG, request)
 }
 
+/// Extracts the reply from the response's tagged field. `subject` names the operation in errors.
 fn reply_of(subject: &str, response: &DescribeClusterResponse) -> Result<Reply, Error> {
     let refused = |code, message: &str| Error::refused(subject.to_owned(), code, Some(message));
     check(subject.to_owned(), response.error_code, response.error_message.as_deref())?;

@@ -22,7 +22,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 /// The client that sent a request.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
-    /// The version of the request, which decides between error codes.
+    /// The version of the request, on which some error codes of the response depend.
     pub version: i16,
     /// The client id.
     pub client_id: Str,

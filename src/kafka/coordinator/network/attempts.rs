@@ -1,10 +1,11 @@
 //! Fences calls that write transaction markers, once the sending coordinator has given up on them.
 //!
 //! A call without a response may still arrive after its retry has ended the transaction. A marker
-//! of transaction version 1 has the same epochs as the producer's next transaction, and would end
-//! that one too. So a retry has a higher [`Attempt`] than the call that it replaces, and a leader
-//! rejects markers below the highest that it has seen from their sender. A retry to another leader
-//! is covered by the leader epoch, which the call names too.
+//! of transaction version 1 has the same epochs as the producer's next transaction, and would
+//! wrongly end that transaction too. So a retry has a higher [`Attempt`] than the call that it
+//! replaces, and a leader rejects markers whose attempt is below the highest that it has seen from
+//! their sender. A retry to another leader is covered by the leader epoch, which the call names
+//! too.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -24,6 +25,7 @@ pub(crate) struct Attempt {
 /// One node's state as a sender of markers (`abandoned`) and as their receiver (`highest`).
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
+    /// How many of its own calls this process has given up on.
     abandoned: AtomicU64,
     /// The highest attempt of each node that has sent markers here.
     highest: Mutex<BTreeMap<NodeId, Attempt>>,

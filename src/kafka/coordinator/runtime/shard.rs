@@ -51,11 +51,13 @@ pub struct Shard<M: Machine> {
     epoch: LeaderEpoch,
     metadata: Source,
     clock: Arc<dyn Clock>,
+    /// Creates the state machine, and performs its effects.
     driver: Arc<dyn Driver<M>>,
     state: Mutex<State<M>>,
     phase: watch::Sender<Phase>,
     /// Notified when the next timer may have become due earlier, and when the shard ends.
     timer_changed: Notify,
+    /// Notified when an effect has completed, and when the shard ends.
     effect_done: Notify,
 }
 
@@ -84,7 +86,9 @@ enum State<M: Machine> {
 #[derive(Debug)]
 struct ServingState<M: Machine> {
     machine: M,
+    /// The requests that await a response, by the ticket that identifies each to the machine.
     waiting: BTreeMap<Ticket, oneshot::Sender<Reply<M>>>,
+    /// The ticket of the latest request. Tickets count up from 1.
     last_ticket: u64,
     /// The last append, which must be committed before the next response is sent.
     written: Option<Appended>,
@@ -106,6 +110,7 @@ struct Reply<M: Machine> {
 /// Why a request that writes as part of a transaction failed.
 #[derive(Debug)]
 pub(crate) enum TxnWriteError {
+    /// The shard could not serve the request, as may happen outside a transaction too.
     Shard(Error),
     /// The producer was fenced, or its transaction has ended.
     Rejected(AppendError),
@@ -197,8 +202,8 @@ impl<M: Machine> Shard<M> {
         self.effect_done.notify_waiters();
     }
 
-    /// Locks the state. A poisoned lock may hide half a step, so the shard ends and is loaded
-    /// again.
+    /// Locks the state. If the lock is poisoned, a panic may have left a step half applied, so the
+    /// shard ends and is loaded again.
     fn lock(&self) -> MutexGuard<'_, State<M>> {
         match spawn::lock_in_place(&self.state) {
             Ok(state) => state,
@@ -215,6 +220,7 @@ impl<M: Machine> Shard<M> {
         Now { monotonic_ms: self.clock.monotonic_ms(), time: self.clock.now() }
     }
 
+    /// The shard's task: loads the state from the log, then handles timers until the shard ends.
     async fn run(self: Arc<Self>) {
         let machine = self.driver.create();
         let partition = self.partition.topic_partition();
@@ -241,6 +247,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
+    /// Starts to serve with the loaded machine, unless the shard has ended in the meantime.
     fn serve(self: &Arc<Self>, mut machine: M) {
         let mut state = self.lock();
         if !matches!(*state, State::Loading { .. }) {
@@ -262,8 +269,8 @@ impl<M: Machine> Shard<M> {
         let _ = self.apply_output(&mut state, output, None);
     }
 
-    /// Handles some due timers, so that requests get the lock between calls. Returns how long to
-    /// wait for the next one, or `None` once the shard has ended.
+    /// Handles only some of the due timers, so that requests get the lock between calls. Returns
+    /// how long to wait for the next timer, or `None` once the shard has ended.
     fn tick(self: &Arc<Self>) -> Option<Duration> {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return None };
@@ -283,7 +290,8 @@ impl<M: Machine> Shard<M> {
             }
         }
         let image = self.metadata.image();
-        // The clock may have been corrected since `now` was read.
+        // The machine may expire data only if `now` is trusted. That value itself is checked,
+        // because the clock may have been corrected since it was read.
         let is_trusted = self.clock.expiry_time(now.time) == Some(now.time);
         serving.machine.limit_expiry(image.state(), is_trusted);
         let output = serving.machine.tick(now, &ImageTopics(&image));
@@ -517,6 +525,7 @@ impl<M: Machine> Shard<M> {
 
     async fn wait_until_committed(&self, written: Option<Appended>) -> Result<(), Error> {
         let Some(written) = written else { return Ok(()) };
+        // A mutant is a deliberate bug that a test can switch on.
         if Mutant::GroupAnswersNotAwaited.is_active() {
             return Ok(());
         }

@@ -2,11 +2,14 @@
 //! health and Purlin's tools.
 //!
 //! Metrics and health show the last measurement, so a scrape reads no log. A value that cannot be
-//! measured is reported as unknown.
+//! measured is reported as unknown. The *next record* of a committed offset is the first record
+//! that the group has yet to read. Its age is the group's lag in time.
 //!
-//! | where | what | |---|---| | `leader` | the calls that get offsets and timestamps from partition
-//! leaders | | `next_records` | the cache of each offset's next record | | `retention_risk` |
-//! whether retention is about to overtake a group |
+//! | where | what |
+//! |---|---|
+//! | `leader` | the calls that get offsets and timestamps from partition leaders |
+//! | `next_records` | the cache of each committed offset's next record |
+//! | `retention_risk` | whether retention is about to overtake a group |
 
 mod leader;
 mod next_records;
@@ -51,18 +54,21 @@ type Extents = BTreeMap<PartitionId, Extent>;
 pub(crate) struct GroupLag {
     pub(crate) group: Str,
     pub(crate) topic: Str,
+    /// The group's lag in offsets and in time, over all partitions of the topic.
     pub(crate) position: GroupPosition,
     /// The retention limit that the group is close to. It and `has_lost_recently` are only set for
     /// an active group.
     pub(crate) retention_risk: Option<RetentionRisk>,
     /// Whether records were deleted before the group read them, within the last `LOSS_REPORT_MS`.
     pub(crate) has_lost_recently: bool,
+    /// When records were last found to be deleted before the group read them.
     lost_at: TimestampMs,
 }
 
 /// The last measurement, and the cache of next records.
 #[derive(Debug, Default)]
 pub(crate) struct Lags {
+    /// The result of the last measurement, with one entry for each group and topic.
     readings: Mutex<Arc<Vec<GroupLag>>>,
     next_records: Mutex<NextRecords>,
 }
@@ -101,6 +107,7 @@ impl Lags {
         self.next_records.lock().store(extents, records);
     }
 
+    /// Measures the lag of this node's groups, and replaces `readings` with the result.
     async fn measure(&self, node: &Handles) {
         // The number of measured offsets is capped to bound the cost. Tools are not affected,
         // because they compute the lag of one group at a time on request.
@@ -141,6 +148,7 @@ impl Lags {
     }
 }
 
+/// Flattens the groups' offsets into pairs of a partition and a committed offset.
 fn rows(group_offsets: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
     group_offsets.iter().flat_map(|offsets| {
         offsets
@@ -159,6 +167,7 @@ struct LagInputs<'a> {
 }
 
 impl LagInputs<'_> {
+    /// Computes one group's lag in one topic. `earlier` is its result in the previous measurement.
     fn read(
         &self,
         offsets: &TopicOffsets,
@@ -181,6 +190,8 @@ impl LagInputs<'_> {
                 };
                 let position =
                     GroupPosition::new(committed, extent.map(Extent::range), Some(detail));
+                // Pauses are periods that do not count towards retention. The risk is judged by the
+                // record's age without them.
                 let pauses = self.image.retention_pauses(topic, index);
                 let effective_age_ms = position.age_ms.map(|age_ms| {
                     let written = TimestampMs(self.now.0.saturating_sub(age_ms));
@@ -195,8 +206,8 @@ impl LagInputs<'_> {
                 is_losing |= unread.is_losing(committed, log_start);
                 position
             }));
-        // One deleted offset may be just a marker, so it counts as a loss only if the group had a
-        // record to read.
+        // A single deleted offset may be just a transaction marker, so it counts as a loss only if
+        // the group had a record to read.
         let is_new_loss = earlier.map_or(is_losing, |earlier| {
             position.deleted_unread > earlier.position.deleted_unread
                 && (is_losing || earlier.position.age_ms > Some(0))

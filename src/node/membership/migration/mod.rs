@@ -12,6 +12,9 @@
 //! repeated, so the next start continues after a crash.
 //!
 //! Invariant: the checks in this file write nothing.
+//!
+//! A *joiner* is a node that is joining a cluster, and its *seeds* are the members whose addresses
+//! it was given.
 
 mod decision;
 mod peer_poll;
@@ -39,17 +42,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// The node id with which a joining node asks for a cluster's version before it has an id of its
-/// own. The previous release answers only members.
+/// own. An id is needed, because the previous release answers only callers that have one.
 const GUEST: NodeId = NodeId(i32::MAX);
 
-/// Whether the directory holds a member from before the previous version. A joiner gets its metadata
-/// from a cluster that needs no migration, whatever its directory says.
+/// Whether the directory belongs to a member, and has a metadata version that needs a migration. A
+/// joiner's directory never counts as old, because a joiner gets its metadata from a cluster that
+/// needs no migration.
 pub(crate) fn is_old(dir: &DataDir) -> bool {
     dir.version_gate().version().needs_migration() && dir.joining().is_none()
 }
 
-/// Refuses to start an old directory beside an older release, unless the cluster needs no migration.
-/// Faults of the directory are left to the steps that open it.
+/// Refuses to start from an old directory while another node runs an older release, unless the
+/// cluster needs no migration. Faults of the directory are left to the steps that open it.
 pub(crate) async fn check_directory(
     config: &NodeConfig,
     disk: &Arc<dyn Disk>,
@@ -72,6 +76,7 @@ pub(crate) async fn check_directory(
 
 /// A joiner that asks about a cluster before it has an id there.
 pub(crate) struct Guest {
+    /// The id that it calls with: that of its certificate, or else `GUEST`.
     node: NodeId,
     trust: Option<Arc<Trust>>,
 }
@@ -102,7 +107,8 @@ impl Guest {
         }
     }
 
-    /// As [`Self::wait_and_check_seeds`], but asks only once, because the join itself waits for a controller.
+    /// As [`Self::wait_and_check_seeds`], but asks only once, because the join itself waits for a
+    /// controller.
     pub(crate) async fn check_seed_once(&self, seed: &HostPort) -> Result<(), Error> {
         let mut poll = self.poll();
         let facts = poll.round(&seed_addresses(std::slice::from_ref(seed)), newcomer()).await;
@@ -114,8 +120,8 @@ impl Guest {
     }
 }
 
-/// As [`Guest::wait_and_check_seeds`], for a node that `seed` has admitted. The seed's controller may have been
-/// down during that check.
+/// As [`Guest::wait_and_check_seeds`], for a node that `seed` has admitted. The check is repeated,
+/// because the seed's controller may have been down during the first one.
 pub(crate) async fn check_admission(
     own: LocalIdentity,
     seed: HostPort,

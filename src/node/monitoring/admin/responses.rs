@@ -13,7 +13,8 @@ use purlin_http_server::ResponsePoolBusy;
 use purlin_security::trust::AdminCaller;
 use std::sync::Arc;
 
-/// Pages of metrics that are built at once. Raft needs the same few threads for its disk.
+/// The most pages of metrics that are built at once. The limit is low, because they are built on
+/// the same few threads that Raft needs for its disk.
 const SCRAPES_MAX: usize = 2;
 
 /// Other responses that are built at once.
@@ -26,8 +27,11 @@ const READS_PER_OWNER_MAX: usize = 6;
 /// The state of [`bound`].
 #[derive(Clone)]
 pub(super) struct ResponseLimiter {
+    /// Gives access to the node's services, and so to the memory budget, once the node has started.
     probes: Arc<Probes>,
+    /// Limits how many pages of metrics are built at once.
     scrapes: FairSemaphore,
+    /// Limits how many other responses are built at once.
     reads: FairSemaphore,
 }
 
@@ -64,6 +68,7 @@ pub(super) async fn bound(
     let Some(sources) = limiter.probes.sources.get() else { return next.run(request).await };
     let responses = sources.http.admin_responses();
     let user: &str = caller.login.as_ref().map_or("", |login| &login.user);
+    // The owner identifies the client, so that memory and permits are shared out fairly.
     let owner = purlin_http_server::owner(user, caller.address.ip());
     if !request.method().is_safe() {
         let response = next.run(request).await;

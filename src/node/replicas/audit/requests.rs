@@ -25,8 +25,10 @@ const ABANDONED_MS: i64 = 10_000;
 #[derive(Debug, Default)]
 pub(super) struct Requests(Mutex<BTreeMap<JobKey, Job>>);
 
+/// A partition, and the random token that the command repeats in each poll.
 type JobKey = (PartitionId, u64);
 
+/// One running audit that a command has requested.
 #[derive(Debug)]
 struct Job {
     /// The audit stops when the last receiver is dropped.
@@ -62,6 +64,8 @@ impl Auditor {
         }
     }
 
+    /// Starts the audit if needed, waits briefly for it to end, and returns its result or its
+    /// progress.
     async fn poll(
         self: &Arc<Self>,
         key: JobKey,
@@ -109,6 +113,7 @@ impl Auditor {
             let auditor = Arc::clone(&this);
             let progress = sender.clone();
             let pacer = move |bytes| {
+                // This call drops abandoned jobs. If this job is one, the send fails and stops it.
                 drop(auditor.jobs());
                 progress.send(Reply::Running { bytes }).map_or(Pace::Stop, |()| pace)
             };
@@ -157,6 +162,7 @@ async fn with_tier(
     Outcome { tier, detail, bytes: total.into_inner(), ..outcome }
 }
 
+/// The partitions to audit, with their leaders: those of the topic `only`, or of all topics.
 fn targets(image: &Image, only: Option<&str>) -> Vec<Target> {
     let mut targets = Vec::new();
     for topic in image.topics().filter(|topic| only.is_none_or(|only| topic.name.as_str() == only))

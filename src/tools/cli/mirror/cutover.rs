@@ -74,7 +74,8 @@ pub(super) async fn finish(
         let description = describe_matching(mirror, patterns).await?;
         match (description.state, &description.refusal) {
             (state, _) if state.is_open() => break Ok(description),
-            // A cluster with a controller times out a promotion itself, so keep waiting.
+            // While the cluster has a controller, it enforces the promotion's timeout itself. This
+            // command then restarts its own timer and keeps waiting.
             (State::Promoting, _)
                 if mirror.cluster.refresh(Some(&[])).await.is_ok()
                     && mirror.cluster.snapshot().controller.is_some() =>
@@ -127,6 +128,7 @@ pub(super) async fn run(
             .ok()
             .or(checklist);
     }
+    // Noted items differ from the source on purpose, and do not block the cut-over.
     let noted = checklist.iter().flat_map(|readiness| readiness.with(ItemState::Noted));
     noted
         .filter(|check| matches!(check.kind(), "group" | "setting" | "quota" | "user"))
@@ -175,6 +177,7 @@ pub(super) async fn run(
             }));
         }
     }
+    // A fenced source refuses writes to the topic. These topics' source still accepts them.
     let unfenced: String = after
         .topics
         .iter()

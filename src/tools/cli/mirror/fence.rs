@@ -22,6 +22,8 @@ impl FenceFlags {
     /// The flags that leave the source unfenced, as `--keep-source` does.
     pub(super) const KEEP: Self = Self { keep_source: true, fence_source: false };
 
+    /// Asks the cluster to fail over the topics that match `patterns`, and to fence as the flags
+    /// say.
     pub(super) async fn fail_over(
         self,
         mirror: &Mirror<'_>,

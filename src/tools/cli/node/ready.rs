@@ -41,8 +41,8 @@ pub(super) async fn run(args: ReadyArgs) -> Result<(), Failure> {
     }
 }
 
-/// The status and the text of `/readyz`. TLS comes first, because a secure node counts a plain request
-/// as a failed handshake.
+/// The status and the text of `/readyz`. HTTPS is tried before HTTP, because a secure node counts a
+/// plain request as a failed handshake.
 async fn query(client: &Client, address: &HostPort) -> Result<(u16, String), String> {
     let get = |scheme: &str| client.get(format!("{scheme}://{address}/readyz?serving")).send();
     let response = match get("https").await {

@@ -42,11 +42,14 @@ pub(super) fn address(text: &str) -> Result<HostPort, &'static str> {
     HostPort::parse(text.trim()).ok_or("expected HOST:PORT, such as 10.0.0.3:9192")
 }
 
+/// The command's result: the plan of the recovery, and whether it was carried out.
 #[derive(Serialize)]
 pub(super) struct Outcome {
     #[serde(flatten)]
     pub(super) plan: Plan,
+    /// Whether the changes were made. It is false in a dry run.
     pub(super) applied: bool,
+    /// The id of the recovered cluster, or `None` in a dry run.
     pub(super) new_cluster: Option<String>,
 }
 
@@ -116,6 +119,7 @@ fn start_command(args: &RecoverArgs) -> String {
     format!("Start the node: purlin node start --data-dir {}", shell_word(args.data_dir.display()))
 }
 
+/// Lists node ids as text, or gives "none" if there are none.
 pub(super) fn or_none(ids: &[NodeId]) -> String {
     if ids.is_empty() { "none".to_owned() } else { list(ids) }
 }

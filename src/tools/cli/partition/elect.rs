@@ -30,6 +30,7 @@ pub(crate) struct ElectArgs {
     cluster: ClusterArgs,
 }
 
+/// The outcome of one partition's election, as it is printed.
 #[derive(Serialize)]
 struct Row {
     topic: String,

@@ -45,6 +45,7 @@ pub(super) async fn run(args: RewriteArgs) -> Result<(), Failure> {
     line.finish();
     let report = result?;
     args.cluster.output.done(&report, &text(&report))?;
+    // `left` counts the files that need a rewrite, but that this pipeline cannot rewrite.
     if report.left == 0 {
         return Ok(());
     }

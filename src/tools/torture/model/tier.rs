@@ -12,9 +12,11 @@ use std::collections::BTreeMap;
 /// with one that was requested later.
 #[derive(Debug, Clone)]
 pub struct TierRead {
+    /// Who made the read, for the report of an anomaly.
     pub observer: String,
     pub partition: Partition,
     pub leader_epoch: i32,
+    /// When the first request was sent.
     pub began: Time,
     pub log_start: i64,
     /// The first offset that is still on the leader's disk.
@@ -27,6 +29,7 @@ pub struct TierRead {
     pub stable: i64,
     /// The log start offset, requested again after the other offsets.
     pub later_log_start: i64,
+    /// When the last response arrived.
     pub ended: Time,
 }
 
@@ -62,10 +65,12 @@ impl Seek {
 }
 
 impl Model {
-    /// Checks `read`, also against the `earlier` ones.
+    /// Checks that only uploaded records have left the disk, that only stable records are uploaded,
+    /// and that the uploaded offset has not fallen since the `earlier` reads.
     pub fn validate_tier(&self, read: &TierRead, earlier: &[TierRead]) -> Option<Anomaly> {
         let TierRead { log_start, local_start, pending, tiered, stable, .. } = *read;
-        // A deposed leader may not know of later uploads.
+        // Reads from a later leader epoch are not compared, because a deposed leader may not know
+        // of its successor's uploads.
         let is_ahead = |other: &&TierRead| {
             other.tiered > tiered
                 && other.ended < read.began
@@ -104,6 +109,8 @@ impl Model {
     }
 }
 
+/// The first fault in what a reader saw: a record that is unknown, out of order, at the wrong
+/// offset, or missing.
 fn uncommitted_violation(partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
     let mut shown = BTreeMap::new();
     for seen in &view.records {

@@ -34,8 +34,11 @@ pub struct Record {
 /// The records of one batch, one by one. Ends after the first error.
 #[derive(Debug, Clone)]
 pub struct Records {
+    /// The encoded records, after decompression.
     body: Bytes,
+    /// The position of the next record in `body`.
     at: usize,
+    /// How many records have not been taken yet.
     left: usize,
 }
 
@@ -128,6 +131,7 @@ impl Fields<'_> {
         Ok(Record { offset_delta, timestamp_delta, key, value, headers })
     }
 
+    /// Reads a key or a value with its length prefix. Returns `None` for null.
     fn bytes(&mut self) -> Result<Option<Bytes>, BatchError> {
         let Some(length) = read_length(&mut self.rest)? else { return Ok(None) };
         let (bytes, rest) = self.rest.split_at_checked(length).ok_or(ENDS_EARLY)?;

@@ -102,12 +102,14 @@ trait Source: ByteSource {
     fn take_overlong_number(&mut self) -> bool;
 }
 
+/// The error for a record whose fields need more bytes than its length field gives.
 const LENGTH_TOO_SHORT: BatchError =
     BatchError::Malformed("a record is longer than its length says");
 const LENGTH_TOO_LONG: BatchError =
     BatchError::Malformed("a record is shorter than its length says");
 const TRAILING_BYTES: BatchError = BatchError::Malformed("bytes follow the last record");
 
+/// Checks `count` records and passes each to `on_record`. Fails if bytes follow the last one.
 fn scan(
     source: &mut impl Source,
     count: usize,
@@ -168,6 +170,7 @@ fn field_length(source: &mut impl Source, end: usize) -> Result<Option<usize>, B
     Ok(Some(length))
 }
 
+/// Skips a key or a value in a record that ends at `end`. Returns its length, or `None` for null.
 fn skip_field(source: &mut impl Source, end: usize) -> Result<Option<usize>, BatchError> {
     let Some(length) = field_length(source, end)? else { return Ok(None) };
     source.skip(length)?;
@@ -203,6 +206,7 @@ fn read_due(source: &mut impl Source, end: usize) -> Result<Due, BatchError> {
 
 /// Records that are not compressed.
 struct SliceSource<'a> {
+    /// The bytes that have not been read yet.
     rest: &'a [u8],
     has_overlong_number: bool,
 }
@@ -243,7 +247,9 @@ impl Source for SliceSource<'_> {
 struct StreamSource<'a> {
     unpacker: Unpacker<'a>,
     buffer: Box<[u8]>,
+    /// The position of the next unread byte in `buffer`.
     at: usize,
+    /// How many bytes at the start of `buffer` are valid.
     filled: usize,
     /// The number of decompressed bytes before the buffer's current content.
     buffer_start: usize,

@@ -1,7 +1,8 @@
 //! Moves a vote from one node to another at an operator's request. [`plan`] decides and is pure.
 //!
-//! The choice is stored nowhere but in the membership. It lasts because the controller changes
-//! working voters only to spread them over the racks, and a move that would cause that is refused.
+//! A *vote* is a node's seat as a voter in the metadata quorum. The operator's choice is stored
+//! only in the Raft membership. The controller replaces a working voter only to spread the votes
+//! over the racks, so a move lasts unless it makes the racks uneven. Such a move is refused.
 
 use super::succession::{Succession, SuccessorCriteria};
 use super::{Change, View, commit_change, with_vote_moved};
@@ -18,6 +19,7 @@ use std::collections::BTreeSet;
 pub(crate) enum MoveRefusal {
     #[error("there is no node {0}; `purlin quorum` shows the nodes")]
     Unknown(u64),
+    /// Another change of the voters is in progress.
     #[error("the voters are changing; repeat the command in a moment")]
     Changing,
     #[error("node {0} has no vote; `purlin quorum` shows the voters")]
@@ -33,6 +35,7 @@ pub(crate) enum MoveRefusal {
          `purlin node maintenance {0} --undo`"
     )]
     Drained(u64),
+    /// The learner has not caught up with the metadata log.
     #[error("node {0} has not caught up; repeat the command once `purlin quorum` shows no lag")]
     Behind(u64),
     #[error(
@@ -42,6 +45,7 @@ pub(crate) enum MoveRefusal {
     NoSuccessor,
     #[error("too few voters respond to elect another controller; see `purlin cluster health`")]
     NoQuorum,
+    /// The controller offered its role to this node, which did not become the controller.
     #[error("node {0} did not take over; `purlin quorum` shows the controller")]
     NoTakeover(u64),
     #[error(
@@ -97,7 +101,8 @@ fn would_be_reverted(view: &View, voters: &BTreeSet<u64>, from: u64, to: u64) ->
         && !Mutant::MoveCrowdsRack.is_active()
 }
 
-/// Checks a move on the controller, and commits it.
+/// Checks a move on the controller, and commits it. `succession` hands the controller's role to
+/// another node where that is needed.
 pub(crate) async fn serve(
     proposer: &Proposer,
     succession: &Succession,

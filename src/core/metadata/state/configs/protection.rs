@@ -47,10 +47,15 @@ pub(super) fn check(
         ConfigResource::Topic(name) if is_protected(current) => {
             let topic = state.topic_by_name(name.as_str());
             let is_copy = topic.is_some_and(|topic| state.mirrors().is_mirrored(topic.id));
+            // Before the feature `ProtectedCopies`, a mirrored topic takes over its source's
+            // configs even if they destroy records. Of those losses, only that of its remote tier
+            // is refused.
             let follows_source =
                 is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
             let mut losses = destructive_losses((state, current), (state, next)).into_iter();
             let loses_records = losses.any(|loss| !follows_source || loss == Loss::RemoteTier)
+                // Pauses are periods that do not count towards retention, so dropping one can
+                // expire records.
                 || !Pauses::of(next).includes(&Pauses::of(current));
             loses_records.then_some(name)
         }

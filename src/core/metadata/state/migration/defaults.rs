@@ -13,7 +13,8 @@ use purlin_settings::broker::names;
 use std::sync::Arc;
 
 impl State {
-    /// The default of a broker setting, if the cluster's age makes it differ from the table's.
+    /// The default of a broker setting, if the cluster lacks the setting's flag, and so keeps the
+    /// old default instead of the table's.
     #[must_use]
     pub fn old_default(&self, name: &str) -> Option<&'static str> {
         let (is_current, old) = match name {
@@ -21,6 +22,7 @@ impl State {
             names::REBALANCE_DISK_THRESHOLD_PERCENT | names::REBALANCE_NODE_TIMEOUT_MS => {
                 (self.healing.on_by_default, "-1")
             }
+            // The grace period is the time for which a deleted topic's objects are kept.
             names::REMOTE_DELETE_GRACE_MS => (self.bucket.has_grace_by_default, "0"),
             names::HTTP_CONFLUENT_BYTES_ENABLE | names::REBALANCE_SOFT_PINS_ENABLE => {
                 (self.has_defaults_of_version_11, "false")
@@ -59,6 +61,7 @@ pub(in crate::state) fn note_finalized(state: &mut State, delta: &mut Delta) {
     if state.nodes.is_empty() {
         note_founded(state);
     } else if state.metadata_version().supports(Feature::UniformDefaults) {
+        // The old defaults that stored data depends on are first stored as explicit configs.
         preserved_defaults::store(state, delta);
         unify(state, delta);
     }

@@ -28,9 +28,12 @@ use std::sync::Arc;
 pub(crate) enum Change {
     /// Starts a run. If one is running, this only changes its throttle.
     Start {
+        /// Whether a node's join caused the run, and not an operator.
         automatic: bool,
+        /// The limit on the rate at which new replicas are copied.
         throttle: Option<u64>,
     },
+    /// Advances the current run.
     Step(Step),
     /// Ends the run, and reverts its moves in flight.
     Cancel,
@@ -56,9 +59,11 @@ pub(crate) enum Change {
 pub(crate) struct Step {
     /// The number of the run. A step for another run is ignored.
     pub(super) run: u64,
-    /// The nodes that are planned for from now on.
+    /// The nodes over which the plan spreads the replicas, from this step on.
     pub(super) nodes: BTreeSet<NodeId>,
+    /// The moves in flight to cancel.
     pub(super) revert: Vec<Move>,
+    /// The moves to begin.
     pub(super) start: Vec<Move>,
     /// What is left of the plan.
     pub(super) queued: Work,
@@ -72,11 +77,13 @@ impl Move {
         self.to.iter().copied().filter(|id| !self.from.contains(id))
     }
 
+    /// The size of the move: one partition, its new replicas, and the bytes to copy to them.
     pub(super) fn work(&self) -> Work {
         let replicas = self.added().count() as u64;
         Work { partitions: 1, replicas, bytes: self.bytes.saturating_mul(replicas) }
     }
 
+    /// The move's topic and partition, if they still exist.
     pub(super) fn find<'a>(&self, state: &'a State) -> Option<(&'a Topic, &'a Partition)> {
         let topic = state.topic_by_id(self.topic)?;
         Some((topic, topic.partition(self.partition)?))
@@ -93,6 +100,7 @@ impl Move {
         self.partition_if_current(state).is_some_and(Partition::is_reassigning)
     }
 
+    /// Whether the partition is still as planned and has a leader, and the new nodes take replicas.
     pub(super) fn can_start(&self, state: &State) -> bool {
         self.find(state).is_some_and(|(topic, partition)| {
             (self.from == self.to || !topic.is_pinned(self.partition))
@@ -181,6 +189,7 @@ impl State {
 /// cluster need no rebalance. Call it before a topic is created.
 pub(in crate::state) fn note_first_topic(state: &mut State) {
     if state.topic_count() == 0 && !state.old_rules().has(OldRule::FirstNodesUnnoted) {
+        // `served` has the nodes that have ever been unfenced.
         let served = state.served.keys().copied().collect_tree();
         Arc::make_mut(&mut state.rebalancing).nodes = served;
     }
@@ -260,6 +269,7 @@ fn revert(state: &mut State, moves: &[Move], delta: &mut Delta) {
     reassign(state, partitions, delta);
 }
 
+/// Begins the moves that can still start, and adds those that are accepted to the run.
 fn start(state: &mut State, run: &mut Run, mut moves: Vec<Move>, delta: &mut Delta) {
     moves.retain(|planned_move| planned_move.can_start(state));
     let partitions = moves
@@ -288,6 +298,7 @@ fn finish_ended_moves(state: &mut State, run: &mut Run, delta: &mut Delta) {
         run.moving.iter().filter_map(|planned_move| arrival(state, planned_move)).collect();
     let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(arrived.clone()) };
     elections::elect(state, &elect, delta);
+    // From here on, `arrived` has only the partitions whose election is still outstanding.
     state.retain_electable(&mut arrived);
     run.moving.retain(|planned_move| match arrival(state, planned_move) {
         Some(name) if state.approved_transfers.is_some() && arrived.contains(&name) => true,

@@ -39,6 +39,7 @@ pub struct Cursors(Mutex<VecDeque<Cursor>>);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cursor {
     key: CursorKey,
+    /// The byte position in the segment file at which the next batch begins.
     position: u64,
     /// The number of an index entry that is not beyond `position`.
     entry: u64,
@@ -47,10 +48,12 @@ pub(super) struct Cursor {
 /// The values that a read must match to continue from a cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CursorKey {
+    /// The id of the segment's files.
     segment: u64,
     /// The log's count of rewrites. After a truncation or rewrite, the same position may lie inside
     /// another batch.
     rewrites: u64,
+    /// The offset at which the next read must begin.
     offset: Offset,
 }
 
@@ -61,6 +64,7 @@ impl Cursors {
         cursors.remove(index)
     }
 
+    /// Remembers a cursor, and forgets the oldest if there are too many.
     pub(super) fn keep(&self, cursor: Cursor) {
         let mut cursors = self.0.lock();
         if cursors.len() == CURSORS_MAX {
@@ -73,10 +77,12 @@ impl Cursors {
 /// The whole batches that a read covers.
 pub(super) struct BatchRange<'a> {
     pub(super) view: &'a SegmentView,
+    /// Where the batches lie in the segment file.
     pub(super) bytes: Range<u64>,
     pub(super) first: BatchHeader,
     /// The offset after the last batch.
     pub(super) next: Offset,
+    /// Where a read that continues after these batches would begin.
     pub(super) cursor: Cursor,
 }
 
@@ -157,6 +163,7 @@ struct PageCacheFile<'a> {
     file: Arc<dyn DiskFile>,
     /// The segment on which a page cache miss is noted. `None` for an index file.
     segment: Option<&'a SegmentFiles>,
+    /// The number of reads so far.
     reads: AtomicUsize,
 }
 

@@ -52,7 +52,9 @@ struct ReportFields {
     fields: String,
 }
 
+/// Turns the JSON of a group's records into records for the producer.
 struct RecordParser<'a> {
+    /// The topic that the records are written to.
     target: &'a Target,
     registry: &'a Registry,
     dialect: Dialect,
@@ -86,6 +88,8 @@ impl<'a> RecordParser<'a> {
         Ok((record, report_fields))
     }
 
+    /// Encodes a key or a value, as `part` says. Returns its bytes, and its description for the
+    /// report.
     async fn encode(
         &mut self,
         part: Part,
@@ -120,10 +124,12 @@ pub(super) enum Scope {
     /// The group is a whole request, so one bad record fails all of them. The value is the
     /// request's idempotency key.
     Request(Option<Key>),
-    /// The response's status is sent already, so a bad record fails alone.
+    /// The group is a part of a streamed request. The response's status is sent already, so a bad
+    /// record fails alone.
     Stream,
 }
 
+/// Parses and writes one group. Each of `objects` is the JSON of one record.
 pub(super) async fn write(
     call: &Call,
     target: Target,
@@ -173,6 +179,8 @@ pub(super) async fn write(
     Ok(Reports { text: reservation.attach(text), failure })
 }
 
+/// The report of a record that was written, or the error of its write. `head` is the start of the
+/// JSON object, which all reports share.
 fn report(
     head: &str,
     report_fields: &ReportFields,

@@ -1,5 +1,9 @@
 //! Finds the files that a pipeline's file source is to *follow* (read as they grow), and gives each
 //! its stored read position.
+//!
+//! A *tail* is the reader of one followed file. `absent_positions` has the stored positions whose
+//! files have not been found yet. A position's `mark` has its offset, and recognises the content
+//! that was read. A file is *rotated* once log rotation has moved it aside.
 
 use super::{Follower, LISTINGS_MAX};
 use crate::error::Error;
@@ -73,7 +77,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Takes the files that were opened earlier, and that no follower reads yet.
+    /// Takes the files that were opened earlier, and that have no reader yet.
     fn take_waiting(&mut self) -> Result<Vec<DiscoveredFile>, Error> {
         let waiting = std::mem::take(&mut self.open_files.lock().waiting);
         let inspect = |handle: Handle| {
@@ -91,6 +95,8 @@ impl Follower {
             .map(|discovered| (discovered.id(), discovered))
             .collect();
         let mut scan = Scan::default();
+        // The listing is repeated while it finds changes, because it can miss a file that is being
+        // renamed.
         for _ in 0..LISTINGS_MAX {
             let names::Listing { files, archives, unreadable } = names::list(&self.options.globs)?;
             scan = Scan { archives, unreadable, ..Scan::default() };
@@ -135,6 +141,7 @@ impl Follower {
             // The file has vanished since the listing. That means a rename or compression is under
             // way, unless it is a symbolic link, which may dangle for a long time.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // `target` is where a link points, and `is_match` says that a pattern matches.
                 return Ok(entry.target.is_none() || !entry.is_match);
             }
             Err(error) => return Err(error),

@@ -1,5 +1,6 @@
 //! Tracks the replica identities of a table's partitions, so that the PostgreSQL source can tell
-//! whether the old row of an update or delete is complete.
+//! whether the old row of an update or delete is complete. A *replica identity* is the set of
+//! columns that PostgreSQL logs of an old row: the key, or with `FULL` all of them.
 //!
 //! The server describes a change by the identity of the partitioned table, but logs the old row by
 //! that of the partition. A new partition does not inherit `REPLICA IDENTITY FULL`, so its old rows

@@ -24,6 +24,8 @@ pub(in crate::kafka) async fn handle(
         allow_replication_factor_change,
     };
     let metadata = &broker.context.metadata;
+    // The tag says that Purlin chose these replicas, so later rebalances may move them. Without it,
+    // the request counts as an operator's own assignment.
     let proposed = match request.unknown_tagged_fields.get(PLANNED_TAG) {
         Some(_) => metadata.propose(Command::AlterReassignments(command)).await,
         None => metadata.rebalance().assign(command).await,

@@ -30,6 +30,8 @@ pub(in crate::kafka) async fn handle(
             let mut row =
                 AlteredSharePartition { partition_index: partition, ..Default::default() };
             if topic.is_some_and(|topic| topic.partition(partition).is_some()) {
+                // Purlin's extension: ranges of offsets that count as already processed, and are
+                // not delivered to the group.
                 let finished =
                     change.finished.iter().map(|range| (range.first_offset, range.last_offset));
                 let start = change.start_offset;
@@ -55,6 +57,7 @@ pub(in crate::kafka) async fn handle(
         });
     }
     let reset = async {
+        // `Queues` is the number of share-partitions whose state the request may add.
         groups::admit(broker, call, &request.group_id, Addition::Queues(resets.len()))?;
         broker.context.coordinators.shares().reset(&request.group_id, resets).await
     };

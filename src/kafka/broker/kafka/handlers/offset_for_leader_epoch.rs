@@ -27,6 +27,7 @@ pub(in crate::kafka) async fn handle(
     let roles = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|row| Role::by_name(&topic.topic, row.partition))
     });
+    // This waits while the node is about to become the leader of any of these partitions.
     broker.context.roles().hold(roles).await;
     let image = broker.context.metadata.image();
     let deadline = Instant::now() + Duration::from_millis(FETCH_WAIT_MS);
@@ -63,6 +64,7 @@ fn row(
     }
 }
 
+/// Finds the largest epoch up to the requested one in a partition, and the offset at which it ends.
 async fn look_up(
     broker: &Broker,
     call: &Call,
@@ -90,6 +92,7 @@ async fn look_up(
             Ok((requested.leader_epoch, end))
         };
     }
+    // A node without a metadata quorum is read-only: it serves what it knows to be committed.
     if let Some(mode) = ReadOnlyMode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
         let end = partition.lookups().known_epoch_end(requested.leader_epoch);

@@ -21,10 +21,12 @@ const KINDS_SINCE: i16 = 1;
 /// First version without a result per feature.
 const NO_RESULTS_SINCE: i16 = 2;
 
+/// This constant and the next two are the values of `upgrade_type`.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
+/// Success, or the error code and message that fail the whole request.
 type Outcome = Result<(), (ErrorCode, String)>;
 
 /// Handles the request.

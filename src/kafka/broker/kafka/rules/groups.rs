@@ -76,8 +76,9 @@ pub(in crate::kafka) fn find_coordinator(
 }
 
 /// Needs Read on the group, and Describe on each topic that is subscribed by name. The assignment
-/// is then cut to the topics that this member may describe: the coordinator matches a regular
-/// expression against what some member may describe, and members can have different principals.
+/// in the response is cut to the topics that this member may describe. It could have others,
+/// because the coordinator matches a regular expression against the topics that some member may
+/// describe, and members can have different principals.
 pub(in crate::kafka) fn consumer_group_heartbeat(
     call: &Call,
     request: &mut ConsumerGroupHeartbeatRequest,

@@ -1,5 +1,7 @@
 //! The workload `state`: compaction, transactions, deletion, moves and backups at once, with every
-//! replica and every restored backup read back for the reference model.
+//! replica and every restored backup read back for the reference model. *Moves* are reassignments
+//! of partitions. The *standby* is a second cluster that mirrors this one, and the *swarm* is the
+//! run's random choice of features and settings.
 //!
 //! Invariant: a request is recorded in the history before it is sent. Its outcome is recorded only
 //! if the response is definite.
@@ -58,6 +60,7 @@ impl StateWorkload {
         Some(Self { context })
     }
 
+    /// Creates one topic for each role, which is a kind of topic, that this run uses.
     pub(super) async fn create_topics(&self) -> Result<(), Error> {
         let admin = self.context.admin().await?;
         let mut roles = vec![Role::Table, Role::Mixed, Role::Log];
@@ -160,6 +163,7 @@ impl StateWorkload {
         ReplicaReader::new(&self.context)
     }
 
+    /// The client that deletes records and moves partitions, as an operator would.
     pub(crate) fn operator(&self) -> TopicOperator {
         TopicOperator::new(&self.context)
     }

@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 /// The pause between two rounds over all replicas.
 const ROUND_MS: u64 = 3_000;
 
+/// Asks the leader for one offset with ListOffsets. A `PartitionIncarnation` is a partition of one
+/// particular creation of a topic.
 async fn offset(
     cluster: &Cluster,
     topic_partition: &PartitionIncarnation,
@@ -82,6 +84,7 @@ impl ReplicaReader {
         retry_until(until, RETRY_BACKOFF, read).await.map_err(|error| error.to_string())
     }
 
+    /// Reads all replicas of `topics`, and retries each topic until the deadline `until`.
     async fn read_with_retries(
         &self,
         topics: Vec<Topic>,
@@ -109,6 +112,7 @@ impl ReplicaReader {
         join_all(reads).await.into_iter().collect()
     }
 
+    /// Scans every replica of one partition, and records what each one showed.
     async fn read_partition(
         &self,
         cluster: &Cluster,
@@ -166,6 +170,7 @@ impl ReplicaReader {
                 }
             };
             let source = if scan.end < bounds.end {
+                // `record_reached` counts a situation for the report's coverage.
                 self.context.record_reached("follower behind");
                 let name = &topic.name;
                 let end = scan.end;
@@ -227,6 +232,7 @@ impl ReplicaReader {
         if scan.start > 0 {
             self.context.record_reached("log start advanced");
         }
+        // Each record is a tuple that begins with its offset, and has its key in third place.
         let latest: BTreeMap<u64, i64> =
             scan.records.iter().map(|row| (row.2, row.0)).collect_tree();
         self.context.known().tombstones.retain(|_, tombstone| {

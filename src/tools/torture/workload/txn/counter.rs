@@ -12,11 +12,13 @@ use purlin_client_core::{Admin, Error, GroupOffsets};
 /// but never go back, which is the rule for these reads too.
 const LAGGING: i32 = 0;
 
+/// The counter in one partition: the offset that the workload's group has committed there.
 pub(super) struct Counter {
     /// Reads and writes overlap in time, so each is recorded under its own client number.
     reader: Process,
     writer: Process,
     partition: TopicPartition,
+    /// The client for reads. It is dropped after a failed read, so that the next read reconnects.
     admin: Option<Admin>,
     /// The last value that a transaction was given to commit.
     last: u64,
@@ -29,6 +31,7 @@ impl Counter {
         Self { reader, writer, partition: world.topic_partition(Key(slot)), admin: None, last: 0 }
     }
 
+    /// The counter's register in the history. `node` is `LAGGING` for reads that may be stale.
     fn register(&self, node: Option<i32>) -> Register {
         Register {
             name: format!("transactional offset of {}-{}", self.partition.0, self.partition.1),
@@ -45,6 +48,7 @@ impl Counter {
         (self.last, offsets)
     }
 
+    /// Records the start or the outcome, as `kind` says, of the write of the value `count`.
     pub(super) fn record(&self, world: &World, kind: Kind, count: u64) {
         world.recorder.record_entry(
             self.writer,

@@ -9,10 +9,11 @@ use jaq_core::ops::{Cmp, Math};
 use jaq_core::path::{Opt, Part};
 use serde::{Deserialize, Serialize};
 
-/// The deepest nesting of a prefilter's expression. It is sent as JSON, where each level takes up
-/// to four of the 128 that serde_json parses.
+/// The deepest nesting of a prefilter's expression. The expression is sent as JSON, in which each
+/// of its levels takes up to four levels of nesting, and serde_json parses at most 128.
 const PREFILTER_NESTING_MAX: usize = 24;
 
+/// A jq expression, in the form in which a prefilter evaluates it.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Expression {
     /// A term that only jq can evaluate. A record whose evaluation never reaches it can still be
@@ -27,7 +28,9 @@ pub(super) enum Expression {
     /// Each step, and whether `?` follows it.
     Path(Vec<(Step, bool)>),
     Pipe(Box<[Self; 2]>),
+    /// jq's `a, b, …`: the results of each expression in turn.
     Sequence(Vec<Self>),
+    /// jq's `a // b`.
     Alternative(Box<[Self; 2]>),
     /// A chain of `or` if `stop` is true, or else of `and`. It ends at the first term whose truth
     /// equals `stop`.
@@ -44,9 +47,11 @@ pub(super) enum Expression {
     If(Box<[Self; 3]>),
     /// A comparison of two operands, with its results for less, equal and greater.
     Compare(Box<[Self; 2]>, [bool; 3]),
+    /// An arithmetic operation on two operands.
     Calculate(Box<[Self; 2]>, Arithmetic),
     /// Tests whether a string matches any of these needles.
     Find(Vec<Needle>),
+    /// jq's `has`, with a constant key.
     Has(String),
     /// Passes on only values of this type, as `numbers` and `strings` do.
     Only(Kind),
@@ -60,6 +65,7 @@ pub(super) enum Expression {
     },
 }
 
+/// One step of a path such as `.a[0]`.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Step {
     Name(String),
@@ -80,6 +86,8 @@ impl Expression {
     const IDENTITY: Self = Self::Path(Vec::new());
     const EMPTY: Self = Self::Sequence(Vec::new());
 
+    /// Converts a parsed jq term at nesting level `depth`, or returns `None` if it is outside the
+    /// subset.
     pub(super) fn of(term: &Term<&str>, depth: usize) -> Option<Self> {
         let inner = |term| Self::of_child(term, depth);
         Some(match term {
@@ -110,6 +118,7 @@ impl Expression {
         })
     }
 
+    /// Converts an operand of a term. An operand outside the subset becomes `Unknown`.
     fn of_child(term: &Term<&str>, depth: usize) -> Self {
         Self::of(term, depth + 1).unwrap_or(Self::Unknown)
     }
