@@ -20,9 +20,10 @@ pub fn is_inside() -> bool {
 /// Whether a new node creates a cluster or joins one, as the container's Kafka settings imply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Kafka's variables name no other node.
+    /// Kafka's environment variables name no other node, so this one forms a cluster by itself.
     Alone,
-    /// It creates the cluster, unless another voter has one.
+    /// The node is the first of the listed voters. It creates the cluster, unless another voter has
+    /// one.
     FirstVoter,
     /// It joins the cluster that the first voter creates.
     Joiner,
@@ -45,8 +46,8 @@ impl Plan {
     }
 
     fn with_settings(flags: &NodeFlags) -> Result<(Self, ResolvedSettings), config::Error> {
-        // A config that is a pipe is skipped, because it can be read only once and the start needs
-        // it.
+        // A config file that is a pipe is skipped. A pipe can be read only once, and the node still
+        // has to read it when it starts.
         let config = flags.config.clone().filter(|path| path.is_file());
         let flags = NodeFlags { config, ..flags.clone() };
         let choice = match &flags.data_dir {

@@ -29,7 +29,9 @@ pub enum Request {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TierCheck {
+    /// Checks that each object exists and has the right size.
     Sizes,
+    /// Also downloads each block of records, and verifies its checksums.
     Checksums,
 }
 
@@ -48,14 +50,17 @@ pub enum TierStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
+    /// The partitions that a `List` request asked for.
     Partitions(Vec<Target>),
     /// The audit is still running, so the command repeats its request to poll it.
     Running {
         bytes: u64,
     },
+    /// The audit has finished.
     Done(Outcome),
     /// The partitions whose loss was acknowledged.
     Acknowledged(Vec<(String, i32)>),
+    /// This broker does not lead the partition.
     NotLeader,
     /// The broker refused the request. The text gives the cause and the next step.
     Refused(String),
@@ -93,8 +98,9 @@ pub struct Outcome {
     pub compared: Vec<NodeId>,
     /// The replicas in the minority.
     pub diverged: Vec<NodeId>,
-    /// The compared offsets; absent if the audit did not get that far.
+    /// The start of the compared offsets. It is absent if the audit did not get that far.
     pub start_offset: Option<Offset>,
+    /// The end of the compared offsets. It is absent if the audit did not get that far.
     pub end_offset: Option<Offset>,
     /// Bytes that the leader read.
     pub bytes: u64,

@@ -16,7 +16,8 @@ pub struct NotText {
 /// The text of a file, without its byte order mark.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let (text, _, is_malformed) = UTF_8.decode(bytes);
-    // ASCII in UTF-16 without a mark is valid UTF-8, so only its zero bytes reveal it.
+    // ASCII text that is saved as UTF-16 without a byte order mark is also valid UTF-8. Only its
+    // zero bytes reveal it, so they count as invalid.
     let is_invalid =
         |character| character == '\0' || (is_malformed && character == char::REPLACEMENT_CHARACTER);
     match text.find(is_invalid) {

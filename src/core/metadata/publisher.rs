@@ -18,16 +18,17 @@ use tokio::time::Instant;
 /// The current image, and its subscribers.
 #[derive(Debug)]
 pub(super) struct Publisher {
-    /// Every request reads the image, so it has a lock of its own.
+    /// The current image. It has a lock of its own, because every request reads it.
     image: RwLock<Arc<Image>>,
     subscribers: Mutex<Subscribers>,
-    /// The number of entries that are applied in the image.
+    /// The *applied count*: the number of Raft log entries that are applied in the image.
     applied: watch::Sender<u64>,
     /// The applied count as of the last entry that changed the state.
     changed: AtomicU64,
     /// The number of entries that this node's replicas reflect.
     reconciled: watch::Sender<u64>,
-    /// When the partitions last fell behind the image, or finished a reconciliation step.
+    /// When the current reconciliation step began. That is when this node's partitions last fell
+    /// behind the image, or when the previous step finished.
     step_began: Mutex<Instant>,
     /// The applied count at which the image has every change of ACLs or users that was in the log
     /// at startup.
@@ -36,7 +37,9 @@ pub(super) struct Publisher {
 
 #[derive(Debug, Default)]
 struct Subscribers {
+    /// Whether the metadata has shut down, so that no more images will come.
     closed: bool,
+    /// The pending changes of each subscriber.
     slots: Vec<Weak<PendingDelta>>,
 }
 
@@ -126,7 +129,7 @@ impl Publisher {
         let _ = self.applied.subscribe().wait_for(|count| *count >= applied_count).await;
     }
 
-    /// Publishes which node leads the group, if that has changed.
+    /// Publishes which node is the controller (the Raft leader), if that has changed.
     pub(super) fn set_controller(&self, controller: Option<NodeId>) {
         if self.image().controller() != controller {
             let delta = Delta { controller: true, ..Delta::default() };
@@ -193,12 +196,13 @@ impl Subscription {
             if self.publisher.subscribers.lock().closed {
                 return self.take();
             }
-            // A notification that came before is kept by `notify_one`.
+            // `notify_one` stores a permit, so a change published since the check above is not
+            // missed.
             self.slot.notify.notified().await;
         }
     }
 
-    /// The image and the delta that belong together.
+    /// Takes the pending delta, if there is one, together with the image that it leads to.
     fn take(&self) -> Option<(Arc<Image>, Delta)> {
         let _subscribers_guard = self.publisher.subscribers.lock();
         let delta = self.slot.pending.lock().take()?;

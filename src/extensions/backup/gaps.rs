@@ -9,7 +9,7 @@
 
 use purlin_base::types::Offset;
 
-/// The gaps that followed saved batches.
+/// A summary of the offset gaps that the copier met after it had already saved batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Gaps {
     /// Where the first fetch with a gap began.
@@ -18,17 +18,18 @@ pub(super) struct Gaps {
     pub(super) last: Offset,
     /// The number of records that were saved before `last`.
     pub(super) records_before_last: u64,
-    /// The time from the partition's `read_ms`, when the saved batches were last known to be
-    /// consistent, to the last gap.
+    /// The time between the last moment at which the saved batches were known to be consistent (the
+    /// saved partition's `read_ms`) and the last gap.
     pub(super) age_ms: i64,
+    /// Where the batches that were saved before the gaps came from.
     pub(super) origin: BatchOrigin,
 }
 
 /// Where the batches before a gap came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BatchOrigin {
-    /// They are from an earlier, completed backup. Every tombstone and marker that it lacks was
-    /// written after it.
+    /// They are from an earlier, completed backup. Every tombstone and marker that this backup
+    /// lacks was written after the backup was taken.
     EarlierCopy,
     /// They are from the same leader that served the gap. A replica removes a record before it
     /// removes the record's tombstone.

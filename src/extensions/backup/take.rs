@@ -48,9 +48,10 @@ pub struct BackupOptions {
 pub struct BackupReport {
     #[serde(flatten)]
     pub summary: Summary,
+    /// The records that this run copied, without those in reused chunks.
     pub copied_records: u64,
     pub copied_bytes: u64,
-    /// An interrupted run was continued.
+    /// Whether this run continued an interrupted one.
     pub resumed: bool,
 }
 
@@ -63,6 +64,7 @@ struct PendingSnapshot<'a> {
 }
 
 impl PendingSnapshot<'_> {
+    /// Records a partition's progress, and writes a checkpoint if one is due.
     async fn update(&self, topic: usize, index: usize, partition: &Partition) -> Result<(), Error> {
         self.snapshot.borrow_mut().topics[topic].partitions[index] = partition.clone();
         let is_due = self.checkpoint_due.get().is_some_and(|due| Instant::now() >= due);
@@ -74,7 +76,8 @@ impl PendingSnapshot<'_> {
         let started = Instant::now();
         let snapshot = self.snapshot.borrow().clone();
         self.store.checkpoint(&snapshot).await?;
-        // Checkpoints of a large manifest take at most a tenth of the time.
+        // The pause grows with the time that the checkpoint took, so that the checkpoints of a
+        // large snapshot take at most a tenth of the run.
         let pause = (started.elapsed() * 10).max(Duration::from_millis(CHECKPOINT_MS));
         self.checkpoint_due.set(Some(Instant::now() + pause));
         Ok(())
@@ -164,6 +167,8 @@ async fn backup_unboxed(
             inherit(&mut plan, base, store, meter).await?;
         }
         store.prepare(&plan)?;
+        // In `copied`, `extended` means that a partition was copied past its captured end, and
+        // `deleted` that a topic was deleted meanwhile.
         let (mut snapshot, copied) = copy_all(session, store, &plan).await?;
         snapshot.atomic &= !copied.has_late_markers;
         has_markers |= copied.has_markers;

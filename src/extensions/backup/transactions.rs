@@ -46,7 +46,8 @@ type TransactionStatuses = BTreeMap<String, TransactionStatus>;
 pub(super) struct RedriveStatuses(TransactionStatuses);
 
 impl RedriveStatuses {
-    /// A share group of the snapshot whose redrive may have begun to move a batch since `earlier`.
+    /// Returns a share group of the snapshot whose redrive may have begun to move a batch since the
+    /// statuses `earlier` were read.
     pub(super) fn running_since<'a>(
         &self,
         earlier: &Self,
@@ -62,6 +63,7 @@ impl RedriveStatuses {
     }
 }
 
+/// Warns if the snapshot may include a commit in only some of the transaction's partitions.
 pub(super) fn warn_unless_atomic(snapshot: &Snapshot, meter: &Meter<'_>) {
     if !snapshot.atomic {
         meter.warn(format!(
@@ -82,6 +84,8 @@ impl Session<'_> {
     ) -> Result<(T, bool), Error> {
         let begun = Instant::now();
         let mut before = self.statuses().await?;
+        // `earlier` keeps the commits that were under way at the start. They must all finish before
+        // a result is returned.
         let mut earlier = before.clone();
         earlier.retain(|_, status| status.is_committing());
         loop {
@@ -104,12 +108,14 @@ impl Session<'_> {
         }
     }
 
+    /// Reads the current statuses of the redrives' transactional ids.
     pub(super) async fn redrives(&self) -> Result<RedriveStatuses, Error> {
         let mut all = self.retrying(Some(&[]), async || self.statuses().await).await?;
         all.retain(|id, _| id.starts_with(REDRIVE_PREFIX));
         Ok(RedriveStatuses(all))
     }
 
+    /// Reads the status of every transactional id from all coordinators.
     async fn statuses(&self) -> Result<TransactionStatuses, Error> {
         let list = async |coordinators: Vec<NodeId>| {
             let lists = coordinators.into_iter().map(|node| self.statuses_at(node));

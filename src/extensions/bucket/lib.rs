@@ -45,7 +45,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A PUT without a response is sent once more after this time, plus the time to send its body.
+/// A PUT without a response is *hedged*, which means sent once more, after this time plus the time
+/// to send its body.
 const HEDGE_MS: u64 = 12_000;
 /// The lowest upload rate at which a PUT is not sent a second time.
 const HEDGE_BYTES_PER_MS: u64 = 200;
@@ -69,7 +70,8 @@ pub struct Bucket {
     prefix: Key,
     /// The local directory, if the URL begins with `file://`.
     directory: Option<PathBuf>,
-    /// Present if other users of the machine must not read that directory's objects.
+    /// Sets the modes that keep the machine's other users out of `directory`. It is present only if
+    /// they must not read its objects.
     private: Option<PrivateRoot>,
 }
 
@@ -134,7 +136,8 @@ impl Bucket {
         Ok(Self { prefix: self.key(name)?, directory, ..self.clone() })
     }
 
-    /// Keeps other users out of a top-level directory, if the bucket is local and has it.
+    /// Keeps the machine's other users out of the top-level directory `name`, if the bucket is a
+    /// private local directory that contains it.
     pub async fn close_to_others(&self, name: &str) {
         if let Some(root) = &self.private {
             root.close(name).await;
@@ -370,7 +373,8 @@ impl Bucket {
     /// Deletes objects. One that is already gone is no error. Some S3-compatible stores refuse bulk
     /// deletes, each with a different status, so a failed bulk delete is retried as single deletes.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
-        // An empty list returns early, so that it does not count as a bulk delete that has worked.
+        // An empty list returns early. Otherwise it would be recorded as proof that the store
+        // accepts bulk deletes.
         if names.is_empty() {
             return Ok(());
         }

@@ -19,8 +19,8 @@ pub(super) type RequiredOffsets = Vec<(TopicId, PartitionIndex, Offset)>;
 #[derive(Debug, Default)]
 pub(super) struct StoredPoint {
     point: Mutex<Option<Point>>,
-    /// The earliest time for the next point that a deletion causes. The lock is held while that is
-    /// taken, so that concurrent deletions share a point.
+    /// The earliest time at which a deletion may cause the next point. The lock is held while a
+    /// point is being taken, so that concurrent deletions share it.
     next_point_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
@@ -38,6 +38,7 @@ impl StoredPoint {
         *self.point.lock() = None;
     }
 
+    /// Returns each partition's end offset in the stored point, or 0 if the point lacks it.
     fn ends(&self, required: &RequiredOffsets) -> Vec<Offset> {
         let stored = self.point.lock();
         let end = |topic, index| Some(stored.as_ref()?.saved(topic, index)?.cut.end);

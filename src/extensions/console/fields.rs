@@ -37,6 +37,7 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Whether the object has this member, even if its value is `null`.
     pub(super) fn has(self, name: &str) -> bool {
         self.0.contains_key(name)
     }
@@ -62,6 +63,7 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Like `text`, but fails if the member is absent or empty.
     pub(super) fn required(self, name: &str) -> Result<&'a str, Error> {
         self.text(name)?.ok_or_else(|| invalid(name, "given"))
     }

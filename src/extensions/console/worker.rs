@@ -15,14 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
+/// One API request, and the channel for its response.
 struct Job {
     request: Request,
     reply: oneshot::Sender<Result<Response, Error>>,
 }
 
 pub(super) struct Worker {
+    /// The node that the console runs on.
     host: Arc<dyn Host>,
     shutdown: Shutdown,
+    /// The queue of the console's thread, or `None` until the thread is started.
     jobs: Mutex<Option<mpsc::Sender<Job>>>,
 }
 
@@ -48,6 +51,7 @@ impl Worker {
         tokio::time::timeout(limit, call).await.unwrap_or(Err(timeout_error))
     }
 
+    /// Returns the thread's queue, and starts the thread if it does not run.
     fn jobs(&self) -> mpsc::Sender<Job> {
         let mut jobs = self.jobs.lock();
         // A closed channel means that the thread could not start. It is dropped, so that the thread

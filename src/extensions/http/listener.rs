@@ -30,8 +30,11 @@ const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application
     connection: close\r\n\r\n{\"error\":{\"code\":\"bad_request\",\
     \"message\":\"this port requires TLS\",\"next\":\"Use https.\"}}";
 
+/// The request handler of one listening socket.
 struct Listener {
+    /// The state of this node's HTTP service.
     port: Arc<Port>,
+    /// The socket's TLS and authentication settings.
     guard: Guard,
 }
 
@@ -91,6 +94,8 @@ impl Handler for Listener {
         route.is_none_or(|route| !POLL_ROUTES.contains(&route.label()))
     }
 
+    /// Whether to close a connection whose response has stalled for this long. That is done when
+    /// other responses wait for memory, or the port is stopping.
     fn evicts_stalled(&self, stalled: Duration) -> bool {
         let evicts = stalled >= STALL && self.port.memory().responses().has_waiters();
         if evicts {
@@ -132,6 +137,7 @@ impl Listener {
             Error::bad_request(cause)
                 .with_advice("To compress the body, send Content-Encoding: gzip.")
         })?;
+        // A surplus connection arrived while the port was at its connection limit.
         if peer.is_surplus {
             self.port.metrics().refused();
             return Err(Error::busy("this node has too many HTTP connections"));

@@ -37,6 +37,7 @@ impl fmt::Display for SchemaId {
 pub struct Framed<'a> {
     /// The schema that it was written with.
     pub id: SchemaId,
+    /// The bytes that follow the id, in the header or in the data.
     after_id: &'a [u8],
     /// The payload, if the id came from a header.
     bare: Option<&'a [u8]>,
@@ -45,7 +46,8 @@ pub struct Framed<'a> {
 /// A payload without its framing.
 #[derive(Clone, Debug)]
 pub struct Body<'a> {
-    /// The indexes that lead to the Protobuf message. Empty for the first, and for other formats.
+    /// The indexes that lead to the Protobuf message within its schema. The path is empty for the
+    /// schema's first message, and for other formats.
     pub path: Vec<u32>,
     /// An Avro datum, a Protobuf message or JSON text.
     pub(crate) payload: &'a [u8],

@@ -19,15 +19,18 @@ pub(super) struct TaskSettings {
     pub(super) config: Option<TierConfig>,
     pub(super) upload_interval_ms: u64,
     pub(super) sweep_interval_ms: u64,
+    /// How long an object that is no longer needed is kept before it is deleted.
     pub(super) grace_ms: u64,
 }
 
+/// The task's progress, as the rest of the node sees it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TaskReport {
     /// The size of the local records that are waiting to be uploaded.
     pub(super) pending_bytes: u64,
     /// Since when an upload has been due without progress, on the monotonic clock.
     pub(super) due_since_ms: Option<i64>,
+    /// The error that holds up the task, if there is one.
     pub(super) problem: Option<String>,
     /// The newest head in the bucket covers all retained records below this offset.
     pub(super) uploaded: Offset,
@@ -42,10 +45,12 @@ pub(super) enum Flush {
     Upto(Offset),
 }
 
+/// The state that the task and its `Handle` share.
 #[derive(Debug)]
 pub(super) struct TaskState {
     pub(super) task_settings: Mutex<TaskSettings>,
     pub(super) report: Mutex<TaskReport>,
+    /// The request for an immediate upload that is not yet fulfilled.
     pub(super) flush: Mutex<Option<Flush>>,
     /// A deletion waits for the upload of the records below this offset, so the delay of
     /// `remote.copy.lag.*` does not apply to them.
@@ -56,7 +61,7 @@ pub(super) struct TaskState {
     pub(super) wake: Arc<Notify>,
 }
 
-/// Ends the task when it is dropped.
+/// The node's handle to one partition's tiering task. Dropping it ends the task.
 #[derive(Debug)]
 pub(super) struct Handle {
     shared: Arc<TaskState>,
@@ -68,6 +73,7 @@ impl Handle {
         Self { shared, task }
     }
 
+    /// Asks the task to upload now, unless tiering or uploading is turned off.
     pub(super) fn flush(&self) {
         if self.shared.task_settings.lock().config.is_some_and(|config| !config.copy_disabled) {
             *self.shared.flush.lock() = Some(Flush::Requested);
@@ -103,6 +109,7 @@ impl Handle {
         self.shared.wake.notify_one();
     }
 
+    /// Whether a requested upload is pending, and no problem holds it up.
     pub(super) fn is_flushing(&self) -> bool {
         self.report().problem.is_none() && self.shared.flush.lock().is_some()
     }

@@ -1,4 +1,8 @@
 //! Checks a partition's objects for `purlin cluster verify`, and has the lost ones uploaded again.
+//!
+//! The objects are in the bucket. A *block* is an object with record batches, a *manifest* lists a
+//! partition's blocks, and the metadata has a *pointer* to the current manifest. A *head* repeats
+//! that pointer in the bucket, for restores. A block is *lost* if it is missing or corrupt.
 
 use super::change::PartitionTier;
 use super::{Error, LedPartition, Tiering};

@@ -2,6 +2,9 @@
 //!
 //! A broker answers the requests of a connection in their order, so the requests in flight form a
 //! queue. A request that times out would block all later ones, so it closes the connection.
+//!
+//! A *pipe* is an in-process connection, which a node uses in place of a socket. Its responses may
+//! arrive in any order.
 
 mod login;
 
@@ -66,11 +69,13 @@ pub struct ConnectionOptions {
 #[derive(Debug, Clone)]
 pub struct Connection(Arc<Inner>);
 
+/// The state behind all clones of a `Connection`.
 #[derive(Debug)]
 struct Inner {
     shared: Arc<Shared>,
+    /// The queue of frames for the writer task.
     outgoing: mpsc::Sender<OutgoingFrame>,
-    /// Dropping it ends the two tasks.
+    /// Dropping this ends the connection's reader task and its writer task.
     stop: Trigger,
     /// The lowest and highest version that the broker serves, by API key.
     versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
@@ -96,6 +101,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct InFlightRequests {
     next_correlation_id: i32,
+    /// The requests that await a response, oldest first.
     waiting: VecDeque<InFlightRequest>,
 }
 
@@ -349,6 +355,7 @@ impl Connection {
         written.await.map_err(|_| self.disconnected())
     }
 
+    /// Like `version_of`, but fails if the two sides share no version.
     fn negotiated<R: Request>(&self, version_max: i16) -> Result<i16, Error> {
         self.version_of::<R>(version_max).ok_or_else(|| Error::Unsupported {
             address: self.address().clone(),
@@ -498,11 +505,12 @@ impl Shared {
         Error::Disconnected { address: self.address.clone(), cause: cause.to_owned() }
     }
 
+    /// Ends the connection with a disconnect error that has this cause.
     fn end(&self, cause: &str) {
         self.fail(self.disconnect_error(cause));
     }
 
-    /// Marks the end and fails all open requests; the first error wins.
+    /// Marks the connection as ended, and fails all open requests. Only the first error is kept.
     fn fail(&self, error: Error) {
         let _ = self.ended.set(error);
         self.permits.close();

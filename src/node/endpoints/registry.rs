@@ -46,6 +46,8 @@ pub(crate) fn launch(
     Ok((Running { registry, address }, task))
 }
 
+/// The URL at which clients are told to reach the registry. If the port listens on every interface
+/// and no URL is configured, the host is left to be filled in for each caller.
 fn url(config: &NodeConfig, address: SocketAddr, guard: &Guard) -> Url {
     let scheme = if guard.tls.is_some() { "https" } else { "http" };
     let port = address.port();

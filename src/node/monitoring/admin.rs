@@ -45,10 +45,13 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The state of the admin port, which responds before the rest of the node exists.
 #[derive(Debug)]
 pub(crate) struct Probes {
+    /// When the node started.
     pub(crate) started: Instant,
+    /// The data runtime, which `/livez` tests with an empty task.
     pub(crate) data: Handle,
     /// The reason that probes give for not being ready while `sources` is unset.
     pub(crate) stage: &'static str,
+    /// The running node's components. They are set once the metadata is loaded.
     pub(crate) sources: OnceLock<Arc<Sources>>,
 }
 
@@ -57,14 +60,18 @@ pub(crate) struct Probes {
 pub(crate) struct Sources {
     pub(crate) handles: Arc<Handles>,
     pub(crate) broker: Arc<Broker>,
+    /// The node's HTTP service for records.
     pub(crate) http: Arc<Gateway>,
+    /// The share-partitions that this node leads, and its share sessions.
     pub(crate) delivery: Arc<Delivery>,
+    /// This node's part in mirroring other clusters.
     pub(crate) mirrors: Arc<purlin_mirror::Node>,
     pub(crate) health: Arc<Health>,
     pub(crate) metrics: Exporter,
 }
 
 impl Probes {
+    /// The health findings to report while `sources` is unset.
     fn starting(&self) -> Vec<Finding> {
         vec![not_serving(self.stage)]
     }
@@ -109,6 +116,7 @@ fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>, shutdown: &Shutdown) -
     open.merge(protected).with_state(probes)
 }
 
+/// Responds to `/livez`.
 async fn live(State(probes): State<Arc<Probes>>) -> Response {
     let empty_task = {
         let _runtime_guard = probes.data.enter();
@@ -120,9 +128,10 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
     }
 }
 
-/// Whether an orchestrator may rely on this node while it stops another. That holds if the node has
-/// caught up with its replicas and its vote. If no node has, the controller alone passes, so that
-/// clients still find the cluster, while the other nodes' failing probes prevent evictions.
+/// Whether an orchestrator may rely on this node while it stops another. That holds if the node's
+/// replicas are in sync, and it has the vote in the metadata quorum that it should have. If no node
+/// meets that test, the controller alone passes it, so that clients still find the cluster. The
+/// other nodes' failing probes then keep the orchestrator from evicting a node.
 fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
     let image = metadata.image();
     let status = metadata.status();
@@ -132,6 +141,7 @@ fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
             && !image.brokers().any(|broker| is_in_sync(broker.id)))
 }
 
+/// Responds to `/readyz`.
 async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> Response {
     let sources = probes.sources.get();
     let mut findings =
@@ -164,12 +174,13 @@ struct HealthResponse {
     status: &'static str,
     healthy: bool,
     ready: bool,
-    /// Absent until the metadata is loaded.
+    /// This node's id. It is absent until the metadata is loaded.
     node: Option<NodeId>,
-    /// The most severe first.
+    /// What the health checks found, with the most severe finding first.
     findings: Vec<Finding>,
 }
 
+/// Responds to `/healthz`.
 async fn assess(State(probes): State<Arc<Probes>>) -> Response {
     let (node, mut findings) = match probes.sources.get() {
         Some(sources) => (Some(sources.broker.node_id()), sources.health.findings().await),

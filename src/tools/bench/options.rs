@@ -41,7 +41,7 @@ pub struct Options {
     pub producer: ProducerOptions,
     /// How records are read.
     pub consumer: ConsumerOptions,
-    /// Processes of brokers on this machine whose CPU time and memory are measured.
+    /// The process ids of brokers on this machine whose CPU time and memory are measured.
     pub watched: Vec<u32>,
     /// The command line, which is shown with the results.
     pub command: String,

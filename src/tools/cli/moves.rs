@@ -28,8 +28,8 @@ const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// How long a node may take to report those sizes.
 const SIZES_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a copy is observed before its time is estimated. It begins with a burst, so an earlier
-/// estimate would be too optimistic.
+/// How long the copying of replicas is observed before the time left is estimated. Copying begins
+/// with a burst, so an earlier estimate would be too optimistic.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(3);
 
 /// Parses `--throttle`.
@@ -134,6 +134,7 @@ impl TimeEstimator {
 /// every [`REPORT_EVERY`].
 pub(super) struct ProgressReporter {
     line: StatusLine,
+    /// When the last full progress line was printed, or when the reporter started.
     reported: Instant,
     estimator: TimeEstimator,
 }

@@ -1,4 +1,6 @@
 //! `purlin txn`: lists, describes and aborts transactions, including hanging ones.
+//!
+//! A transaction is *hanging* if it is open in a partition but unknown to its coordinator.
 
 use super::coordinated::CoordinatedKind;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -101,6 +103,7 @@ pub(super) fn run(command: TxnCommand) -> Result<(), Failure> {
     }
 }
 
+/// One row of `txn list`.
 #[derive(Serialize)]
 struct IdRow {
     transactional_id: String,
@@ -128,6 +131,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
     completeness
 }
 
+/// One row of `txn list --hanging`.
 #[derive(Serialize)]
 struct HangingRow {
     topic: String,
@@ -159,6 +163,7 @@ fn age_ms(time: TimestampMs) -> i64 {
     SystemClock.now().0.saturating_sub(time.0).max(0)
 }
 
+/// The output of `txn describe`.
 #[derive(Serialize)]
 struct Description {
     transactional_id: String,

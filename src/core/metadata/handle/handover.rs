@@ -1,4 +1,5 @@
-//! Requests for planned handovers: of partition leaders, of a vote, and of the controller's role.
+//! Requests for planned handovers: of partition leaders, of a vote (a node's place among the voters
+//! of the metadata quorum), and of the controller's role.
 //!
 //! The controller validates and commits each move, so a node can only ask for one.
 
@@ -76,8 +77,9 @@ impl<'a> HandoverClient<'a> {
         })
     }
 
-    /// The last step before this node stops: it has the leaders in `collection` pause their writes
-    /// until it has their last records, because it may be elected in their absence after a restart.
+    /// Has the partition leaders in `collection` pause their writes until this node has their last
+    /// records. This is the last step before the node stops. It needs those records because, after
+    /// a restart, it may be elected while those leaders are down.
     pub fn collect_last_records(self, collection: Collection) -> BoxFuture<'a, ()> {
         Box::pin(async move { self.proposer.handovers.collect_last_records(collection).await })
     }
@@ -112,7 +114,7 @@ impl<'a> HandoverClient<'a> {
     }
 
     /// Hands over the controller's role before a stop, if this node has it. The other voters would
-    /// otherwise wait for its lease to end.
+    /// otherwise have to wait for this node's leader lease to end before they elect a controller.
     pub fn resign(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let succession = self.service.succession();

@@ -1,11 +1,13 @@
-//! Which nodes have been silent for so long that a learner should take their vote.
+//! Decides which voters of the metadata quorum have been *silent*, which means that the controller
+//! has had no heartbeat from them, for so long that a learner should become a voter in their place.
 //!
 //! Moving a vote copies no data, so it need not wait for the node timeout, after which a dead
 //! node's replicas are rebuilt elsewhere. A node that was stopped on purpose keeps its vote: after
 //! the nodes are shut down one by one, the voters must still be the ones that the operator knows.
 //!
-//! Silence is measured by the sessions. So it begins anew with each controller, and leaves out the
-//! time for which the controller itself was paused.
+//! Silence is measured by the controller's heartbeat sessions with the brokers. Those exist only in
+//! its memory, so the measurement begins anew with each controller. It leaves out the time for
+//! which the controller itself was paused.
 
 use super::{Fitness, Liveness};
 use purlin_base::ordered::CollectTree as _;
@@ -37,7 +39,9 @@ pub(crate) struct Silence {
 /// How long the controller of one term waits for a voter.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct VoterTimeout {
+    /// How long a voter must be silent to lose its vote.
     silence_ms: u64,
+    /// Whether this process has known no earlier controller, as after the whole cluster was down.
     is_after_outage: bool,
 }
 

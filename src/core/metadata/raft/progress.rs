@@ -1,5 +1,6 @@
-//! Tracks what each member is known to have held durably. A member that reports less was rolled
-//! back, for example by a restored disk.
+//! Tracks which log entries each member of the metadata Raft group is known to have stored durably,
+//! or *held*. A member that later reports a shorter log was *rolled back*, for example by a
+//! restored disk.
 //!
 //! The evidence needs no file of its own. A broker registers at every start, and its broker epoch
 //! is the index of the registration's log entry. A broker is unfenced only after it has applied
@@ -25,10 +26,12 @@ struct Member {
     held: Option<u64>,
     /// The last entry that it acknowledged to this node, and in which leadership.
     acknowledged: Option<(Vote, LogId)>,
+    /// Whether it was found rolled back, and has not caught up since.
     rolled_back: bool,
 }
 
 impl Progress {
+    /// Takes the evidence from a log entry that unfences brokers.
     pub(super) fn note_entry(&mut self, entry: &Entry) {
         if let EntryPayload::Normal(proposal) = &entry.payload
             && let Proposal::Command(Command::ChangeFencing(command)) = proposal.inner()
@@ -41,6 +44,7 @@ impl Progress {
         }
     }
 
+    /// Takes the evidence from the applied state, which has each broker's last unfenced epoch.
     pub(super) fn note_state(&mut self, state: &State) {
         last_served_epochs(state).for_each(|(node, epoch)| self.note_unfenced(node, epoch));
     }
@@ -108,7 +112,8 @@ impl Progress {
         rolled_back
     }
 
-    /// Withdraws the grant from a rolled-back member's vote response, unless such votes count.
+    /// Turns a rolled-back member's granted vote into a refusal, unless `counts_rolled_back` is
+    /// set.
     pub(super) fn discount_rolled_back_vote(
         &mut self,
         id: u64,
@@ -150,9 +155,10 @@ pub(super) fn end_of_term(
     is_lost.then(|| Vote::new(leader.leader_id.term + 1, id))
 }
 
-/// Adjusts the vote of member `id` before openraft sees it. If it is a vote for this node in a term
-/// that this node has forgotten, it is replaced by a vote of the next term. openraft would
-/// otherwise adopt it, and resume as the candidate or leader of the forgotten term.
+/// Adjusts the vote of member `id` before openraft sees it. The member may have voted for this node
+/// in a term that this node has forgotten, because it was rolled back. Such a vote is replaced by a
+/// vote of the next term. openraft would otherwise adopt it, and resume as the candidate or leader
+/// of the forgotten term. `sent` is the vote in this node's request, and `current` is its vote now.
 pub(super) fn supersede_forgotten_vote(
     id: u64,
     member_vote: Vote,

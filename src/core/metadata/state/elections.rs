@@ -14,7 +14,7 @@ use super::response::{ElectionResult, Refusal, RefusalKind};
 use super::sweep;
 use purlin_base::types::PartitionIndex;
 
-/// Holds the requested elections, with one result for each partition.
+/// Runs the requested elections, and returns one result for each partition.
 pub(super) fn elect(
     state: &mut State,
     command: &ElectLeaders,
@@ -22,8 +22,8 @@ pub(super) fn elect(
 ) -> Vec<ElectionResult> {
     let mut statuses = BrokerStatuses::of(state);
     // Normally a replica outside the ISR must report its log to the controller before it may lead.
-    // An unclean election waives that, because the controller has already elected a leader wherever
-    // a replica had reported.
+    // An unclean election waives that. If a replica had reported, the controller would already have
+    // elected a leader, so no report can be expected for a partition that still has none.
     statuses.need_reports &= command.kind != ElectionKind::Unclean;
     let mut elect = |topic: &str, partition| ElectionResult {
         topic: topic.to_owned(),
@@ -73,6 +73,7 @@ fn elect_one(
     let is_unclean = kind == ElectionKind::Unclean;
     let election = Election { unclean: election.unclean || is_unclean, ..election };
     let intended_leader = next.leader;
+    // `settle` applies the election rules to `next`, and returns whether it differs from `before`.
     let changed = election.settle(&mut next, &before, &[]);
     if next.leader == before.leader {
         election.check_successor(

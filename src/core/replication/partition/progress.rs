@@ -13,6 +13,7 @@ pub(super) struct CommitTimer(Option<Mark>);
 struct Mark {
     epoch: LeaderEpoch,
     end: Offset,
+    /// When the mark was set, on the monotonic clock.
     since_ms: i64,
 }
 

@@ -29,6 +29,7 @@ impl Rejection {
         Self::new("bad_credentials", "wrong user name or password").of(user)
     }
 
+    /// The rejection of a client that asks to act as a user other than the one it logs in as.
     pub(crate) fn impersonation(user: &str) -> Self {
         Self::new("impersonation", "the authorization id differs from the user name").of(user)
     }
@@ -45,6 +46,7 @@ pub struct Login {
     pub user: String,
     /// How long the credential stays valid, if it expires.
     pub valid_ms: Option<u64>,
+    /// The access groups that an OAuth token names for the user. A password login has none.
     pub groups: TokenGroups,
 }
 
@@ -58,6 +60,7 @@ impl Login {
 #[derive(Debug)]
 pub enum Exchange {
     AwaitingFirstMessage(Mechanism),
+    /// The SCRAM challenge was sent, and the client's proof comes next.
     Challenged(Box<scram::Challenge>),
     /// The token was rejected. OAUTHBEARER fails only once the client has acknowledged the error.
     AwaitingErrorAck(Rejection),

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Flag,
+    /// One of Purlin's environment variables.
     Variable,
-    /// A variable of Kafka's images.
+    /// One of the environment variables that Kafka's container images accept.
     Kafka,
     File,
     Default,
@@ -34,6 +35,7 @@ impl Setting {
         Self { value: value.into(), source_name: source_name.to_owned(), origin, saved: false }
     }
 
+    /// The error that rejects this value of `key` for `reason`.
     pub(super) fn invalid(&self, key: &str, reason: impl Into<String>) -> Error {
         Error::BadValue {
             key: excerpt(key),

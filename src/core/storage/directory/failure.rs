@@ -7,9 +7,12 @@ use super::log_dir::LogDir;
 use crate::error::{Error, OrderViolation, is_descriptor_shortage, is_full};
 use std::{fmt, io};
 
+/// A log's failure state.
 #[derive(Debug, Default)]
 pub(crate) struct Failure {
+    /// Why the log failed, or `None` while it works.
     reason: Option<String>,
+    /// Whether reopening the log can cure the failure.
     is_reopenable: bool,
 }
 
@@ -19,6 +22,7 @@ impl LogDir {
         self.failure.is_reopenable
     }
 
+    /// Returns an error if the log has failed.
     pub(crate) fn check_failure(&self) -> Result<(), Error> {
         self.failure.reason.as_ref().map_or(Ok(()), |why| Err(Error::Failed(why.to_owned())))
     }
@@ -97,6 +101,7 @@ impl LogDir {
                 && matches!(self.disk.exists(self), Ok(true)))
     }
 
+    /// Why the log failed, if it has.
     pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.reason.as_deref()
     }

@@ -32,7 +32,7 @@ pub(crate) enum End {
     Sealed(Offset),
     /// The open log ends here.
     Active(Offset),
-    /// Recovery has yet to find out.
+    /// Recovery has not yet found where the segment ends.
     Unknown {
         /// An offset at which a batch ended when the log was flushed.
         flushed: Option<Offset>,
@@ -45,9 +45,9 @@ pub(crate) enum End {
 pub(crate) enum OffsetGaps {
     /// The log has no gaps.
     Impossible,
-    /// Every flushed gap has its rows in the gap index, because a flush syncs both. An unflushed
-    /// batch after a gap without rows may be rejected, because other replicas have what was
-    /// acknowledged.
+    /// Every flushed gap has its rows in the gap index, because a flush syncs both the segment and
+    /// that index. An unflushed batch after a gap without rows may be rejected. That loses nothing,
+    /// because other replicas have what was acknowledged.
     InGapIndex,
     /// Any batch may follow a gap.
     Possible,
@@ -89,6 +89,7 @@ pub(crate) struct Hole {
     /// The offsets that are missing. The range is empty for bytes after the last batch, unless the
     /// segment is known to reach further.
     pub(crate) offsets: Range<Offset>,
+    /// Whether a placeholder header covers the hole's bytes.
     pub(crate) has_placeholder: bool,
 }
 
@@ -114,6 +115,8 @@ pub(crate) struct Walker<'a> {
     /// The offset after the last item.
     next: Offset,
     gaps: GapIndex,
+    /// The start offset of each leader epoch, against which batches are checked. It is empty if
+    /// epochs are not checked.
     epochs: &'a [(LeaderEpoch, Offset)],
     /// The position of the last batch that was rejected only because its gap has no row.
     unindexed: Option<u64>,
@@ -166,6 +169,7 @@ impl<'a> Walker<'a> {
         (self.position, self.next)
     }
 
+    /// Returns the next batch or hole, or `None` at the end of the segment.
     pub(crate) fn step(&mut self) -> io::Result<Option<Item>> {
         let (position, from) = self.cursor();
         let mut has_placeholder = false;
@@ -367,6 +371,8 @@ impl<'a> Walker<'a> {
         }
     }
 
+    /// Whether what follows this batch looks like the end of the segment, another header or
+    /// unwritten space.
     fn has_plausible_successor(&mut self, position: u64, header: &BatchHeader) -> io::Result<bool> {
         let after = self.bytes(position + header.total_bytes() as u64, BatchHeader::SIZE)?;
         Ok(after.len() < BatchHeader::SIZE

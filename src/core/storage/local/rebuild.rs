@@ -32,13 +32,17 @@ pub(crate) struct DerivedState<'a> {
     pub(crate) dir: &'a LogDir,
     pub(crate) segments: &'a mut Segments,
     pub(crate) producers: &'a mut Producers,
+    /// Records which files and offsets the producer state and the indexes were derived from.
     pub(crate) txn_provenance: &'a mut TxnProvenance,
+    /// The changed files and names that the next flush must sync.
     pub(crate) unsynced: &'a mut UnsyncedChanges,
+    /// The cache of the log's newest batches.
     pub(crate) tail: &'a Tail,
     pub(crate) is_compacted: bool,
 }
 
 impl Log {
+    /// Borrows the parts of the log that a rebuild needs.
     pub(crate) fn derived(&mut self) -> DerivedState<'_> {
         let Self { dir, segments, producers, txn_provenance, unsynced, tail, config, .. } = self;
         let is_compacted = config.compact;
@@ -144,9 +148,10 @@ impl DerivedState<'_> {
         self.close_compacted_transactions(first..from)
     }
 
-    /// Closes the open transactions whose batches and marker compaction has removed since the
-    /// snapshot was written, and moves the start of those that it has shortened. `skipped` is the
-    /// range that was not replayed, because the snapshot covers it.
+    /// Corrects the open transactions for compaction that has run since the snapshot was written.
+    /// One whose batches and marker are all removed is closed, and one that has lost its first
+    /// batches gets a later start. `skipped` is the range that was not replayed, because the
+    /// snapshot covers it.
     fn close_compacted_transactions(&mut self, skipped: Range<Offset>) -> Result<(), Error> {
         // Transactions that began before the first segment are checked only in a compacted log,
         // because each can cost a scan of the whole log.

@@ -36,6 +36,7 @@ impl Log {
         self.editor().remove_front(count)
     }
 
+    /// Returns a planner that computes how far retention may raise the log start.
     pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> RetentionPlanner<'_> {
         let Self { segments, corruption, observed_times, config, dir, .. } = self;
         let clock = &*dir.clock;
@@ -99,12 +100,16 @@ impl Log {
 #[derive(Debug)]
 pub struct RetentionPlanner<'a> {
     segments: &'a Segments,
+    /// The log's known corrupt ranges.
     corruption: &'a CorruptionLedger,
+    /// The times at which this process observed the log's offsets, independent of record
+    /// timestamps.
     observed_times: &'a ObservedTimes,
     config: &'a LogConfig,
     clock: &'a dyn Clock,
     now: TimestampMs,
     high_watermark: Offset,
+    /// The periods that do not count towards the age of records.
     pauses: Option<&'a PartitionPauses>,
 }
 
@@ -133,6 +138,8 @@ impl<'a> RetentionPlanner<'a> {
         Ok(self.start_after(self.segments_too_old(limit.ms, true)?, limit))
     }
 
+    /// The log start after dropping the first `too_old` segments, or more if the size limit asks
+    /// for that.
     fn start_after(&self, too_old: usize, limit: Retention) -> Offset {
         let first_kept = self.segments.get(too_old.max(self.segments_over_size_limit(limit.bytes)));
         first_kept.map_or(self.segments.end(), Segment::base).max(self.segments.start())
@@ -205,8 +212,8 @@ impl<'a> RetentionPlanner<'a> {
 }
 
 impl Editor<'_> {
-    /// Removes segments at the front, and their producer snapshots. Without file descriptors, the
-    /// rest is left to the next retention run.
+    /// Removes `count` segments at the front, and their producer snapshots. If file descriptors run
+    /// out, the remaining segments are left to the next retention run.
     fn remove_front(&mut self, count: usize) -> Result<Vec<RemovedSegment>, Error> {
         let mut removed = Vec::new();
         match self.remove_front_into(count, &mut removed) {

@@ -105,8 +105,8 @@ impl Log {
             self.drop_all(offset, snapshot).and_then(|()| self.editor().prune_corruption_ledger());
         self.dir.fail_on_error(reset)?;
         self.durability().record_flushed();
-        // The log's new entry in `durable-offsets` is synced, or recovery would take the offsets
-        // below `offset` for lost.
+        // The log's new entry in `durable-offsets` is synced now. Without that entry, recovery
+        // after a crash would treat the offsets below `offset` as lost.
         let recorded = self.dir.shared.durable.sync_if_dirty();
         self.dir.fail_on_error(recorded)?;
         Ok(())
@@ -201,7 +201,7 @@ fn end_before(segment: &Segment, position: u64) -> Result<Offset, Error> {
 
 impl Segments {
     /// The size of the segment at `segment_index`, and the log end offset, after truncating to
-    /// `offset`.
+    /// `offset`. `compacted` is the offset up to which the log has been compacted.
     fn truncation_point(
         &self,
         segment_index: usize,

@@ -9,6 +9,9 @@
 //! file `txnindex-checksums` keeps these CRCs over a restart, with one row of base offset, segment
 //! size and CRC for each index. An index without a matching row is rebuilt, so a row with an
 //! impossible size records that a rebuild is pending.
+//!
+//! An index is *suspect* while it is marked for a rebuild. A log has the *full layout* if it writes
+//! the files that Purlin adds to Kafka's, such as `txnindex-checksums`.
 
 use super::rebuild::DerivedState;
 use crate::checkpoint::{encode_rows, parse_rows};
@@ -173,7 +176,8 @@ impl TxnProvenance {
         self.replayed_from.is_some_and(|from| from < end)
     }
 
-    /// Notes what a start found in the checksums' file, if there is one.
+    /// Records the content of `txnindex-checksums` as it was found when the log was opened, or
+    /// `None` if the file is absent.
     pub(crate) fn note_checksums(&mut self, file: Option<&[u8]>) {
         self.checksums_crc = file.map(crc32c::crc32c);
     }
@@ -207,9 +211,9 @@ impl DerivedState<'_> {
         Ok(())
     }
 
-    /// Records, durably, that producer state and transaction indexes from the segment at
-    /// `segment_index` on are about to be out of date. A start rebuilds them, unless new checksums
-    /// are recorded first.
+    /// Durably records that the producer state and the transaction indexes are about to be out of
+    /// date, from the segment at `segment_index` on. They are rebuilt when the log is next opened,
+    /// unless new checksums are recorded first.
     pub(crate) fn mark_for_rebuild(&mut self, segment_index: usize) -> Result<(), Error> {
         if !self.dir.has_full_layout() {
             return Ok(());
@@ -244,8 +248,8 @@ impl DerivedState<'_> {
         }
         let text = self.segments.txn_checksums_text();
         let crc = Some(crc32c::crc32c(text.as_bytes()));
-        // The file is not truncated first, because a start that finds it malformed reads the whole
-        // log.
+        // The file is not truncated first, because a crash could then leave it malformed, and the
+        // next start would have to read the whole log.
         let written = self.dir.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
             file.write_all_at(text.as_bytes(), 0)?;
             file.set_len(text.len() as u64).map(|()| file)

@@ -17,8 +17,10 @@ const RECORD_OVERHEAD_BYTES: usize = 256;
 /// Smaller requests reserve no memory, because each connection has reserved this much.
 const UNRESERVED_BYTES_MAX: usize = 8 * 1024;
 
+/// The parsed records of one write.
 pub(crate) struct Records {
     list: Vec<ProducerRecord>,
+    /// The approximate memory that the records in `list` point to.
     memory_bytes: usize,
     /// Keeps the request body's memory reserved while the records exist, even if the client has
     /// gone.
@@ -31,6 +33,7 @@ pub(crate) struct Records {
 pub(crate) struct RecordsReservation(Option<Arc<Lease>>);
 
 impl RecordsReservation {
+    /// Converts `response` to bytes that keep their part of the reservation until they are dropped.
     pub(crate) fn attach(self, response: String) -> Bytes {
         let Some(mut lease) = self.0.and_then(Arc::into_inner) else { return response.into() };
         lease.shrink_to(response.len());

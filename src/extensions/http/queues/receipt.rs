@@ -16,6 +16,7 @@ const TEXT_BYTES_MAX: usize = 400;
 /// One delivery of one job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Receipt {
+    /// The share group and the topic from which the job came.
     pub(super) source: Source,
     pub(super) partition: i32,
     pub(super) offset: Offset,

@@ -27,11 +27,15 @@ const LIMIT_MAX: usize = 10_000;
 /// that it found before the first fetch.
 const START_ATTEMPTS: usize = 3;
 
+/// Where a read begins.
 enum Start {
+    /// At the place that the `offset` parameter names.
     At(StartAt),
+    /// At the cursor from an earlier response or event.
     After(Cursor),
 }
 
+/// The parsed parameters of a read.
 pub(super) struct Query {
     topic: Arc<str>,
     start: Start,
@@ -41,10 +45,13 @@ pub(super) struct Query {
     pub(super) key: Option<Vec<u8>>,
     /// Whether keys and values that have a schema are decoded to JSON.
     decodes: bool,
+    /// The most records to return.
     pub(super) limit: Option<usize>,
+    /// How long to wait for records, if the request says so.
     pub(super) wait: Option<Duration>,
 }
 
+/// Decodes the cursor in the parameter or header called `name`.
 fn after(name: &str, text: &str) -> Result<Start, Error> {
     Cursor::decode(text).map(Start::After).ok_or_else(|| {
         Error::bad_request(format!("{name} is not a cursor")).with_advice(
@@ -53,6 +60,7 @@ fn after(name: &str, text: &str) -> Result<Start, Error> {
     })
 }
 
+/// Fails if `count` is more partitions than one read may cover.
 fn check_count(topic: &str, count: usize) -> Result<(), Error> {
     if count <= PARTITIONS_MAX {
         return Ok(());
@@ -111,6 +119,7 @@ impl Query {
         matches!(self.start, Start::At(StartAt::Latest))
     }
 
+    /// The permissions that the caller needs for this read.
     pub(super) fn rights(&self) -> [(Operation, Resource<'_>); 1] {
         [(Operation::Read, Resource::topic(&self.topic))]
     }
@@ -131,6 +140,8 @@ impl Query {
             let Cursor { topic_id, covers_all_partitions, turn, start, positions } =
                 self.cursor(caller, &session).await?;
             let mut reader = Reader::new(caller, &session, fetch_bytes, output_bytes);
+            // `turn` is the index of the partition that is served first, so that partitions take
+            // turns.
             reader.set_turn(turn);
             reader.set_start(start);
             for at in positions {
@@ -149,6 +160,7 @@ impl Query {
         }
     }
 
+    /// Resolves the query's start to a position in each selected partition.
     async fn cursor(&self, caller: &Caller, session: &Arc<Session>) -> Result<Cursor, Error> {
         let Self { topic, partitions, .. } = self;
         let start = match &self.start {
@@ -203,10 +215,12 @@ pub(super) struct Scan {
     pub(super) first_fetch_error: Option<Error>,
     renderer: Renderer,
     topic_id: TopicId,
+    /// Whether the scan also reads partitions that are added to the topic later.
     covers_all_partitions: bool,
 }
 
 impl Scan {
+    /// Encodes the cursor from which a later request can continue this scan.
     pub(super) fn cursor(&self) -> String {
         let positions =
             self.reader.read_positions().map(|read_position| read_position.at).collect();
@@ -221,6 +235,7 @@ impl Scan {
         .encode()
     }
 
+    /// If the scan covers all partitions, adds those that the topic has gained, from offset 0.
     pub(super) fn add_new_partitions(
         &mut self,
         caller: &Caller,

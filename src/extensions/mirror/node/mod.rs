@@ -1,4 +1,7 @@
 //! What the mirrors of one node share, and the handle through which one mirror uses it.
+//!
+//! A *mirror* copies topics from another cluster, its *source*. A *cut-over* moves the use of those
+//! topics to this cluster.
 
 pub(crate) mod calls;
 pub(crate) mod jobs;
@@ -35,9 +38,12 @@ pub(super) type ServeCall =
 /// This node's part in all mirrors.
 #[derive(Debug)]
 pub struct Node {
+    /// The node's shared services, such as its metadata, clock and connections to other nodes.
     pub(super) host: Arc<Handles>,
+    /// This node's schema registry.
     pub(super) registry: Arc<purlin_registry::Registry>,
     progress_by_mirror: Mutex<BTreeMap<String, MirrorProgress>>,
+    /// The verifications that this node runs, which compare a mirror's topics with their source.
     pub(super) verifications: VerificationJobs,
     /// Limits how many commands connect to a source at once.
     pub(super) jobs: Semaphore,
@@ -142,6 +148,7 @@ impl Task {
         self.node.host.clock.now()
     }
 
+    /// This mirror's topics that are in `phase`.
     pub(super) fn topics_in(&self, phase: Phase) -> Vec<purlin_metadata::state::Topic> {
         self.node
             .image()
@@ -152,6 +159,7 @@ impl Task {
             .collect()
     }
 
+    /// Has the controller commit `step`, a change of this mirror's state in the metadata.
     pub(super) async fn commit(&self, step: Step) -> Result<()> {
         let change = Change { mirror: self.name.clone(), step };
         self.node.call_controller(async |controller| controller.change_mirror(change).await).await

@@ -34,6 +34,7 @@ pub(super) struct Source {
     pub(super) admin: Admin,
     pub(super) id: String,
     pub(super) settings: Settings,
+    /// Tracks how the source's quota throttles this connection's fetches.
     quota: Quota,
 }
 
@@ -59,6 +60,7 @@ fn parse(login: &Login) -> Result<(Security, ExternalSettings)> {
     Ok((Security::from_literals(others)?, registry))
 }
 
+/// Whether the source refused a request for lack of a permission on the cluster.
 pub(super) fn is_denied(error: &purlin_client_core::Error) -> bool {
     error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
 }
@@ -77,7 +79,7 @@ pub(super) async fn connect(
 }
 
 impl Source {
-    /// Connects to whichever cluster is at the address.
+    /// Connects to the address in `settings`, without checking which cluster is there.
     pub(super) async fn reach(settings: &Settings) -> Result<Self> {
         let cluster = connect(settings)
             .await?
@@ -85,6 +87,7 @@ impl Source {
         Self::over(cluster, settings)
     }
 
+    /// Wraps an existing connection.
     pub(super) fn over(cluster: Arc<Cluster>, settings: &Settings) -> Result<Self> {
         let Some(id) = cluster.snapshot().cluster_id else {
             return fail("the source has no cluster id");
@@ -98,6 +101,7 @@ impl Source {
         })
     }
 
+    /// Connects to the source of the task's mirror, and fails if another cluster is there.
     pub(super) async fn of(task: &Task) -> Result<Self> {
         let image = task.node.image();
         let mirror = task.mirror(&image)?;
@@ -110,6 +114,7 @@ impl Source {
         self.check_id(Some(&actual)).map(|()| self)
     }
 
+    /// Fails unless `actual` is the source's cluster id.
     pub(super) fn check_id(&self, actual: Option<&str>) -> Result<()> {
         if actual == Some(&self.id) {
             return Ok(());
@@ -122,6 +127,7 @@ impl Source {
         ))
     }
 
+    /// A client for requests about many partitions, which retries them.
     pub(super) fn session(&self) -> Bulk {
         Bulk::new(Arc::clone(&self.cluster), RETRY_TIMEOUT)
     }
@@ -146,6 +152,7 @@ impl Source {
         self.topics(Some(&[])).await.map(drop)
     }
 
+    /// Looks up the offset that `bound` selects, such as the end, in every partition of `topics`.
     pub(super) async fn offsets(&self, topics: &Topics, bound: Bound) -> Result<Offsets> {
         let all = Vec::from_iter(topics.values().flat_map(|topic| {
             (0..).take(topic.partitions.len()).map(|index| (topic.name.as_str(), index))

@@ -63,7 +63,7 @@ impl Mark {
         Ok((tail.len() == window).then_some(Self { offset, head_crc, tail_crc }))
     }
 
-    /// The mark after the first bytes of a file, however few.
+    /// The mark after the file's first `FINGERPRINT_BYTES`, or at its end if it is shorter.
     pub(super) fn peek(file: &File) -> io::Result<Self> {
         let head = read(file, 0, FINGERPRINT_BYTES)?;
         Ok(Self::default().after(&head, head.len()))
@@ -108,11 +108,13 @@ impl Mark {
 pub(super) struct Position {
     /// Where the file was last seen.
     pub(super) path: String,
-    /// See [`Entry::target`].
+    /// Where the file really is, if not at `path`: the target of a link, or the gzip file. See
+    /// [`Entry::target`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) target: Option<String>,
     #[serde(flatten)]
     pub(super) mark: Mark,
+    /// When the file was created, if its file system records that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) born_ns: Option<u64>,
     /// The CRC-32C of all bytes before the offset, for a CSV file. The mark alone is not enough,
@@ -122,19 +124,19 @@ pub(super) struct Position {
     /// The length of the CSV row before the offset, if it was sent without a line end.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) open_bytes: usize,
-    /// The offset is inside a line that was rejected for its length.
+    /// Whether the offset is inside a line that was rejected for its length.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) in_long_line: bool,
     /// The file's modification time when it was last read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) modified_ns: Option<i64>,
-    /// The file was longer than the offset.
+    /// Whether the file was longer than the offset when it was last seen.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_unread: bool,
-    /// The file was moved away, and read to its end.
+    /// Whether the file was moved away and has been read to its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_closed: bool,
-    /// A copy has taken its place, and has the lines before the offset.
+    /// Another file has replaced this one, and that copy has the lines before the offset.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_replaced: bool,
 }

@@ -10,8 +10,11 @@ use serde::Deserialize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+/// How requests reach the registry.
 pub(super) enum Backend {
+    /// Over the Kafka connections to a Purlin cluster's nodes.
     Kafka(Kafka),
+    /// Over the registry's REST API.
     Http(Http),
     Local(Local),
 }
@@ -22,15 +25,18 @@ pub(super) type Local =
 
 /// Why one node gave no reply.
 pub(super) enum AttemptError {
+    /// The request did not reach the node, so it was not executed.
     Unreachable(String),
     /// The connection ended. The node may have executed the request, or may not be a registry.
     Dropped(String),
-    /// The node is there, and may have executed the request.
+    /// The node was reached but gave no final answer, as on a timeout. It may have executed the
+    /// request.
     Interrupted(String),
     /// Another attempt would fail in the same way.
     Final(Error),
 }
 
+/// Sends requests to a registry, with failover and retries.
 pub(super) struct Transport {
     route: Backend,
     /// The index of the node that served the last request. It is tried first.
@@ -116,7 +122,8 @@ impl Transport {
     }
 }
 
-/// The body, or the registry's refusal.
+/// Returns the reply's body, or the registry's refusal as the inner error. The outer error means
+/// that the node did not serve the request.
 fn interpret(node: &str, reply: Reply) -> Result<Result<String, Error>, AttemptError> {
     let status = u32::from(reply.status);
     if (200..300).contains(&status) {

@@ -36,13 +36,16 @@ pub(super) enum Notation {
 
 /// Writes one datum.
 pub(super) struct Encoder<'a> {
+    /// The parsed schema.
     avro: &'a Avro,
     out: Vec<u8>,
+    /// The units of work that remain before the value is refused as too costly.
     steps_left: usize,
     depth: usize,
     /// Counts the fields that the input lacked.
     filled_fields: usize,
-    /// The first value that is probably a mistake.
+    /// Describes the first value that was encoded but is probably a mistake, such as an implausible
+    /// timestamp.
     warning: Option<Mismatch>,
 }
 
@@ -61,6 +64,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Charges `steps` units of work, and fails if the work or the output exceeds its limit.
     fn spend(&mut self, steps: usize) -> Result<(), Mismatch> {
         self.steps_left = self.steps_left.checked_sub(steps).ok_or_else(|| {
             Mismatch::limit(
@@ -422,7 +426,8 @@ fn integer(
     }
 }
 
-/// Refuses bytes that are no decimal of their type, as when a client has sent them in base64.
+/// Refuses bytes that are not a valid decimal of their type, as when a client has sent them in
+/// base64.
 fn check_decimal(bytes: &[u8], meaning: Binary) -> Result<(), String> {
     let notation = "with one character for each byte, not in base64";
     match meaning {

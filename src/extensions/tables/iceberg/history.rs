@@ -14,13 +14,13 @@ use crate::store::is_below;
 use purlin_base::ordered::SortDyn as _;
 use purlin_pipelines::Error;
 
-/// The longest time between two snapshots that is believed. A longer one may be a jump of the
+/// The longest time between two snapshots that is taken as real. A longer one may be a jump of the
 /// clock. Quiet weekends and daily runs stay below it.
 const USUAL_PAUSE_MS_MAX: i64 = 7 * DAY_MS;
 
 /// What upkeep may delete from one version of a table.
 pub(super) struct HistoryOwnership {
-    /// The file names of every pipeline that has written to the table.
+    /// The naming scheme of the files of each pipeline that has written to the table.
     pipelines: Vec<FileNames>,
     /// Whether the user lets upkeep expire the snapshots of other engines.
     may_expire_foreign: bool,
@@ -81,7 +81,8 @@ impl HistoryOwnership {
         now_ms.saturating_sub(pause_ms.unwrap_or(0))
     }
 
-    /// The sequence number from which on every snapshot stays.
+    /// The sequence number of the oldest snapshot of another engine, from which on no snapshot may
+    /// expire. It is `None` if there is no such snapshot, or if those may expire.
     pub(super) fn kept_from(&self, metadata: &Metadata) -> Option<i64> {
         if self.may_expire_foreign {
             return None;

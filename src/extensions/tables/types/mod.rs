@@ -58,7 +58,7 @@ pub(crate) enum Type {
 /// A column, or a part of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Field {
-    /// Negative until the field is part of a schema.
+    /// The Iceberg field id. It is negative until the field is part of a schema.
     pub(crate) id: i32,
     pub(crate) name: String,
     pub(crate) required: bool,
@@ -66,7 +66,8 @@ pub(crate) struct Field {
     /// The other members of the field's JSON object in the metadata, such as `doc`. They are
     /// written back unchanged.
     others: Vec<(String, serde_json::Value)>,
-    /// Its names before another engine renamed it, which records may still use.
+    /// The names that the field had before another engine (such as Spark, which can alter the same
+    /// table) renamed it. Records may still use them.
     former_names: Vec<String>,
     /// The names of the fields that another engine has dropped from this struct.
     dropped: Vec<String>,
@@ -77,6 +78,7 @@ pub(crate) struct Field {
 pub(crate) struct Schema {
     pub(crate) id: i32,
     pub(crate) fields: Vec<Field>,
+    /// The ids of the fields that together identify a row.
     pub(crate) identifier_field_ids: Vec<i32>,
     /// The names of the columns that another engine has dropped.
     pub(crate) dropped: Vec<String>,
@@ -159,6 +161,7 @@ impl Field {
         self.names().any(|known_name| known_name == name)
     }
 
+    /// A required field with an id.
     pub(crate) fn required(id: i32, name: &str, kind: Type) -> Self {
         Self { id, required: true, ..Self::new(name, kind) }
     }

@@ -20,8 +20,9 @@ impl Delivery {
         count.min(SHARE_PARTITIONS_MAX as u64 / 2) as usize
     }
 
-    /// Unloads the surplus of idle queues. Those without a retention risk and with the least
-    /// backlog go first, since their metrics matter least.
+    /// Unloads idle queues while more queues are loaded than the threshold. The first to go are
+    /// those whose unread records retention is not about to delete, and those with the least
+    /// backlog, since their metrics matter least.
     pub(super) fn unload_idle(&self) {
         let queues = self.loaded_queues();
         let surplus = queues.len().saturating_sub(self.idle_unload_threshold());
@@ -35,7 +36,7 @@ impl Delivery {
         let mut idle =
             Vec::from_iter(queues.iter().filter_map(|queue| Some((importance(queue)?, queue))));
         idle.sort_dyn_by_key(|(importance, _)| *importance);
-        // A consumer may have arrived meanwhile.
+        // Each queue is checked again, because a consumer may have arrived since it was ranked.
         let still_idle = idle.iter().filter(|(_, queue)| importance(queue).is_some());
         still_idle.take(surplus).for_each(|(_, queue)| queue.close(Error::NotLeader));
     }

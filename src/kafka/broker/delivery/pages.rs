@@ -9,8 +9,9 @@ use super::state::{KeyHash, PAGE_JOBS_MAX, Page, PageContents, ScannedRecord};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_coordinator::share::IndexPage;
 
-/// Flags of a page, and of each of its jobs.
+/// The flag of a page that stores key hashes, and of each job that has one.
 const HAS_KEY: u8 = 1;
+/// The flag of a page that stores delivery times, and of each job that has one.
 const HAS_TIME: u8 = 2;
 const FLAG_BITS: u32 = 2;
 
@@ -20,8 +21,8 @@ pub(super) struct PageMetadata {
     pub(super) leader_epoch: LeaderEpoch,
     /// The secret with which the keys were hashed.
     pub(super) seed: KeySeed,
-    /// The longest delay in milliseconds, and its job's offset. A later leader compares it with the
-    /// retention.
+    /// The longest delivery delay of a job, in milliseconds, and that job's offset. A later leader
+    /// compares the delay with the topic's retention.
     pub(super) longest_delay: Option<(i64, Offset)>,
 }
 

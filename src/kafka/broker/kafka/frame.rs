@@ -78,7 +78,8 @@ pub(super) enum FrameError {
     Io(#[from] io::Error),
 }
 
-/// A request's leases: of the connection's budget, of the node's, and the permit to be oversized.
+/// A request's three leases: one in the connection's budget, one in the node's budget, and, for an
+/// oversized request, the permit to be that large.
 pub(super) type Leases = (Lease, Lease, Option<Lease>);
 
 /// One request, with the memory that is reserved for it.
@@ -98,8 +99,9 @@ pub(super) struct Frame {
 pub(super) struct FrameBudgets {
     /// The request budget that all connections of the node share.
     pub(super) node: Budget,
-    /// The part of it that incomplete frames may take.
+    /// Limits how much of the node's budget frames may take while they are still arriving.
     pub(super) request_admission: RequestAdmission,
+    /// The sizes beyond which a produced batch is discarded while it is read.
     pub(super) batch_sizes: BatchSizeLimits,
     /// The request budget of this connection alone.
     pub(super) connection: Budget,
@@ -139,6 +141,7 @@ pub(super) struct FrameOptions {
 pub(super) struct FrameReader<R> {
     socket: R,
     buffer: BytesMut,
+    /// The timer that ends the connection after `idle_max` without a request.
     idle: Alarm,
     /// The size of the last large frame. A similar frame gets its whole buffer at once, without
     /// regrowing.
@@ -363,6 +366,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
+/// The error for an invalid length. The bytes 0x16 0x03 begin a TLS handshake.
 fn bad_length(length: i32, max: usize) -> FrameError {
     if length >> 16 == 0x1603 {
         purlin_base::metrics::tls_failed("kafka", "no_tls_listener");

@@ -1,6 +1,6 @@
 //! Bounds of read-only mode, in which a node without a metadata quorum still serves reads.
 
-/// Milliseconds between two checks for a silent controller.
+/// Milliseconds between two checks of whether this node has stopped hearing from the controller.
 pub const CHECK_MS: u64 = 100;
 
 /// Milliseconds for which a request waits to learn whether the quorum is lost.

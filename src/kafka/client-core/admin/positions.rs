@@ -26,6 +26,7 @@ pub struct PartitionPosition {
     pub committed: Offset,
     /// The partition's start and end.
     pub range: Option<(Offset, Offset)>,
+    /// The group's progress, such as its lag, as derived from the committed offset and the range.
     pub position: GroupPosition,
 }
 
@@ -33,6 +34,7 @@ pub struct PartitionPosition {
 #[derive(Debug)]
 pub struct PositionReader<'a> {
     admin: &'a Admin,
+    /// The offset ranges of the topics that were already looked up.
     topics: Mutex<BTreeMap<String, Ranges>>,
 }
 

@@ -87,6 +87,7 @@ pub struct OpenTransaction {
     pub producer_epoch: ProducerEpoch,
     /// The timestamp of the producer's latest record there.
     pub last_timestamp: Option<TimestampMs>,
+    /// The coordinator epoch that the partition has for this producer. An abort marker carries it.
     coordinator_epoch: i32,
 }
 
@@ -267,7 +268,9 @@ impl Admin {
                     || !tracked.contains(&(transaction.topic.clone(), transaction.partition))
             });
         }
-        // A transaction that completed meanwhile only looks untracked, so the list is read again.
+        // A transaction that completed since the first listing is also missing from its
+        // coordinator. The open transactions are therefore read again, and only those still open
+        // are returned.
         let txn_start = |transaction: &OpenTransaction| {
             (transaction.topic.clone(), transaction.partition, transaction.start_offset)
         };
@@ -362,6 +365,7 @@ impl Admin {
     }
 }
 
+/// Converts a timestamp from a response, in which a negative value means none.
 fn known_time(ms: i64) -> Option<TimestampMs> {
     (ms >= 0).then_some(TimestampMs(ms))
 }

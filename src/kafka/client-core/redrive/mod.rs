@@ -47,8 +47,9 @@ pub enum Stopped {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
+    /// Only counts the letters, and sends nothing.
     pub is_dry_run: bool,
-    /// Sends uncommitted and superseded records too.
+    /// Also sends the records that would be skipped as uncommitted or superseded (see `Row`).
     pub forces: bool,
     /// Marks skipped letters as done, so that no later run returns to them.
     pub discards: bool,
@@ -62,11 +63,15 @@ pub struct Options {
 /// Why a letter was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SkipReason {
+    /// The letter has no copy of its record, and the source no longer has the record.
     Missing,
+    /// The record is in a transaction that did not commit.
     Uncommitted,
     /// The record's transaction may still be open, so the letter is never discarded.
     Undecided,
+    /// The record's key has since been deleted or overwritten in a compacted topic.
     Superseded,
+    /// The target topic refuses the record, as too large or invalid.
     Refused,
 }
 
@@ -87,8 +92,10 @@ pub struct Row {
     pub refused: usize,
 }
 
+/// The result of a redrive so far.
 #[derive(Debug, Default)]
 pub struct Report {
+    /// The counts for each source partition.
     pub rows: BTreeMap<TopicPartition, Row>,
     /// The number of letters for each source topic that the group does not consume.
     pub foreign: BTreeMap<String, usize>,
@@ -100,6 +107,7 @@ pub struct Report {
 }
 
 impl Report {
+    /// Sums the count that `of` selects over all rows.
     pub fn total(&self, of: fn(&Row) -> usize) -> usize {
         self.rows.values().map(of).sum()
     }
@@ -112,6 +120,7 @@ pub struct DeadLetters {
     group: String,
     topic: String,
     partitions: usize,
+    /// The topics that the group consumes.
     sources: BTreeSet<String>,
 }
 

@@ -19,7 +19,9 @@ pub type ReplayError = Box<dyn std::error::Error>;
 pub trait Machine: Debug + Send + Sized + 'static {
     /// The internal topic that holds the records.
     const TOPIC: &'static str;
+    /// A call that the shard handles.
     type Request: Debug + Send + 'static;
+    /// The answer to a request.
     type Response: Debug + Send + 'static;
     /// Work outside the shard, started once the records of its step are committed.
     type Effect: Debug + Send + 'static;
@@ -27,8 +29,9 @@ pub trait Machine: Debug + Send + Sized + 'static {
     /// Applies one entry of the log. Unknown record types are skipped; malformed ones are errors.
     fn replay(&mut self, entry: Entry) -> Result<(), ReplayError>;
 
-    /// Passes a lower bound of the current time, or `None` if the time is unknown. It is called
-    /// before [`Self::loaded`], which computes the ages of stored timestamps from it.
+    /// Gives the machine the earliest that the current time can be, or `None` if the time is
+    /// unknown. It is called before [`Self::loaded`], which uses that time to compute how old the
+    /// stored timestamps are.
     fn limit_ages(&mut self, _earliest: Option<TimestampMs>) {}
 
     /// Starts serving, after the whole log was replayed.
@@ -94,20 +97,23 @@ pub(crate) fn versioned(version: i16, message: &impl Message) -> Bytes {
 pub struct Access {
     /// Whether the request never writes, so that it is served while the partition cannot commit.
     pub is_read: bool,
-    /// Whether a deposed coordinator's response would do harm. If so, the node must be sure that it
-    /// was not fenced, unless a committed write proves its leadership.
+    /// Whether a response from a coordinator that has been replaced would do harm. If so, the node
+    /// responds only if it is sure that it was not fenced, or if a committed write proves its
+    /// leadership.
     pub must_be_current: bool,
 }
 
 /// One entry of a shard's log.
 #[derive(Debug)]
 pub enum Entry {
+    /// A record with a key, and a value unless it is a tombstone.
     Record {
         /// The producer whose transaction the record is part of.
         transaction: Option<ProducerId>,
         key: Bytes,
         value: Option<Bytes>,
     },
+    /// A control record that commits or aborts the producer's open transaction.
     Marker {
         producer_id: ProducerId,
         commit: bool,
@@ -122,6 +128,7 @@ pub struct Output<M: Machine> {
     pub records: Vec<EncodedRecord>,
     /// The responses, which are sent once the records, and all before them, are committed.
     pub responses: Vec<(Ticket, M::Response)>,
+    /// The work outside the shard that starts once the records are committed.
     pub effects: Vec<M::Effect>,
 }
 

@@ -107,6 +107,7 @@ enum Change {
         other: Ino,
         id: u64,
     },
+    /// The target directory's half of a move. The directory `other` has the `MoveOut`.
     MoveIn {
         name: OsString,
         ino: Ino,
@@ -118,7 +119,9 @@ enum Change {
 #[derive(Debug, Default)]
 struct Dir {
     current_names: BTreeMap<OsString, Ino>,
+    /// The names as of the last sync, from which a power cut starts.
     durable: BTreeMap<OsString, Ino>,
+    /// The changes since the last sync, oldest first.
     unsynced: Vec<Change>,
 }
 
@@ -165,6 +168,7 @@ pub(super) const SECTOR_BYTES: u64 = 512;
 pub(super) struct Volume {
     store: PathBuf,
     inodes: BTreeMap<Ino, Inode>,
+    /// The number for the next new inode.
     next: Ino,
     /// The number of moves between directories so far, which gives each its id.
     moves: u64,

@@ -1,6 +1,9 @@
 //! The torture workload `groups`. Members of one consumer group read, commit what they read, stall,
 //! leave, crash and come back. A key is the number of a partition in the run's history. A zombie is
 //! a crashed member that commits its old positions after its session has expired.
+//!
+//! The *history* is the record of operations that is checked after the run. A *process* is one
+//! client in that history, and the `World` is the state that all workloads of the run share.
 
 use super::applications::Role;
 use super::options::RETRY_BACKOFF;
@@ -83,7 +86,7 @@ async fn join(world: &World) -> Result<GroupConsumer, Error> {
     let options = GroupOptions {
         group: world.group(),
         topics: world.topics(),
-        // Each commit is an operation of its own.
+        // Automatic commits are off, because each commit must be recorded in the history.
         commit_interval_ms: None,
         poll_interval_ms_max: POLL_INTERVAL_MS_MAX,
         consumer,
@@ -92,6 +95,7 @@ async fn join(world: &World) -> Result<GroupConsumer, Error> {
     GroupConsumer::join(world.cluster("torture-group").await?, options).await
 }
 
+/// One member of the group, and what it has recorded in the history.
 struct Member {
     world: Arc<World>,
     process: Process,

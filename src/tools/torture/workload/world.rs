@@ -59,7 +59,7 @@ pub(crate) struct Load {
     pub(crate) is_routine: bool,
     /// Whether one topic has the default replication factor, which follows the cluster's size.
     pub(crate) has_default_factor_topic: bool,
-    /// Whether a fault corrupts the node that was in sync last.
+    /// Whether one of the run's faults corrupts the disk of a partition's last in-sync replica.
     pub(crate) corrupts_last_replica: bool,
     /// Set if the workload `state` runs too.
     pub(crate) state: Option<Arc<State>>,
@@ -75,7 +75,9 @@ pub(crate) struct Load {
     pub(crate) clients: u32,
     /// Whether those processes use librdkafka, in builds that have it.
     pub(crate) librdkafka: bool,
+    /// The number of main topics.
     pub(crate) topics: u32,
+    /// The number of partitions of each main topic.
     pub(crate) partitions: u32,
     /// The replicas of each partition. The default is the number of brokers, up to three.
     pub(crate) replicas: Option<i16>,
@@ -84,6 +86,7 @@ pub(crate) struct Load {
 /// What all processes of a run share.
 #[derive(Debug)]
 pub(crate) struct World {
+    /// Writes the run's history, the record of operations that is checked afterwards.
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) bootstrap: Vec<Address>,
     security: Mutex<Security>,
@@ -91,7 +94,7 @@ pub(crate) struct World {
     /// The prefix of this run's topic and group names.
     pub(super) name: String,
     seed: u64,
-    /// The next value of each key.
+    /// For each key, the next unique value to send to its partition.
     values: Vec<AtomicU64>,
     /// Pauses the writer of the workload `metadata` while every node is checked.
     pub(super) write_gate: WriteGate,
@@ -107,7 +110,7 @@ pub(crate) struct World {
     pub(super) has_committed: AtomicBool,
     /// Whether a burst of the workload `pipelined` was acknowledged.
     pub(super) has_delivered_burst: AtomicBool,
-    /// Why the workload `txn` was left out.
+    /// The cluster's error because of which the workload `txn` was left out, if it was.
     pub(crate) txn_unsupported_error: Option<Error>,
     stopped: AtomicBool,
 }
@@ -202,6 +205,7 @@ impl World {
         }
     }
 
+    /// Creates a topic with the run's replication factor.
     pub(super) async fn create(
         &self,
         admin: &Admin,
@@ -309,7 +313,8 @@ impl World {
         (0..self.load.topics).map(|number| self.topic(number)).collect()
     }
 
-    /// The names of the main topics and of [`Self::pair_topics`].
+    /// The names of the main topics and of [`Self::pair_topics`], which have other pairs of
+    /// replication factor and minimum ISR.
     pub(super) fn all_topics(&self) -> Vec<String> {
         self.topics()
             .into_iter()

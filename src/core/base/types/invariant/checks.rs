@@ -35,7 +35,7 @@ impl<R> LogImage<'_, R> {
     }
 }
 
-/// What the controller holds of one partition.
+/// The controller's state of one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionImage<'a> {
     /// All replicas.
@@ -50,7 +50,8 @@ pub struct PartitionImage<'a> {
     pub insync_min: usize,
 }
 
-/// [`Invariant::OffsetOrder`].
+/// Checks [`Invariant::OffsetOrder`]: the log start, the last stable offset, the high watermark and
+/// the log end are in that order.
 ///
 /// # Errors
 /// The violation.
@@ -89,7 +90,8 @@ pub fn valid_high_watermark(
     Ok(())
 }
 
-/// [`Invariant::ConsistentRead`]: what was read before, and what lies there now.
+/// Checks [`Invariant::ConsistentRead`]: the record that was read at `offset` before is the one
+/// that is there now.
 ///
 /// # Errors
 /// The violation.
@@ -117,7 +119,8 @@ fn holds_all<R: PartialEq + Debug>(
     Ok(())
 }
 
-/// [`Invariant::LeaderCompleteness`]: `committed` holds what was committed, from offset zero on.
+/// Checks [`Invariant::LeaderCompleteness`]: the leader's log has every committed record.
+/// `committed` lists them from offset zero on.
 ///
 /// # Errors
 /// The violation.
@@ -128,7 +131,8 @@ pub fn leader_completeness<R: PartialEq + Debug>(
     holds_all(Invariant::LeaderCompleteness, committed, leader)
 }
 
-/// [`Invariant::LeaderCandidateCompleteness`], for each running member of ISR and ELR.
+/// Checks [`Invariant::LeaderCandidateCompleteness`]: a running member of the ISR or the ELR has
+/// every committed record.
 ///
 /// # Errors
 /// The violation.
@@ -139,7 +143,8 @@ pub fn leader_candidate_completeness<R: PartialEq + Debug>(
     holds_all(Invariant::LeaderCandidateCompleteness, committed, candidate)
 }
 
-/// [`Invariant::LogMatching`] of two logs.
+/// Checks [`Invariant::LogMatching`]: two logs are equal up to any offset at which they have the
+/// same epoch, and below both high watermarks.
 ///
 /// # Errors
 /// The violation.
@@ -180,7 +185,8 @@ pub fn log_matching<R: PartialEq + Debug>(a: &LogImage<'_, R>, b: &LogImage<'_, 
     Ok(())
 }
 
-/// [`Invariant::ReplicationQuorumSuperset`], for a leader of the current epoch.
+/// Checks [`Invariant::ReplicationQuorumSuperset`] for a leader of the current epoch: while its ISR
+/// is large enough to commit, its maximal ISR includes the controller's ISR and ELR.
 ///
 /// # Errors
 /// The violation.
@@ -232,8 +238,9 @@ pub fn no_committed_record_lost_globally<'a, R: PartialEq + Debug + 'a>(
     Ok(())
 }
 
-/// [`Invariant::MinIsrRecoveryQuorum`]. It applies only if no election was unclean, no replica lost
-/// records when it stopped, and the partition began with enough replicas.
+/// Checks [`Invariant::MinIsrRecoveryQuorum`]: the ISR and the ELR together have at least
+/// `insync_min` members. It applies only if no election was unclean, no replica lost records when
+/// it stopped, and the partition began with enough replicas.
 ///
 /// # Errors
 /// The violation.
@@ -244,7 +251,8 @@ pub fn min_isr_recovery_quorum(controller: PartitionImage<'_>) -> Check {
     })
 }
 
-/// [`Invariant::ValidControllerState`].
+/// Checks [`Invariant::ValidControllerState`]: the controller's replicas, ISR, ELR and leader of a
+/// partition are consistent with each other.
 ///
 /// # Errors
 /// The violation.

@@ -9,10 +9,12 @@ use purlin_settings::group::{self, STREAMS_ASSIGNOR_NAME};
 /// The only task assignor that a streams group can use.
 pub const ASSIGNOR: &str = "sticky";
 
+/// The settings of one streams group, resolved from its own configs and the broker's.
 #[derive(Debug, Clone, Default)]
 pub struct StreamsSettings {
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
+    /// The least time between two computations of the group's assignment.
     pub assignment_interval_ms: i64,
     /// How long the group's first rebalance is delayed.
     pub initial_delay_ms: i64,
@@ -21,6 +23,7 @@ pub struct StreamsSettings {
     /// The client tags in which the copies of a task should differ.
     pub tags: Vec<String>,
     pub members_max: usize,
+    /// How often members report the changelog offsets of their tasks.
     pub task_offset_interval_ms: i32,
     /// The acceptable recovery lag: how many offsets a task may lag and still count as caught up.
     pub recovery_lag: i64,

@@ -11,9 +11,11 @@ use purlin_base::types::Offset;
 pub(super) struct Backlog {
     /// The lowest lag so far; `None` before the first response.
     lowest_lag: Option<i64>,
+    /// How far the log end was behind the leader's high watermark after the last response.
     lag: i64,
-    /// The log end after the last response, and how far that response advanced it.
+    /// The log end after the last response.
     end: Option<Offset>,
+    /// How far the last response advanced the log end.
     last_advance: i64,
 }
 
@@ -50,7 +52,8 @@ impl Backlog {
         })
     }
 
-    /// Fetching was interrupted. If the follower had caught up, what it missed is a new backlog.
+    /// Notes that fetching was interrupted. If the follower had caught up, what it misses meanwhile
+    /// is a new backlog.
     pub(super) fn interrupt(&mut self) {
         self.lowest_lag.take_if(|lowest_lag| *lowest_lag == 0);
     }

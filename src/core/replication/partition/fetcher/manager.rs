@@ -47,11 +47,13 @@ pub struct Manager {
     pool: Pool,
     clock: Arc<dyn Clock>,
     node: NodeId,
+    /// Limits the rate at which lagging partitions catch up. All fetchers share it.
     throttle: Arc<Mutex<Throttle>>,
     runtime: tokio::runtime::Handle,
     inner: Mutex<Inner>,
 }
 
+/// The part of the manager that changes.
 #[derive(Debug)]
 struct Inner {
     broker_epoch: BrokerEpoch,
@@ -74,15 +76,18 @@ struct Worker {
     flushed: Mutex<FxHashMap<PartitionId, FlushReport>>,
     /// When the leader last responded to a fetch.
     contact: Arc<LastResponse>,
+    /// Wakes the task when there may be something new to send, or it must stop.
     wake: Notify,
-    /// Runs the appends of fetched records, which may block, with few switches of the runtime's
-    /// thread.
+    /// Runs the appends of fetched records. An append may block, so the thread first hands its
+    /// other tasks over to another thread. This helper keeps those handovers rare.
     appends: spawn::Handover,
 }
 
 #[derive(Debug)]
 struct WorkerState {
+    /// The fetcher's state machine, which decides which calls to make.
     core: Core,
+    /// The leader's RPC address.
     address: String,
     stopped: bool,
 }
@@ -94,7 +99,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Manager {
-    /// A manager without partitions. Its calls are made on the runtime that it is made on.
+    /// Creates a manager without partitions. Its fetchers run on the current Tokio runtime.
     ///
     /// # Panics
     /// Outside of a runtime.
@@ -114,9 +119,9 @@ impl Manager {
         })
     }
 
-    /// Copies a partition from `leader`, reached at `address`, in `leader_epoch`, from now on; no
-    /// longer from any other node. The partition must have been told to follow
-    /// ([`Partition::assign`]) before.
+    /// Starts to copy a partition from `leader` at `address` in `leader_epoch`, and stops copying
+    /// it from any other node. The partition must already have been told to follow
+    /// ([`Partition::assign`]).
     pub fn assign(
         &self,
         partition: &Arc<Partition>,
@@ -276,7 +281,9 @@ impl Drop for Manager {
 
 /// A call that ended.
 enum FinishedCall {
+    /// A fetch's id, and its result.
     Fetch(u64, Result<FetchResponse, purlin_rpc::Error>),
+    /// A flush report, and the result of sending it.
     Report(Report, Result<ReportResponse, purlin_rpc::Error>),
 }
 

@@ -8,12 +8,15 @@ use crate::limits::wal::STREAM_STRAGGLER_WAIT;
 use std::task::Waker;
 use std::time::Duration;
 
+/// The wake-ups that are being held back.
 #[derive(Default)]
 pub(super) struct Waiters {
-    /// The last group's number, and how many of its flushes have not ended.
+    /// The number of the group that started last.
     group: u64,
+    /// How many of that group's flushes have not ended.
     unfinished_count: usize,
     wakers: Vec<Waker>,
+    /// When the wakers are released even if a flush is still running. Zero means at once.
     deadline: Duration,
 }
 

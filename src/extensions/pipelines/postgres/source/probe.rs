@@ -5,6 +5,9 @@
 //! [`UnverifiedPartitions`]. A *round* takes those notes, waits until the replication stream has
 //! caught up, and then queries the partitions' rows. If the published rows turn out to be wrong,
 //! the table becomes *stale*, and is *copied* again from a new snapshot.
+//!
+//! A row is *published* once the source has sent it to the topic. The *open* changes of a table are
+//! those that are not verified yet.
 
 use super::alterations::OnAlter;
 use super::digest::Digest;
@@ -50,6 +53,7 @@ pub(super) struct Probe {
     has_met_lock: bool,
 }
 
+/// The PostgreSQL transactions that were in progress at one moment.
 #[derive(Default)]
 struct RunningTransactions {
     running: Vec<u32>,
@@ -221,6 +225,7 @@ struct FirstRow {
     partition: u32,
     xid: u32,
     command: u32,
+    /// The salted hash by which the row is remembered without its values.
     digest: Digest,
 }
 
@@ -233,8 +238,8 @@ impl Rows<'_> {
         let SourceContext { keeps_detached_rows, on_alter, .. } = self.source_context;
         let is_kept = keeps_detached_rows.unwrap_or(*on_alter == OnAlter::Ignore);
         let has_detachment = self.has_detachment(changes).await?;
-        // This comes first, since the new copy for any other discrepancy would delete the detached
-        // rows without the user's consent.
+        // A detachment is reported before any other discrepancy. Another discrepancy would cause a
+        // new copy, which would delete the detached rows without the user's consent.
         if has_detachment && !is_kept {
             return Ok(Some(Discrepancy::Detachment));
         }
@@ -310,8 +315,12 @@ impl Rows<'_> {
             let start = first_rows.partition_point(|row| row.partition < oid);
             first_rows[start..].iter().take_while(move |row| row.partition == oid)
         };
+        // A trace identifies the commands in which `SET LOGGED` may have rewritten a partition.
         let set_logged_traces = SetLoggedTrace::load(self.client, changes).await?;
         let empty = empty_partitions(self.client, self.table).await?;
+        // `horizon` is a transaction id below which all had ended before the file changed.
+        // `is_published` means that the same transaction truncated the whole table, and `is_plain`
+        // that no `ALTER TABLE` wrote the rows anew.
         for &Rewrite { oid, horizon, is_published, is_plain, .. } in &changes.rewritten {
             // The truncation of an ordinary table is published, so only `ALTER TABLE` can hide
             // changes.
@@ -348,6 +357,8 @@ impl Rows<'_> {
                 }));
             }
         }
+        // A witness is the first row that was written to a partition's new file. If it is gone, the
+        // file was truncated in place.
         for (oid, row) in Vec::from_iter(self.unverified.open().witnesses.since(&changes.witnesses))
         {
             if rows_of(oid).any(|first| Some(first.digest) == row) {
@@ -385,7 +396,7 @@ impl Rows<'_> {
         })))
     }
 
-    /// `None` if it has left the table.
+    /// Looks up a partition in the catalog. Returns `None` if it has left the table.
     async fn partition(&self, oid: u32) -> Result<Option<Partition>, tokio_postgres::Error> {
         const QUERY: &str = "
             SELECT oid::regclass::text, relkind = 'r' AND relpersistence = 'u',

@@ -1,6 +1,10 @@
 //! *Copies* tables for the PostgreSQL source: reads all their rows from one database snapshot, and
 //! turns them into events. Rows are read in key order, so that an interrupted copy can resume at a
 //! key.
+//!
+//! The topic *has had* a row if an earlier event already sent it there. An event's `Repetition`
+//! tells sinks whether that is certain or only possible (*doubtful*). A table's *label* is its name
+//! as `schema.table`.
 
 use super::definition::Definition;
 use super::events::{Change, ChangeMetadata, Events, Field, Layout};
@@ -25,6 +29,7 @@ use tokio_postgres::CopyOutStream;
 /// An open snapshot, with the tables that are left to read.
 pub(super) struct Snapshot {
     connection: Connection,
+    /// The LSN and time that all events of this snapshot carry.
     metadata: ChangeMetadata,
     tables: VecDeque<Table>,
     /// The tables' definitions by OID. The snapshot's locks keep them from changing.
@@ -36,6 +41,7 @@ pub(super) struct Snapshot {
 /// The read of one table, by a running `COPY`.
 struct Scan {
     rows: Pin<Box<CopyOutStream>>,
+    /// How the table's rows are turned into events.
     layout: Layout,
     /// The positions of the key's columns in a row.
     key: Vec<usize>,
@@ -159,10 +165,13 @@ impl Snapshot {
                     }
                 };
                 if replaces_rows {
+                    // A copy that replaces earlier rows is identified by its snapshot's LSN.
                     position.alterations.name_copy(&label, self.metadata.sequence.commit);
                 }
                 scan.layout.set_copy(position.alterations.copy(&label));
                 let all_copied = self.definitions.len() == source_context.tables.len();
+                // The neighbour is another table of the same topic. Truncate events name it, so
+                // that sinks can find all tables in the topic.
                 scan.layout.set_neighbour(source_context.neighbour(&label, all_copied));
                 let description = definition.description();
                 source_context

@@ -31,23 +31,24 @@ pub(super) struct SourceContext {
     /// The salt of the hashes by which rows are remembered without their values.
     pub(super) salt: Salt,
     pub(super) tables: Vec<Table>,
-    /// The ordinary tables that are published with their schema or database. `SET UNLOGGED` takes
-    /// them out of the publication, and only their files show that, so each is examined like a
-    /// partition.
+    /// The OIDs of the ordinary tables that are published because their whole schema or database
+    /// is. `SET UNLOGGED` takes such a table out of the publication, and only its data file shows
+    /// that. The source therefore watches that file, as it does for a partition.
     pub(super) implicitly_published: Vec<u32>,
     /// The names of all tables, unless each has its own topic.
     pub(super) sharing_topic: Vec<String>,
     /// Whether a tombstone follows each delete event.
     pub(super) tombstones: bool,
+    /// What to do when an alteration has made a table stale.
     pub(super) on_alter: OnAlter,
     /// Whether sinks keep the rows of a detached partition, from the setting `detached_rows`. It is
     /// `None` until the user has chosen.
     pub(super) keeps_detached_rows: Option<bool>,
     /// The tables whose earlier rows were published by a deleted pipeline, in a deleted topic.
     pub(super) tables_of_deleted_topics: Vec<String>,
-    /// `None` unless the source registers schemas.
+    /// Registers the tables' schemas in the schema registry. It is `None` if the source uses none.
     pub(super) subjects: Option<Subjects>,
-    /// Whether jq replaces the events, which then need not have the table's columns.
+    /// Whether a jq program transforms the events, which then need not have the table's columns.
     pub(super) transforms: bool,
 }
 

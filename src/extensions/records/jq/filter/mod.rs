@@ -42,19 +42,26 @@ enum FilterOutcome {
     Failed(String),
 }
 
+/// A compiled filter, with its child process and its queue of records.
 pub struct Filter {
+    /// The filter's jq source.
     code: String,
     /// A fast test in this process, which drops records that certainly do not match.
     prefilter: Option<Prefilter>,
+    /// The child process. After it has ended, the next evaluation starts a new one.
     process: Option<Process>,
+    /// The queued records, each with the locations of the strings that its schema declares numeric.
     waiting: VecDeque<(ConsumerRecord, Numbers)>,
     waiting_bytes: usize,
     /// The outcomes of the first records in `waiting`, in the same order.
     outcomes: VecDeque<FilterOutcome>,
     /// How many of the next records are sent one at a time, to find the one that ended the process.
     isolated_records: usize,
+    /// The number of records that made the filter fail.
     failed: usize,
+    /// The position and cause of the first of those failures.
     first_failure: Option<String>,
+    /// Describes the first use of text that was probably meant as a number.
     warning: Option<String>,
 }
 

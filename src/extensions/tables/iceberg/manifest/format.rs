@@ -9,12 +9,15 @@ use serde_json::{Value, json};
 /// Its records keep the names `r2` and `r102`, because BigQuery needs them.
 const ENTRY_SCHEMA: &str = include_str!("entry.avsc");
 
+/// How the manifests of one partition spec are encoded.
 pub(in crate::iceberg) struct Format {
     pub(super) spec_id: i32,
+    /// The parsed form of `avro_schema`, with which entries are encoded.
     pub(super) encoding: Encoding,
     /// The id and type of each partition field.
     pub(super) fields: Vec<(i32, Type)>,
     avro_schema: String,
+    /// The Avro file's metadata entries that describe the table's schema and the partition spec.
     header: [(&'static str, String); 4],
 }
 
@@ -57,6 +60,8 @@ impl Format {
         Some(Self { spec_id: spec.id, encoding, fields, avro_schema, header })
     }
 
+    /// Starts an Avro file for a manifest, which lists delete files if `holds_deletes` is set, and
+    /// data files otherwise.
     pub(super) fn container(&self, holds_deletes: bool) -> Container {
         let mut header = vec![
             ("format-version", "2"),
@@ -66,6 +71,7 @@ impl Format {
         Container::new(&self.avro_schema, &header)
     }
 
+    /// Converts a partition's values to the Avro record of a manifest entry.
     pub(super) fn partition_record(&self, partition: &Partition) -> Datum {
         let datum = |value: &Option<Scalar>| match value {
             None => Datum::Null,

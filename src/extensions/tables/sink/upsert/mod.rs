@@ -6,6 +6,8 @@
 //! meanwhile; otherwise the index catches up, and the deletes are written again.
 //!
 //! A new delete file has all deleted positions of one data file, and replaces the earlier ones.
+//!
+//! A *truncation* is a record which says that a source table was emptied.
 
 mod changes;
 mod index;
@@ -35,7 +37,7 @@ const PENDING_BYTES_MAX: usize = 64 << 20;
 /// How often one commit is attempted while other writers keep changing the table.
 const ATTEMPTS_MAX: usize = 10;
 
-/// The members of the row that a record writes or deletes.
+/// The JSON members of the row that a record writes or deletes.
 pub(super) fn row_of(record: &Record, dialect: Dialect) -> Option<Object<'_>> {
     let Message { mut row, is_flattened, .. } = Message::parse(record, dialect).ok()?;
     row.0.retain(|(name, _)| !is_flattened || name != DELETED);
@@ -48,14 +50,18 @@ pub(super) fn dry_run(mapper: &mut Mapper, records: &[Record]) -> Result<(), Wri
     Changes::default().add(mapper, records, &|_| true)
 }
 
+/// The state of a sink in this mode.
 pub(super) struct Upserts {
+    /// Finds the table's existing rows by the hash of their key.
     index: Index,
     /// The field ids of the key columns with which the index was built.
     key_ids: Vec<i32>,
+    /// The changes that are not committed yet, merged by key.
     pending: Changes,
 }
 
-/// A delete file for the data file with the number `file`.
+/// A new delete file. It is stored at `url`, and deletes the rows at `positions` in the data file
+/// that has the number `file` in the index.
 struct Deletes {
     file: u32,
     url: String,
@@ -76,6 +82,7 @@ impl Upserts {
         self.index.bytes()
     }
 
+    /// The number of deleted rows in the data file at `path`.
     pub(super) fn deleted_rows(&self, path: &str) -> u64 {
         self.index.deleted_rows(path)
     }
@@ -100,8 +107,8 @@ impl Upserts {
         self.pending.add(mapper, records, &|hash| self.index.find(hash).next().is_some())
     }
 
-    /// Whether a truncation that was written already voids the record, which precedes it in the
-    /// source.
+    /// Whether the record is obsolete, because it precedes a truncation in the source that the sink
+    /// has already written.
     pub(super) fn is_obsolete(&self, record: &Record) -> bool {
         Message::parse(record, Dialect::default())
             .is_ok_and(|message| self.pending.state.covers(&message))
@@ -148,6 +155,8 @@ impl Upserts {
         })
     }
 
+    /// Writes the pending rows to new data files. A partial row is completed from the row that it
+    /// replaces.
     async fn write_rows(&self, table: &Table, mapper: &mut Mapper) -> Result<Vec<DataFile>, Error> {
         let mut rows: Vec<_> = self.pending.rows.values().flatten().collect();
         // Rows are written in their order of arrival, which keeps a file's bounds narrow, and the

@@ -4,10 +4,13 @@
 //! A sweep scans the groups in order, a bounded part in each tick. A sweep for expired offsets
 //! begins once every check interval, and one for deleted topics begins at once.
 //!
-//! An offset expires when nobody has read its topic for the time of retention: its group was empty
-//! for that long (KIP-211), or the members that it has do not want the topic. The offsets of a
+//! An offset expires when nobody has read its topic for the retention time: its group was empty for
+//! that long (KIP-211), or the group's members do not subscribe to the topic. The offsets of a
 //! pipeline (a connector that Purlin runs) never expire: they record its progress, which lasts
 //! until the pipeline is deleted.
+//!
+//! A *shard* is the coordinator's state for one partition of the offsets topic. A *step* is one
+//! call of the shard's state machine, whose records are appended together.
 
 use super::store::{StoredOffset, may_be_same_topic};
 use crate::group::Groups;
@@ -41,6 +44,7 @@ pub(super) struct Sweeps {
     is_expiry_suspended: bool,
 }
 
+/// The position and purpose of one sweep.
 #[derive(Debug, Default)]
 struct Sweep {
     /// The sweep resumes at the first group whose name is not less than this.
@@ -177,6 +181,8 @@ impl Groups {
                 && offset_expiry_start.is_some_and(|since| {
                     is_expired(committed, since, step.now.time, retention_ms, counted_ms)
                 });
+            // A group that is "empty and convertible" has no members. `recreated` remembers the
+            // offsets of deleted topics to which members still subscribe.
             if state.is_gone(committed) && state.is_subscribed && !group.is_empty_and_convertible()
             {
                 self.table.offsets.recreated.note(
@@ -231,6 +237,7 @@ struct TopicState {
     id: Option<TopicId>,
     /// Whether a topic of this name was deleted, even if it has been created again.
     is_deleted: bool,
+    /// Whether the group's members subscribe to the topic.
     is_subscribed: bool,
 }
 

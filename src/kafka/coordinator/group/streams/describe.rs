@@ -18,6 +18,8 @@ use purlin_base::types::hash::fnv1a;
 use purlin_metadata::state::configs::streams::ASSIGNOR;
 use std::collections::BTreeSet;
 
+// The values of `topology_description_status`. The *graph* is the description of a topology's
+// processors, which a member uploads.
 const GRAPH_NOT_REQUESTED: i8 = 0;
 const GRAPH_NOT_STORED: i8 = 1;
 const GRAPH_AVAILABLE: i8 = 3;
@@ -138,6 +140,7 @@ pub(super) fn endpoints(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) 
     (epoch, entries)
 }
 
+/// The input partitions, by topic, of those `tasks` that have this `role`.
 fn partitions(group: &StreamsGroup, tasks: &Tasks, role: Role) -> Vec<NamedPartitions> {
     let mut rows = Vec::new();
     for ids in to_wire(tasks, role) {

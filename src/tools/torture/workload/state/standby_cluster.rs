@@ -12,12 +12,15 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug)]
 pub(super) struct Standby {
+    /// Runs `purlin` commands and starts nodes.
     tools: CommandRunner,
+    /// The settings that every node is started with, as arguments of `--set`.
     settings: Vec<String>,
     /// Each running node's process, and its Kafka and RPC addresses, by node number.
     nodes: BTreeMap<u64, (ChildGuard, [Address; 2])>,
-    /// The time since which all nodes have known that the copy of the topic with unlimited
-    /// retention is protected from deletions. It is `None` while the copy is unprotected.
+    /// The standby's copy of the topic with unlimited retention can be protected from deletions on
+    /// the source. This is the time since which all nodes have known of that protection, or `None`
+    /// while the copy is unprotected.
     pub(super) protected_since: Option<i64>,
 }
 

@@ -1,4 +1,5 @@
-//! Connects to a cluster that receives a copy: a restored node or the standby.
+//! Connects to a cluster that receives a copy of the cluster under test: a node that was restored
+//! from a backup, or the standby, a second cluster that mirrors it.
 
 use crate::workload::options::cluster_options;
 use purlin_client_core::{Address, Cluster};

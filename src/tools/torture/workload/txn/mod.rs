@@ -39,8 +39,10 @@ const WARM_UP_MAX: Duration = Duration::from_secs(30);
 struct Slot {
     world: Arc<World>,
     number: u32,
-    /// Raised to abandon the transactional id, so that nobody fences its last producer.
+    /// A part of the transactional id. Raising it switches the slot to a new id, so that nobody
+    /// fences the last producer of the old one.
     generation: u32,
+    /// The group offset that the slot's transactions commit, from which their outcome can be read.
     counter: Counter,
     /// When a transaction may next be left to time out. Only the first slot does that.
     time_out_at: Option<Instant>,
@@ -64,6 +66,7 @@ pub(super) async fn warm_up(world: &World) -> Result<(), Error> {
     }
 }
 
+/// Starts a transactional producer whose id ends in `name`.
 pub(super) async fn init(
     world: &World,
     name: &str,
