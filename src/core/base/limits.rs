@@ -25,7 +25,7 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The most entries of one array in a request (Kafka 4.4's own bound).
 pub const ARRAY_ENTRIES_MAX: usize = 1_000_000;
 
-/// Memory that the arrays of one decoded frame may take, whatever its size.
+/// The bytes of memory that the arrays of one decoded frame may take, however small the frame is.
 pub const DECODED_BYTES_FREE: usize = 1024 * 1024;
 
 /// Further memory that the arrays of one decoded frame may take, for each byte of the frame. An

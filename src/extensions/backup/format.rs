@@ -20,11 +20,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The largest offset in a backup. A restore fills gaps in the offsets with empty batches, and this
-/// limits them to 32 MB.
+/// limit keeps those batches within 32 MB.
 const OFFSET_MAX: i64 = 1 << 50;
 
 const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;
+/// The name in `requires` for a snapshot that has share groups.
 const SHARE_GROUPS: &str = "share_groups";
 /// The names in `requires` that this release can restore.
 const EXTENSIONS: [&str; 4] =
@@ -35,11 +36,16 @@ pub(super) const PARTS: &str = "parts";
 
 /// The names of a backup's files.
 pub(super) mod layout {
+    /// The file that lists the complete snapshots.
     pub(crate) const INDEX: &str = "index";
+    /// The manifest of a snapshot that is not complete yet.
     pub(crate) const PENDING: &str = "pending";
     pub(crate) const LOCK: &str = "lock";
+    /// The name under which a manifest is written before it is renamed.
     pub(crate) const TEMPORARY: &str = "manifest.tmp";
+    /// The directory of the manifests, which are named by their snapshots' numbers.
     pub(crate) const SNAPSHOTS: &str = "snapshots";
+    /// The directory of the chunk files.
     pub(crate) const RECORDS: &str = "records";
 
     pub(crate) fn is_manifest(name: &str) -> bool {
@@ -54,6 +60,7 @@ pub(super) mod layout {
 /// The list of a backup's complete snapshots. A snapshot is committed by replacing this file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Index {
+    /// The id of the cluster that was backed up.
     pub(super) cluster: String,
     /// Oldest first.
     pub(super) snapshots: Vec<IndexEntry>,
@@ -74,9 +81,9 @@ pub(super) struct Snapshot {
     pub(super) id: String,
     pub(super) cluster: String,
     pub(super) taken_ms: TimestampMs,
-    /// No file of an earlier snapshot is reused.
+    /// Whether the snapshot reuses no file of an earlier one.
     pub(super) full: bool,
-    /// No transaction committed while the end offsets were read.
+    /// Whether no transaction committed while the end offsets were read.
     pub(super) atomic: bool,
     /// Whether the run was able to read beyond its end offsets where compaction had replaced
     /// records during the copy. It is false in snapshots of the early release at commit 1691147.
@@ -96,10 +103,12 @@ pub(super) struct Snapshot {
     pub(super) key_bytes: KeyBytes,
     pub(super) topics: Vec<Topic>,
     pub(super) groups: Vec<Group>,
+    /// The users, their memberships of user groups, the ACLs and the quotas.
     #[serde(default, skip_serializing_if = "Access::is_empty")]
     pub(super) access: Access,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) share_groups: Vec<ShareGroup>,
+    /// The schema registry's entries, in its export format.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) schemas: Vec<serde_json::Value>,
 }
@@ -150,6 +159,7 @@ pub(super) struct Chunk {
     pub(super) bytes: u64,
     pub(super) crc32c: u32,
     pub(super) records: u64,
+    /// The leader epoch of the last batch.
     pub(super) last_epoch: LeaderEpoch,
     pub(super) max_timestamp: TimestampMs,
 }
@@ -157,6 +167,7 @@ pub(super) struct Chunk {
 /// The size of a snapshot.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
+    /// The snapshot's number.
     pub snapshot: u32,
     pub source_cluster: String,
     pub taken_ms: TimestampMs,
@@ -169,6 +180,7 @@ pub struct Summary {
     /// The number of schema versions, over all subjects of the schema registry.
     pub schemas: usize,
     pub users: usize,
+    /// The number of memberships of users in user groups.
     pub memberships: usize,
     pub acls: usize,
     pub quotas: usize,
@@ -295,6 +307,7 @@ impl Snapshot {
     }
 }
 
+/// The end offset of each partition, by topic name and partition number.
 fn ends(topics: &[Topic]) -> BTreeMap<(&String, i32), Offset> {
     let all = topics.iter().flat_map(|topic| {
         (0..).zip(&topic.partitions).map(|(index, partition)| ((&topic.name, index), partition.end))

@@ -67,8 +67,8 @@ impl Topic {
     }
 
     /// Adds a pause for `time`, during which this mirrored topic could not follow its source. The
-    /// usual lag of a mirror adds none, so that releases without pauses can still restore the
-    /// backup of a healthy standby cluster.
+    /// usual lag of a mirror adds none, so that Purlin releases that do not know pauses can still
+    /// restore the backup of a healthy standby cluster.
     pub(super) fn pause_retention_for_outage(&mut self, time: Range<TimestampMs>) {
         let retention = RetentionTime::of(self.retention_ms, true);
         if retention.is_some_and(|kept| kept.is_shortened_by(time.end.since(time.start).0)) {
@@ -90,8 +90,8 @@ impl RestoreJob<'_> {
         Ok(self.session.retrying(Some(&[]), version).await?.supports(Feature::RestoredRetention))
     }
 
-    /// The configs to add to each loaded topic when the restore opens it to producers: its pauses,
-    /// and the source's defaults that it needs.
+    /// The configs to add to each restored topic when the restore opens it to producers: its
+    /// pauses, and the source's defaults that it needs.
     pub(super) async fn retention_configs(&self, topics: &[&Topic]) -> Result<Vec<Configs>, Error> {
         let Some(first) = topics.first() else { return Ok(Vec::new()) };
         let read = async || Assessor::new(&self.session.admin).defaults(&first.name).await;
@@ -110,8 +110,9 @@ impl RestoreJob<'_> {
         Ok(configs.collect())
     }
 
-    /// Refuses a target that cannot store pauses, if records would lose more than half of their
-    /// remaining time by that.
+    /// Refuses a target that cannot store pauses, if records would therefore lose more than half of
+    /// the time that they have left to live. Warns of partitions that had already expired when they
+    /// were saved.
     pub(super) async fn check_retention(&self, origin: &impl Origin) -> Result<(), Error> {
         if self.options.topic_configs.iter().any(|(key, _)| key == RETENTION_MS.name) {
             return Ok(());

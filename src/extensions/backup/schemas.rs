@@ -11,7 +11,7 @@ use serde_json::Value;
 const SCHEMA_ENTRIES_PER_REQUEST: usize = 1_000;
 
 /// The name under which a backup's manifest lists schemas in `requires`, the features that a
-/// release must know to restore it.
+/// release of Purlin must know to restore it.
 pub(super) const EXTENSION: &str = "schemas";
 
 /// How many entries are versions of a subject.

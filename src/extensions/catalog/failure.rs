@@ -2,6 +2,7 @@
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
+    /// A transaction's commit did not finish while the restore point waited for it.
     #[error("a transaction does not complete its commit")]
     StuckCommit,
     /// Any other cause. It is text, because the RPCs between nodes of existing releases carry

@@ -29,11 +29,14 @@ pub(super) struct LaggingTopics {
     failed: BTreeMap<String, String>,
     /// When a point first left out the topics in `failed`.
     excluded_at: Option<Instant>,
-    /// Whether a commit was stuck. It may be waiting for the leader of any topic, saved or not.
+    /// Whether a point failed because a transaction's commit was stuck. That commit may be waiting
+    /// for the leader of any topic, including one that is not saved in the bucket.
     has_stuck_commit: bool,
 }
 
 impl LaggingTopics {
+    /// Notes that a point has failed. Once points have failed for `FAILURE_GRACE`, the topic at
+    /// fault is marked to be left out.
     pub(super) fn record_failure(&mut self, failure: &Failure) {
         self.has_stuck_commit |= matches!(failure, Failure::StuckCommit);
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILURE_GRACE

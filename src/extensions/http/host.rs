@@ -37,6 +37,7 @@ pub trait Host: Send + Sync {
     /// The leader epoch of each partition.
     fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>>;
 
+    /// Access to the node's topics and the rules that apply to them.
     fn topics(&self) -> &dyn crate::Topics;
 
     /// Waits until this node's metadata has all that the quorum has committed by now.
@@ -48,7 +49,7 @@ pub trait Host: Send + Sync {
     /// Whether the settings or the metadata contain this host name.
     fn knows_name(&self, name: &str) -> bool;
 
-    /// `purlin.http.advertised.url`.
+    /// The value of `purlin.http.advertised.url`, if it is set.
     fn advertised_url(&self) -> Option<String>;
 
     /// The current value of `purlin.http.confluent.bytes.enable`.

@@ -27,6 +27,7 @@ const NOTES: &str = "_captures";
 /// The prefix of a position that asks a source for a new copy. A table's name or [`ALL_TABLES`]
 /// follows it.
 pub(super) const REQUEST_PREFIX: &str = "recopy/";
+/// Stands for every table in a request for a new copy.
 pub(super) const ALL_TABLES: &str = "*";
 
 /// How often a running source looks whether one of its topics was created again.
@@ -37,13 +38,14 @@ const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Capture {
     pub(super) topic: String,
     pub(super) pipeline: String,
-    /// `schema.table`.
+    /// The table's name, as `schema.table`.
     pub(super) table: String,
 }
 
+/// What is stored about one capture.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
-    /// The random name of the source's history, which changes when the source starts anew.
+    /// A random name that identifies the source, and changes when the source starts anew.
     generation: String,
     /// The id that the topic had when the note was written, if it was known.
     topic_id: Option<String>,
@@ -58,10 +60,10 @@ pub(super) enum CaptureHistory {
     SameSource,
     /// This source's events went to another topic, or to one that was deleted.
     OtherTopic,
-    /// The topic has had the events of a deleted pipeline. `is_topic_deleted` if the topic was
-    /// deleted too.
+    /// The topic has had the events of a deleted pipeline. `is_topic_deleted` is true if the topic
+    /// was deleted too.
     Predecessor { is_topic_deleted: bool },
-    /// This other pipeline writes the same table to it.
+    /// This other pipeline writes the same table to the topic.
     CompetingWriter(String),
 }
 
@@ -79,6 +81,7 @@ impl Captures {
         Self { cluster: cluster.clone(), pipeline: pipeline.to_owned(), topic: topic.to_owned() }
     }
 
+    /// The key of this pipeline's note for `table`.
     fn capture(&self, table: &str) -> Capture {
         Capture {
             topic: self.topic.replace(TABLE_PLACEHOLDER, &topic_part(table)),
@@ -101,6 +104,7 @@ impl Captures {
         Ok(histories)
     }
 
+    /// Finds out from `notes` whose events the topic of `target` has received.
     async fn history(
         &self,
         notes: &BTreeMap<Capture, Note>,
@@ -218,6 +222,7 @@ impl Captures {
     }
 }
 
+/// Reads the notes of all pipelines.
 async fn load(cluster: &Arc<Cluster>) -> Result<BTreeMap<Capture, Note>, Error> {
     let mut notes = BTreeMap::new();
     for (key, json) in store::load(cluster, NOTES, View::Uncommitted).await?.positions {
@@ -232,6 +237,7 @@ async fn load(cluster: &Arc<Cluster>) -> Result<BTreeMap<Capture, Note>, Error> 
     Ok(notes)
 }
 
+/// Whether the pipeline exists, which is so if it has stored positions.
 async fn exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool, Error> {
     Ok(!store::load(cluster, pipeline, View::Uncommitted).await?.positions.is_empty())
 }

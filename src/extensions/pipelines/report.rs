@@ -141,7 +141,7 @@ pub struct Status {
     pub lag: Option<u64>,
     /// The connector's own numbers.
     pub gauges: BTreeMap<String, u64>,
-    /// When records were last committed, also by an earlier run.
+    /// When records were last committed, also by an earlier process of the pipeline.
     pub last_commit_ms: Option<i64>,
     /// The latest timestamp among those records, unless the sink is a topic.
     pub newest_record_ms: Option<i64>,
@@ -152,7 +152,8 @@ pub struct Status {
     /// `None` unless the sink is a webhook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stuck: Option<Stuck>,
-    /// The dead letters since the last good record, also those of an earlier run.
+    /// The dead letters since the last good record, also those of an earlier process of the
+    /// pipeline.
     #[serde(skip_serializing_if = "BadRuns::is_empty")]
     pub bad_runs: BadRuns,
     /// The last outage or failure.
@@ -212,7 +213,8 @@ impl Report {
         self.update(|status| *status.gauges.entry(name.to_owned()).or_default() += by);
     }
 
-    /// Sets each gauge to its sum over `parts`, and takes over their new warnings.
+    /// Sets each gauge to its sum over the reports in `parts`, and moves their last errors to this
+    /// report.
     pub(super) fn aggregate<'a>(&self, parts: impl Iterator<Item = &'a Self>) {
         let mut sums = BTreeMap::<String, u64>::new();
         for part in parts {
@@ -234,6 +236,7 @@ impl Report {
         *self.unfinished.lock() = warnings;
     }
 
+    /// The warnings about input that the source holds back.
     pub(super) fn unfinished(&self) -> Vec<String> {
         self.unfinished.lock().clone()
     }
@@ -243,6 +246,7 @@ impl Report {
         Status { updated_ms: SystemClock.now().0, ..self.status.lock().clone() }
     }
 
+    /// The help text of a gauge, or an empty string for an unknown gauge.
     pub(super) fn help(&self, gauge: &str) -> &'static str {
         self.help.lock().get(gauge).copied().unwrap_or_default()
     }
@@ -251,6 +255,7 @@ impl Report {
         change(&mut self.status.lock());
     }
 
+    /// Calls `act` with the current runs of bad records, which include uncommitted records.
     pub(super) fn with_runs<T>(&self, act: impl FnOnce(&mut BadRuns) -> T) -> T {
         act(&mut self.runs.lock())
     }
@@ -298,6 +303,7 @@ impl Report {
         error
     }
 
+    /// Records an outage or a failure, after which the instance is in `state`.
     pub(super) fn failed(&self, state: State, cause: &str) {
         self.update(|status| {
             (status.state, status.uncommitted) = (state, 0);

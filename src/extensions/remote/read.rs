@@ -32,6 +32,7 @@ const SLICE_BYTES_MIN: u64 = 256 * 1024;
 /// A decoded page is about this many times as large as its object.
 const DECODED_PAGE_FACTOR: u64 = 3;
 
+/// A downloaded block, or a slice of one.
 #[derive(Debug)]
 pub(super) struct CachedBlock {
     pub(super) block: Block,
@@ -47,14 +48,17 @@ pub(super) struct CachedBlock {
 pub struct Remote {
     /// The store, and the runtime for downloads. `None` until the node has connected.
     link: Mutex<Option<(Store, Handle)>>,
+    /// The node's request counters and rate limits.
     usage: Arc<Usage>,
     /// Pages have their own cache, so that blocks cannot evict the pages that lead to them.
     pages: Arc<Cache<Manifest>>,
     blocks: Arc<Cache<CachedBlock>>,
+    /// For each partition, the known batch positions and the bytes that were recently served.
     readers: Mutex<Readers>,
 }
 
 impl Remote {
+    /// Sets the bucket that this node reads from, and returns the store that accesses it.
     pub fn connect(&self, bucket: Bucket, options: ConnectOptions, runtime: Handle) -> Store {
         let store = Store::new(bucket, options, Arc::clone(&self.usage));
         *self.link.lock() = Some((store.clone(), runtime));
@@ -71,6 +75,7 @@ impl Remote {
         self.readers.lock().drop_idle();
     }
 
+    /// The node's usage counters, with the current size of both caches.
     pub fn counts(&self) -> Counts {
         let cache_bytes = self.pages.bytes() + self.blocks.bytes();
         self.usage.count(|counts| Counts { cache_bytes, ..*counts })
@@ -95,16 +100,19 @@ pub struct Source {
     pub remote: Arc<Remote>,
     pub topic: TopicId,
     pub index: PartitionIndex,
+    /// Locates the manifest in the bucket.
     pub pointer: Pointer,
-    /// Is woken when a download that this source started has ended.
+    /// The reader to wake when a download that this source started has ended.
     pub reader: Weak<dyn Wake>,
 }
 
 impl Source {
+    /// The cache key of a whole block or page.
     fn key(&self, entry: &Entry) -> Key {
         (self.topic, entry.object, entry.position, None)
     }
 
+    /// The cache key of the slice that starts at `from` in the block.
     fn slice_key(&self, entry: &Entry, from: BatchPosition) -> Key {
         (self.topic, entry.object, entry.position, Some(from.position))
     }
@@ -132,6 +140,7 @@ impl Source {
         })
     }
 
+    /// Returns the index page that `entry` locates, or starts its download.
     pub(super) fn page(&self, entry: &Entry) -> Result<Arc<Manifest>, Miss> {
         let cache = &self.remote.pages;
         let bytes = u64::from(entry.length) * DECODED_PAGE_FACTOR;
@@ -158,6 +167,7 @@ impl Source {
         self.remote.pages.remove(&self.key(&Entry::root(&self.pointer)));
     }
 
+    /// Returns the whole block that `entry` locates, or starts its download.
     pub(super) fn block(
         &self,
         entry: &Entry,
@@ -177,6 +187,7 @@ impl Source {
         )
     }
 
+    /// Returns the slice of about `bytes` that starts at `from`, or starts its download.
     fn slice(
         &self,
         entry: &Entry,
@@ -190,6 +201,8 @@ impl Source {
             let entry = entry.clone();
             async move {
                 let objects = Objects { store: &store, home: &home, index };
+                // A restored block was uploaded for another topic, from which this one was
+                // restored. Its leader epochs are not compared with the manifest's.
                 let is_restored = objects.is_restored(&entry);
                 let fits = |header: &BatchHeader| {
                     is_restored
@@ -211,6 +224,7 @@ impl Source {
         known.unwrap_or(BatchPosition { offset: entry.start, position: 0 })
     }
 
+    /// Remembers where a batch starts in the block, so that a later slice can begin there.
     fn record_position(&self, entry: &Entry, batch_position: BatchPosition) {
         if u64::from(batch_position.position) < entry.bytes {
             self.remote
@@ -349,6 +363,8 @@ impl Source {
         })
     }
 
+    /// Starts to download up to `blocks` blocks from the start of `offsets`, as far as the
+    /// read-ahead limits allow.
     fn read_ahead(&self, mut offsets: Range<Offset>, blocks: usize) {
         let cache = &self.remote.blocks;
         let mut read_ahead_budget = Some(self.recent_bytes());

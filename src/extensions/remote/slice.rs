@@ -29,6 +29,8 @@ pub(super) async fn download(
     let read = |range| objects.store.range(objects.home, objects.index, entry, range);
     let start = u64::from(from.position);
     let end = entry.bytes.min(start + bytes);
+    // The trailer follows the batches, and lists the block's aborted transactions. It is not
+    // downloaded if its size shows that the list is empty.
     let trailer = async {
         let empty = format::seal(&Vec::<Aborted>::new());
         let is_empty = entry.bytes + empty.len() as u64 == u64::from(entry.length);

@@ -88,8 +88,8 @@ impl fmt::Display for Level {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Policy {
-    /// Adding a restricted property to an open object is incompatible, because old data may hold
-    /// any value under that name.
+    /// Adding a property with constraints to an open object, which is one that allows undeclared
+    /// properties, is incompatible, because old data may hold any value under that name.
     #[default]
     Strict,
     /// Optional properties may be added to open objects.
@@ -137,11 +137,15 @@ pub(super) struct Comparison {
     /// What messages call the writer.
     pub(super) writer: &'static str,
     direction: Direction,
+    /// The names that lead to the part of the schema that is being compared.
     path: Vec<String>,
+    /// The incompatibilities found so far.
     messages: Vec<String>,
     /// Warnings about compatible changes that make the reader see other values than were written.
     alterations: Vec<String>,
+    /// The work done so far, which `COMPARE_STEPS_MAX` limits.
     steps: usize,
+    /// The current depth of recursion.
     depth: usize,
     /// Whether the limit on steps or on depth was reached.
     exhausted: bool,
@@ -214,6 +218,7 @@ impl Comparison {
         }
     }
 
+    /// Formats `cause` as a message that starts with the current path.
     fn with_path(&mut self, cause: fmt::Arguments<'_>) -> String {
         let path = self.path.join(".").replace(".[", "[");
         self.spend(self.path.len());

@@ -5,6 +5,8 @@
 //! A *restore point* (or *point*) is a state of the cluster that is saved in the bucket. One node,
 //! the *keeper*, coordinates it. A partition's *cut* is its offsets in the point. Its *tier* is
 //! what tiering has uploaded, and a *snapshot* is an uploaded copy of records that the tier lacks.
+//!
+//! A *hold* pauses a partition's compaction between the poll of its offsets and the upload.
 
 use super::change::PartitionTier;
 use super::jobs::{Outcome, UploadResult, UploadStarted};
@@ -37,7 +39,8 @@ pub struct PolledOffsets {
     pub cut: OffsetSnapshot,
     /// Whether the bucket already has all that a point at these offsets needs.
     pub is_saved: bool,
-    /// Whether the objects of the partition's snapshot are due for a check.
+    /// Whether it is time to check that the bucket still has the objects of the partition's
+    /// snapshot.
     pub wants_check: bool,
 }
 
@@ -203,6 +206,8 @@ impl PointSaver {
         Self { tiering, snapshots, turns: FairQueue::default(), transaction_deadline, sweep_ms }
     }
 
+    /// Saves the partitions of one topic, and waits until each tier has reached its required
+    /// offset.
     async fn save_topic(
         self: Arc<Self>,
         orders: Vec<(UploadOrder, Option<CompactionPause>)>,
@@ -258,6 +263,7 @@ async fn copy(
         SaveMode::Snapshot => {
             let points = &tiering.points;
             let tier = tier()?;
+            // This is true if the log has lost records that the previous snapshot contains.
             let follows_loss = previous.map_or(Ok(false), |previous| {
                 snapshot::has_lost(&tier, &previous, cut.start..cut.end)
             })?;

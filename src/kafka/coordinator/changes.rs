@@ -16,6 +16,7 @@ const LOGGED_NAME_BYTES_MAX: usize = 256;
 /// Logs the group changes in the records that the coordinator's state machine wrote in one step,
 /// and counts rebalances.
 pub(super) fn report(records: &[EncodedRecord]) {
+    // A `Target` record holds a group's new target assignment, so it counts as a rebalance.
     let mut logged = 0;
     for EncodedRecord { key, value } in records.iter().filter(|record| !record.is_offset()) {
         let Ok(Some(record)) = Record::decode(key.clone(), value.clone()) else {
@@ -130,6 +131,7 @@ fn truncated(name: &str) -> &str {
     (0..=LOGGED_NAME_BYTES_MAX).rev().find_map(|end| name.get(..end)).unwrap_or_default()
 }
 
+/// As `log`, for a streams group.
 fn log_streams(group: &str, record: &StreamsRecord) -> bool {
     let group = truncated(group);
     match record {

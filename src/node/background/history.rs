@@ -2,8 +2,11 @@
 //!
 //! A partition's leader proposes a new log start or horizon, the metadata quorum commits it, and
 //! every replica then adopts it (decision 050). The horizon is the offset below which compaction
-//! may drop tombstones and transaction markers. The synchronous steps are shared with the
-//! simulation.
+//! may drop tombstones and transaction markers. The functions that are not async are also called by
+//! the simulation.
+//!
+//! An `Image` is one version of the metadata. A partition's *bounds* are its decided log start and
+//! horizon.
 
 use crate::replicas::reconcile::Reconciler;
 use crate::vitals::Vitals;
@@ -65,7 +68,8 @@ pub(crate) async fn advance_horizons(
     commit(metadata, commands.unwrap_or_default(), shutdown).await;
 }
 
-/// Returns whether anything was committed. A failed proposal is made again in the next pass.
+/// Proposes `commands` to the metadata quorum, and returns whether they were committed. A failed
+/// proposal is made again in the next pass.
 async fn commit(
     metadata: &purlin_metadata::Handle,
     commands: Vec<AdvanceBounds>,
@@ -94,6 +98,8 @@ pub(crate) fn retain<P>(
     saved: Option<&SavedEnds>,
 ) -> Vec<AdvanceBounds> {
     let table = &node.table;
+    // The new log start stays at or below the records that dead letters still need, the end of the
+    // backup, and for a mirrored topic the source's log start.
     let dead_letter_topics = DeadLetterTopics::of(image, node.node, &node.statics);
     adopt(table, image);
     let mut advances = Vec::new();
@@ -145,6 +151,7 @@ pub(crate) fn adopt(table: &Table, image: &Image) {
     }
 }
 
+/// Logs the segments that retention has removed from the partition, or its failure.
 fn report(partition: &Partition, removed: Result<Vec<RemovedSegment>, partition::Error>) {
     let partition = partition.topic_partition();
     match removed {
@@ -189,6 +196,7 @@ pub(crate) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     Expiry::Below(bounds.horizon)
 }
 
+/// The partition's bounds in `image`, or the defaults if the image lacks its topic.
 fn bounds(image: &Image, partition: &Partition) -> LogBounds {
     let topic = image.topic_by_id(partition.topic_id());
     topic.map(|topic| topic.bounds(partition.topic_partition().partition)).unwrap_or_default()

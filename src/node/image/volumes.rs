@@ -38,7 +38,9 @@ const IGNORED_ENTRIES: [&str; 3] = [SUBDIRECTORY, "lost+found", "config"];
 /// The volumes that outlast the container.
 #[derive(Debug)]
 pub(super) struct Volumes {
+    /// The image's own data directory, `DATA_DIR`.
     default_dir: PathBuf,
+    /// Whether `default_dir` is on a volume that outlasts the container.
     is_default_persistent: bool,
     /// Kafka's data directories, the likeliest first.
     kafka: Vec<PathBuf>,
@@ -76,9 +78,11 @@ impl Volumes {
         let default_path = self.default_dir.display();
         let plain = |dir| Ok(Choice { dir, warning: None });
         let default_dir = |warning| Ok(Choice { dir: self.default_dir.clone(), warning });
+        // `has_begun` says whether a node has been created in the directory, even only in part.
         let default_has_node = data_dir::has_begun(&self.default_dir);
         if let Some(given) = given {
-            // Earlier images ignored this setting, and so have the node in their own volume.
+            // Earlier Purlin images ignored this setting, so a node that one of them created is in
+            // the default directory.
             if given != self.default_dir && default_has_node && !data_dir::has_begun(&given) {
                 let given = given.display();
                 return default_dir(Some(format!(

@@ -41,6 +41,7 @@ pub(super) struct ReadResult {
 pub(super) struct Readers {
     groups: Vec<Arc<Group>>,
     tasks: Vec<JoinHandle<Option<Result<(), ClientError>>>>,
+    /// Tells the readers to stop.
     trigger: Trigger,
 }
 
@@ -122,6 +123,7 @@ impl Readers {
     }
 }
 
+/// Reads until the shutdown, and counts this run's records in `meter` and `group`.
 async fn read_until_stopped(
     mut consumer: Consumer,
     meter: Arc<Meter>,
@@ -140,6 +142,7 @@ async fn read_until_stopped(
             let own_ns = consumer.taking_in_ns().saturating_sub(before_ns);
             meter.waited_to_read((meter.now_ns() - since_ns).saturating_sub(own_ns));
         }
+        // A head is the header at the start of a value, which identifies the run and the record.
         let mut heads = Vec::new();
         let mut bytes = 0;
         for record in batch {

@@ -28,7 +28,9 @@ const TIMED_DELIVERIES_MAX: usize = 65_536;
 /// When the records of one writer are due.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
+    /// When the first record is due, on the meter's clock.
     first_ns: u64,
+    /// The time between the due times of two records.
     step_ns: f64,
 }
 
@@ -38,6 +40,7 @@ pub(super) struct Writers {
     threads: Vec<JoinHandle<()>>,
     /// The tasks that time deliveries, each until its writer's last response.
     timers: Vec<Task<Option<()>>>,
+    /// Tells the writers to stop.
     trigger: Arc<Trigger>,
     /// The first error with which a producer refused to queue a record.
     refusal: Arc<OnceLock<ClientError>>,
@@ -157,6 +160,7 @@ impl Writers {
     }
 }
 
+/// Adds up the producers' delivery counts.
 fn sum(producers: &[Arc<Producer>]) -> Totals {
     let mut sum = Totals::default();
     for totals in producers.iter().map(|producer| producer.totals()) {
@@ -171,11 +175,13 @@ fn sum(producers: &[Arc<Producer>]) -> Totals {
 /// One writer.
 struct Writer {
     producer: Arc<Producer>,
+    /// The run's clock and measurements.
     meter: Arc<Meter>,
     topic: Arc<str>,
     /// Its number among the writers.
     index: u32,
     generator: Arc<ValueGenerator>,
+    /// When its records are due, or `None` to write as fast as possible.
     schedule: Option<Schedule>,
     records_max: u64,
     /// Passes the due time and the delivery of each sampled record to the task that times it.
@@ -186,6 +192,7 @@ struct Writer {
 }
 
 impl Writer {
+    /// Sends records until the limit, the shutdown, or the producer's refusal to queue one.
     fn write(self) {
         let _entered = self.runtime.enter();
         let mut now_ns = self.meter.now_ns();

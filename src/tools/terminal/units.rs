@@ -7,12 +7,14 @@ use std::ops::RangeInclusive;
 /// The range of a flag without limits of its own.
 pub const ANY: RangeInclusive<u64> = 0..=u64::MAX;
 
+/// Returns a parser of a duration in whole seconds, which must be in the `allowed` range.
 pub fn seconds<T: TryFrom<u64>>(
     allowed: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| within(units::duration_in(text, 1_000)?, &allowed, "seconds")
 }
 
+/// Returns a parser of a size in bytes, which must be in the `allowed` range.
 pub fn bytes<T: TryFrom<u64>>(
     allowed: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone {

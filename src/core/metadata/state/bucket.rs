@@ -3,9 +3,10 @@
 //! A *claim* is a number that a cluster writes to the bucket to mark itself as the writer. A
 //! *history* is the sequence of metadata changes that this cluster has committed.
 //!
-//! The bucket can be ahead of metadata that was rolled back. So claims and restore points are
-//! recorded here before they are written there. The state is stored, so the order of fields and
-//! variants is a format.
+//! The bucket can be ahead of metadata that was rolled back. To detect that, claims and restore
+//! points are recorded here before they are written to the bucket. One that only the bucket has was
+//! not written by this history. The state is stored, so the order of fields and variants must not
+//! change.
 
 mod change;
 
@@ -19,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The replicated state of the bucket, which survives a change of controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BucketState {
-    /// Whether objects of deleted data stay in the bucket for a grace period by default.
-    /// `migration` sets it.
+    /// Whether objects of deleted data stay in the bucket for a grace period by default. The
+    /// `migration` module sets it.
     pub(super) has_grace_by_default: bool,
     /// The key prefix that replaces the cluster id, once a copy of a cluster has separated from the
     /// original.
@@ -82,6 +83,7 @@ impl BucketState {
         !self.cut_off.is_empty()
     }
 
+    /// The deleted topics whose objects may still be in the bucket.
     pub fn deleted(&self) -> &BTreeMap<TopicId, DeletedTier> {
         &self.deleted
     }

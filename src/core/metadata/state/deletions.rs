@@ -14,8 +14,8 @@ use std::sync::Arc;
 /// The first byte of the keys under which snapshots and the state store hold these ids.
 pub(super) const KEY: u8 = b'd';
 
-/// How many ids are remembered while all brokers are active. Some are needed even then, because a
-/// broker may have failed without being fenced yet.
+/// How many ids are remembered while all brokers are active. Ids are needed even then, because a
+/// broker that counts as active may have failed and be missing deletions.
 const KEPT_MIN: usize = 1_024;
 
 /// How many ids are kept while a broker is not active.
@@ -51,7 +51,8 @@ impl Deletions {
     }
 }
 
-/// Records the deletions of one command, and forgets the oldest.
+/// Records the deletions of one command, and forgets the oldest ids beyond the limit. It records
+/// nothing under the old rule `DeletionsUnlisted`, from before these ids were kept.
 pub(super) fn note(state: &mut State, ids: &[TopicId]) {
     if ids.is_empty() || state.old_rules().has(OldRule::DeletionsUnlisted) {
         return;

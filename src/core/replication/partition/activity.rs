@@ -25,6 +25,7 @@ pub(crate) const PARTITION_QUIET_MS: i64 = 15_000;
 pub(super) struct ActivePartitions(Mutex<BTreeSet<PartitionId>>);
 
 impl ActivePartitions {
+    /// Locks the set, and returns it.
     pub(super) fn keys(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {
         self.0.lock()
     }
@@ -47,8 +48,8 @@ impl Activity {
     pub(super) fn wake(&mut self, state: &mut State, clock: &dyn Clock) {
         if let Self::Inactive(active, key) = std::mem::take(self) {
             active.keys().insert(key);
-            // The followers were caught up while the partition was inactive. Without this tick, the
-            // first new record would make them count as lagging.
+            // The followers stayed caught up while the partition was inactive, but no tick recorded
+            // that. Without this tick, the first new record would make them count as lagging.
             let tick = Input::Tick { now_ms: clock.monotonic_ms() };
             let effects = replica::step(state, tick);
             purlin_base::dev_assert!(effects.is_empty(), "a settled replica has {effects:?}");

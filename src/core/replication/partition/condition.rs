@@ -7,7 +7,7 @@
 #[derive(Debug)]
 pub(super) struct ReplicaCondition {
     storage: StorageState,
-    /// The log is about to be closed or retired.
+    /// The log is about to be closed or removed from service.
     is_closing: bool,
     /// The log has corruption that only truncating and fetching again can repair.
     must_refetch: bool,
@@ -48,7 +48,7 @@ impl ReplicaCondition {
         }
     }
 
-    /// Returns whether this is the first failure.
+    /// Marks the replica as failed, and returns whether this is its first failure.
     pub(super) fn fail(&mut self, reason: &str) -> bool {
         let is_first = self.failure().is_none();
         if is_first {
@@ -92,6 +92,7 @@ impl ReplicaCondition {
         self.is_flush_postponed = true;
     }
 
+    /// Returns whether a postponed flush has to be repeated, and clears that flag.
     pub(super) fn take_postponed_flush(&mut self) -> bool {
         std::mem::take(&mut self.is_flush_postponed)
     }

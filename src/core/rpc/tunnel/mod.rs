@@ -5,7 +5,8 @@
 //! such connections to one node are streams in a single connection to its rpc port, the *tunnel*,
 //! so they need no file descriptors or TLS handshakes of their own.
 //!
-//! Invariant: only a peer that passes the handshake as a member can state a principal.
+//! Invariant: only a peer that passes the handshake as a member of the cluster can name the
+//! principal that a connection acts as.
 
 mod streams;
 
@@ -50,7 +51,10 @@ type Dialling = Shared<BoxFuture<'static, Result<Arc<Tunnel>, String>>>;
 /// This node's tunnels to other nodes, and the server of the delegated connections to this node.
 #[derive(Debug, Default)]
 pub(super) struct Tunnels {
+    /// Serves the delegated connections to this node, once it is set.
     pub(super) delegate: OnceLock<Weak<dyn Delegate>>,
+    /// For each other node, the signal that closes its tunnel, and the attempt that yields the
+    /// tunnel.
     outgoing: Mutex<BTreeMap<NodeId, (CloseSignal, Dialling)>>,
 }
 
@@ -60,7 +64,8 @@ pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
     class == Class::Probe && hello.cluster_id.is_some() && hello.node_id.is_some()
 }
 
-/// The first message of a stream: its `DelegatedProtocol`, and the caller's user name, address and listener.
+/// The first message of a stream: its `DelegatedProtocol`, and the caller's user name, address and
+/// listener.
 type Opening = (u8, String, IpAddr, String);
 
 /// Encodes the first message of a stream. The caller's token groups follow the `Opening` only if
@@ -75,6 +80,7 @@ fn encode(protocol: DelegatedProtocol, caller: &Session) -> Bytes {
     payload.into_parts().0
 }
 
+/// Decodes the first message of a stream. Returns `None` if it is malformed.
 fn decode(opening: Bytes) -> Option<(DelegatedProtocol, Session)> {
     let payload = Payload::from_parts(opening, Vec::new());
     let plain = payload.decode::<Opening>().map(|opening| (opening, TokenGroups::default()));
@@ -89,6 +95,7 @@ fn decode(opening: Bytes) -> Option<(DelegatedProtocol, Session)> {
 }
 
 impl Tunnels {
+    /// Passes the connection to the delegate. Without a delegate, the connection is refused.
     pub(super) fn accept(&self, protocol: DelegatedProtocol, caller: Session, pipe: Pipe) {
         if let Some(delegate) = self.delegate.get().and_then(Weak::upgrade) {
             delegate.accept(protocol, caller, pipe);
@@ -108,6 +115,7 @@ impl Tunnels {
         })
     }
 
+    /// Closes this node's tunnel to `node`, if there is one.
     pub(super) fn close(&self, node: NodeId) {
         if let Some((close_signal, _)) = self.outgoing.lock().remove(&node) {
             streams::close(&close_signal);
@@ -157,6 +165,7 @@ impl Tunnels {
     }
 }
 
+/// Connects to `node`, through a relay if one is in use for it, and spawns the tunnel's task.
 async fn dial(
     (identity, connection_table, relay): DialContext<'_>,
     node: NodeId,

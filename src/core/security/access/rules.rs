@@ -84,10 +84,12 @@ pub struct Rules {
     acls: Acls,
     credentials: Map<(String, ScramMechanism), ScramCredential>,
     quotas: Map<(QuotaKind, Entity), Rate>,
+    /// The key from which the fake SCRAM salts of unknown users are derived.
     decoy_key: Option<DecoyKey>,
+    /// Which users belong to which user groups.
     memberships: Memberships,
-    /// Tells a user with a new password from one who was deleted and created again. It is not
-    /// replicated.
+    /// The creations and deletions of users that this process has seen. They distinguish a user
+    /// with a new password from one who was deleted and created again. They are not replicated.
     accounts: Accounts,
 }
 

@@ -1,10 +1,10 @@
 //! Limits password guesses without locking out the other users of an address.
 //!
-//! A valid password cannot be told from a lucky guess, so once an address is over its limit, both
-//! must wait. Two rules keep clients with an outdated password from pushing their address over the
-//! limit. Refusals are delayed, so a client that waits for its response retries no faster than the
-//! limit. And the last few failures that an address is allowed are reserved for user names that
-//! have not failed recently.
+//! A valid password cannot be told from a lucky guess, so once an address is over its limit, its
+//! valid logins must wait too. Two rules keep clients with an outdated password from pushing their
+//! address over the limit. Refusals are delayed, so a client that waits for its response retries no
+//! faster than the limit. And the last few failures that an address is allowed are reserved for
+//! user names that have not failed recently.
 
 use super::throttle::{INTERVAL, Throttle, origin};
 use crate::limits::login::LOGIN_FAILURES_BURST;
@@ -29,10 +29,13 @@ const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 /// Counts the failed logins of one port, and decides who may try again.
 #[derive(Debug)]
 pub struct GuessLimiter {
+    /// The failures of each address, as a *backlog*: the time until all of them are forgotten.
     addresses: Throttle,
     /// The longest delay of a refusal, as a multiple of `INTERVAL`, the time in which one failure
-    /// is forgotten. An address is also allowed this many failures beyond its burst.
+    /// is forgotten. An address is also allowed this many failures beyond `LOGIN_FAILURES_BURST`,
+    /// the number that are refused without a delay.
     delayed_max: u32,
+    /// Hashes an address and a user name to a key of `names`.
     hasher: RandomState,
     names: Mutex<LastLogins>,
 }
@@ -71,6 +74,7 @@ impl GuessLimiter {
         self.addresses.backlog(address) <= INTERVAL * (allowed - 1)
     }
 
+    /// Records a successful login, which exempts this user and address from the limit for a while.
     pub fn succeeded(&self, address: IpAddr, user: &str) {
         let expires_at = Instant::now() + Duration::from_millis(LOGIN_SUCCESS_MEMORY_MS);
         self.record_login(address, user, LastLogin { succeeded: true, expires_at });

@@ -24,6 +24,7 @@ impl Secret {
         Ok(Self::new(line.unwrap_or(&text)))
     }
 
+    /// The secret in clear text.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -3,8 +3,8 @@
 //! election must not assume that its log is complete (decision 010).
 //!
 //! The names of the logs are only in memory. On disk, one empty file says that some tail was
-//! discarded, so that a start needs one sync. If the next start still finds the file, every log is
-//! assumed to have lost its tail.
+//! discarded, so that a start needs only one sync however many logs are affected. If the next start
+//! still finds the file, every log is assumed to have lost its tail.
 
 use crate::error::{Error, ignore_disk_full};
 use crate::file::access::replace_small;
@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The empty file which says that some tail was discarded.
 const FILE: &str = "discarded-tails";
 
 /// The discarded tails of one data directory.
@@ -26,7 +27,9 @@ pub struct Discards {
 
 #[derive(Debug, Default)]
 struct State {
+    /// Whether this process has looked for the file on disk yet.
     is_loaded: bool,
+    /// Whether the file is known to exist.
     has_file: bool,
     /// Whether every log must be assumed to have lost its tail.
     includes_all: bool,
@@ -39,6 +42,7 @@ impl Discards {
         Self { disk, path: data_dir.join(FILE), state: Mutex::default() }
     }
 
+    /// Locks the state. The first call looks for the file on disk.
     fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.is_loaded, true) {

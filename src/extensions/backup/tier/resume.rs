@@ -3,6 +3,10 @@
 //!
 //! A partition is *attached* once the target serves its records from the source's objects. A topic
 //! that is being restored has a *marker* config, which identifies the restore.
+//!
+//! The `Snapshot` describes the topics, partitions and groups to restore. A *restore point* is a
+//! state of the source cluster that is saved in the bucket. A topic's *lineage* config lists the
+//! topics that it descends from.
 
 use super::contents::Contents;
 use crate::error::listed;
@@ -56,7 +60,8 @@ pub(super) async fn match_earlier_run(
 }
 
 /// Checks the ends that an earlier run has attached, which may lie before the current restore
-/// point. That is an error if transactions follow them, and otherwise a warning.
+/// point. An end before that point is an error if the source has transactional records after it,
+/// and otherwise a warning.
 pub(super) fn check_kept_ends(
     session: &Session<'_>,
     snapshot: &Snapshot,
@@ -104,7 +109,7 @@ pub(super) fn check_kept_ends(
 
 /// Finds the partitions that an earlier run has finished, and returns them. Attached ones keep the
 /// end that they got then. A local log start above zero shows that a partition is finished, because
-/// moving it is a restore's last step: to the attached end, or to the first copied offset.
+/// a restore's last step is to move that start to the attached end, or to the first copied offset.
 async fn keep_attached_ends(
     session: &Session<'_>,
     topic: &mut Topic,
@@ -117,6 +122,7 @@ async fn keep_attached_ends(
     for (index, partition) in (0..).zip(&mut topic.partitions) {
         let end = offset_of(&local_starts, name, index)?;
         if end > Offset::ZERO {
+            // A topic with a content hash is copied instead of attached, so its end stays as it is.
             if topic.content_hash.is_none() {
                 (partition.start, partition.end) = (partition.start.min(end), end);
             }

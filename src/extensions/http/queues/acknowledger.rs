@@ -1,5 +1,7 @@
 //! Sends an HTTP caller's acknowledgements of share-group records to the leaders of their
 //! partitions, and retries them through a failover.
+//!
+//! A `Source` names the topic and the share group that the records came from.
 
 use crate::leaders::LeaderConnections;
 use crate::{Host, Session};
@@ -29,6 +31,7 @@ pub(super) type Acks = BTreeMap<i32, Vec<Ack>>;
 /// acknowledgement came too late, because the record's lock was already lost.
 pub(super) type Results = BTreeMap<i32, Result<Vec<bool>, Error>>;
 
+/// Limits one caller's requests in flight to `ACK_CALLS_MAX`.
 struct AckPermits(Semaphore);
 
 impl Default for AckPermits {
@@ -37,6 +40,7 @@ impl Default for AckPermits {
     }
 }
 
+/// Sends the acknowledgements of one caller.
 pub(super) struct Acknowledger {
     leaders: LeaderConnections,
     permits: Arc<AckPermits>,
@@ -76,6 +80,7 @@ impl Acknowledger {
         results
     }
 
+    /// Sends `acks` to their leaders once. Without `cached` metadata, it looks the topic up first.
     async fn attempt(
         &self,
         host: &dyn Host,
@@ -114,6 +119,7 @@ impl Acknowledger {
         join_all(calls).await.into_iter().flatten().collect_tree()
     }
 
+    /// Sends one request to the leader `node`, which is `None` for partitions without a leader.
     async fn send(
         &self,
         source: &Source,
@@ -131,7 +137,7 @@ impl Acknowledger {
 }
 
 /// Whether the topic was deleted or re-created. This node first catches up with the metadata
-/// quorum, because it may only not know the topic yet.
+/// quorum, because the topic may be so new that this node has not heard of it.
 async fn is_deleted(host: &dyn Host, source: &Source) -> bool {
     host.catch_up().await.is_ok()
         && host.topic(&source.topic).is_none_or(|topic| topic.id != source.topic_id)

@@ -20,12 +20,16 @@ pub(super) const SESSION: Duration = Duration::from_millis(MEMBER_SESSION_MS as 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
 
+/// Keeps the member alive on behalf of one caller and one topic.
 pub(super) struct Membership {
+    /// The share group, and the topic that the caller receives from.
     source: Source,
     coordinator: Coordinator,
+    /// The member id, which is the same for all callers on this node.
     id: String,
     /// When the last heartbeat began; `None` if the next one has to join.
     last_heartbeat: Mutex<Option<Instant>>,
+    /// Is held during a join, so that concurrent requests wait for it instead of joining too.
     joining: tokio::sync::Mutex<()>,
 }
 
@@ -71,6 +75,7 @@ impl Membership {
         }
     }
 
+    /// Sends a heartbeat as an existing member, and passes a failure to `handle_error`.
     async fn renew(self: Arc<Self>) {
         if let Err(error) = self.send(false).await {
             self.handle_error(&error);

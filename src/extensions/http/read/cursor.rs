@@ -36,6 +36,7 @@ impl Position {
     }
 }
 
+/// A decoded cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cursor {
     pub(super) topic_id: TopicId,
@@ -87,12 +88,14 @@ impl Cursor {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
+    /// Decodes a client's cursor. Returns `None` if it is malformed or its checksum is wrong.
     pub(super) fn decode(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text.trim().trim_matches('"')).ok()?;
         let (body, checksum) = bytes.split_last_chunk()?;
         Self::parse(body).filter(|_| crc32c::crc32c(body).to_be_bytes() == *checksum)
     }
 
+    /// Parses a cursor's bytes without their checksum.
     fn parse(body: &[u8]) -> Option<Self> {
         let [VERSION, flags @ 0..8, turn, rest @ ..] = body else { return None };
         let (topic_id, mut rest) = rest.split_first_chunk()?;

@@ -4,6 +4,9 @@
 //! An item is one thing to copy from the source, such as a topic or an ACL. A gap is an item that
 //! is left out or behind, and blocks the promotion unless the operator has waived it. To fence the
 //! source is to make it refuse writes, which only a Purlin source supports.
+//!
+//! The `Director` coordinates one mirror and runs its periodic sync. A `Step` is a change of the
+//! mirror's state that is committed to the metadata.
 
 use super::cutover;
 use super::director::{self, Director};
@@ -50,8 +53,11 @@ pub(crate) async fn run(director: &Director) -> Result<()> {
     }
 }
 
+/// Catches up with the source, checks for gaps and fences the source. Returns the step that
+/// completes the promotion, for the caller to commit.
 async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     let task = &director.task;
+    // `is_all` means that the whole mirror is promoted, and not only some of its topics.
     let is_all = task.mirror(&task.node.image())?.intake == Intake::Closing;
     let turn = director.round_lock.lock().await;
     let (source_topics, compared) =
@@ -110,12 +116,15 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     Ok(Step::Promoted { topics: promotion.ids, is_all, is_source_fenced })
 }
 
-/// One attempt to promote some topics. `ends` are the source's high watermarks at its start.
+/// One attempt to promote some topics.
 struct Promotion<'a> {
     task: &'a Task,
     source: &'a Source,
+    /// The ids, in this cluster, of the topics that are promoted.
     ids: Vec<TopicId>,
+    /// Decides which gaps count for this promotion, and has the operator's waivers.
     scope: Scope,
+    /// The source's high watermarks at the start of the attempt.
     ends: Offsets,
 }
 
@@ -125,8 +134,8 @@ impl Promotion<'_> {
         readiness::require(self.task, items, &self.scope, least_severe)
     }
 
-    /// Finds the gaps before the source is fenced, and waits until its topics have been silent for
-    /// longer than their producers usually pause.
+    /// Finds the gaps before the source is fenced, and waits until its topics have had no writes
+    /// for longer than their producers usually pause.
     async fn check_before_fencing(
         &self,
         director: &Director,
@@ -164,8 +173,8 @@ impl Promotion<'_> {
             Some((topic.clone(), director.end_offset_history.borrow().write_activity(topic)?))
         });
         let mut activities = Vec::from_iter(probed.into_iter().flatten().chain(observed));
-        // Another source cannot be fenced, so the wait also allows for a slow producer that was not
-        // detected. At a fenced Purlin source, such a producer would get an error.
+        // A source other than Purlin cannot be fenced, so the wait also allows for a slow producer
+        // that was not detected. At a fenced Purlin source, such a producer would get an error.
         if !is_purlin? {
             activities.iter_mut().for_each(|(_, activity)| activity.assume_hidden_producer());
         }
@@ -185,6 +194,7 @@ impl Promotion<'_> {
         Ok(())
     }
 
+    /// This cluster's topics that are being promoted.
     fn topics(&self) -> Vec<Topic> {
         self.task
             .topics_in(Phase::Promoting)
@@ -193,6 +203,7 @@ impl Promotion<'_> {
             .collect()
     }
 
+    /// The source's counterparts of the promoted topics. Fails if one has another partition count.
     async fn source_topics(&self) -> Result<Topics> {
         let image = self.task.node.image();
         let listed = self.source.topics(None).await?;
@@ -257,6 +268,8 @@ impl Promotion<'_> {
                         return fail(format!("{name}-{index} is stopped: {cause}"));
                     }
                     is_failing |= progress.is_none_or(|progress| progress.problem.is_some());
+                    // A doubted checkpoint means that the copy is still being compared with the
+                    // source.
                     is_comparing |= progress.is_some_and(|progress| {
                         progress.is_current && progress.checkpoint.is_doubted
                     });

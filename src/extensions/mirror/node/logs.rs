@@ -1,4 +1,6 @@
 //! Reads and inspects the logs that a mirror copies into, for the partitions that this node leads.
+//!
+//! A mirror copies the topics of another cluster, the *source*, into this one.
 
 use super::Node;
 use crate::error::Result;
@@ -17,6 +19,7 @@ use tokio::time::sleep;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LogEnd {
     pub(crate) epoch: LeaderEpoch,
+    /// The high watermark.
     pub(crate) committed: Offset,
     /// Whether the high watermark has reached the log end.
     pub(crate) is_settled: bool,
@@ -55,6 +58,7 @@ pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId])
                 .by_id(partition_id.topic_id, partition_id.partition)
                 .is_some_and(|partition| partition.is_leader())
     };
+    // The timeout starts again whenever the node opens another partition.
     let mut opened = node.host.table.len();
     let mut advanced = RunningInstant::now();
     for partition_id in partition_ids {

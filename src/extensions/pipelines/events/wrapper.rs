@@ -19,30 +19,36 @@ use std::collections::VecDeque;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const SECOND_NANOS: i128 = 1_000_000_000;
 const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
-/// The most schemas that are cached. Each table has one for its keys, and one for its values.
+/// The most schemas that are cached. Each database table has one for its keys, and one for its
+/// values.
 const SCHEMAS_MAX: usize = 64;
 const CACHED_SCHEMA_BYTES_MAX: usize = 256 << 10;
-/// The size of a decimal is limited, because formatting takes quadratic time. This limit and the
-/// next allow every `numeric` that declares a precision.
+/// The largest decimal that is converted, because formatting takes quadratic time. This limit and
+/// `SCALE_MAX` allow every PostgreSQL `numeric` that declares a precision.
 const DECIMAL_BYTES_MAX: usize = 1024;
 const SCALE_MAX: u64 = 16_383;
 
-/// The parts of a payload that need their schema.
+/// How a part of a payload is encoded, if it cannot be understood without its schema.
 enum Encoding {
     /// A decimal with this scale, given as its unscaled value in base64.
     Decimal(i64),
     /// An object with `scale` and `value`.
     VariableDecimal,
+    /// A date, counted in days since 1970.
     Date,
     /// A time of day, counted in units of this many nanoseconds.
     Time(i128),
     /// A time since 1970, counted in units of this many nanoseconds.
     Timestamp(i128),
+    /// A struct, with only those fields that need converting.
     Struct(Vec<(String, Encoding)>),
+    /// An array whose items have this encoding.
     Array(Box<Encoding>),
+    /// A map whose values have this encoding.
     MapValues(Box<Encoding>),
 }
 
+/// Replaces wrapped keys and values with their payloads.
 #[derive(Default)]
 pub(super) struct Unwrapper {
     /// The cached encodings by the schema's text, newest first.
@@ -78,7 +84,8 @@ impl Unwrapper {
         }
     }
 
-    /// Returns whether it had a wrapper. A null payload is a null key, or a tombstone.
+    /// Unwraps a key or a value in place, and returns whether it had a wrapper. A null payload is a
+    /// null key, or a tombstone.
     fn unwrap_part(&mut self, part: &mut Option<Bytes>) -> bool {
         let Some(whole) = part else { return false };
         let Some((schema, payload)) = split(whole) else { return false };
@@ -90,6 +97,7 @@ impl Unwrapper {
         true
     }
 
+    /// Converts the payload's decimals and times. Returns `None` if the payload stays as it is.
     fn decode(&mut self, schema: &str, payload: &RawValue) -> Option<String> {
         if let Some((_, encoding)) = self.cache.iter().find(|(text, _)| **text == *schema) {
             return encoding.as_ref()?.decode(payload);
@@ -168,6 +176,7 @@ impl Encoding {
     }
 }
 
+/// Converts each member of a JSON object for which `encoding_of` gives an encoding.
 fn decode_members<'a>(
     object: &RawValue,
     encoding_of: impl Fn(&str) -> Option<&'a Encoding>,

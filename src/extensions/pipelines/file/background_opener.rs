@@ -21,8 +21,8 @@ pub(super) struct OpenFiles {
     pub(super) followed: BTreeMap<FileId, Handle>,
     /// The files that the background task has opened for the follower's next scan.
     pub(super) waiting: BTreeMap<FileId, Handle>,
-    /// The open gzip files, by the key under which the source stores that one has been read. Each
-    /// stays open until its key is committed.
+    /// The open gzip files (*archives*), by key. The source commits an archive's key to record that
+    /// it has read the archive, which stays open until then.
     pub(super) archives: BTreeMap<String, Archive>,
     /// The keys of the archives in the background task's last listing, which need not be opened
     /// again.
@@ -55,6 +55,7 @@ pub(super) async fn keep_files_open(globs: Arc<[Glob]>, open_files: Arc<Mutex<Op
     }
 }
 
+/// Opens the files and archives that match `globs` and are not open yet, up to the limit.
 fn open_new(globs: &[Glob], open_files: &Mutex<OpenFiles>) -> Result<(), Error> {
     let listing = names::list(globs)?;
     for entry in listing.files {

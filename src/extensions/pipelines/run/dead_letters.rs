@@ -28,6 +28,7 @@ pub(super) struct SentDeadLetters {
     cannot_open: bool,
 }
 
+/// One attempt's writer of dead letters. `sent` outlives the attempt.
 pub(super) struct DeadLetters<'a> {
     writer: Writer,
     sent: &'a mut SentDeadLetters,
@@ -104,7 +105,8 @@ impl<'a> DeadLetters<'a> {
     }
 }
 
-/// Writes the records that are not bad. The indexes of an error refer to all of `records`.
+/// Writes the records that are not bad. The indexes in an error are positions in `records`,
+/// including its bad ones.
 pub(super) async fn write_good(
     sink: &mut dyn Sink,
     records: &[Record],

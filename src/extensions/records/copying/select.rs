@@ -8,6 +8,7 @@ use std::ops::Range;
 /// The batches of one fetch response that belong in the backup.
 #[derive(Debug, Default)]
 pub struct Selection {
+    /// The headers of the selected batches.
     pub headers: Vec<BatchHeader>,
     /// The position of the selected batches in the response.
     pub range: Range<usize>,
@@ -34,7 +35,8 @@ impl Selection {
     }
 }
 
-/// Selects the whole batches with `wanted` offsets. The saved batches end at `saved`.
+/// Selects the complete batches in `bytes` that have `wanted` offsets. `saved` is the offset at
+/// which the batches that were saved earlier end.
 pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Selection, BatchError> {
     let mut selection = Selection { next: wanted.start, ..Default::default() };
     for batch in BatchIter::new(bytes) {
@@ -97,7 +99,8 @@ pub fn check(bytes: &[u8], offsets: &mut Range<Offset>) -> Result<usize, BatchEr
     }
 }
 
-/// The batches that have any of these `offsets`, and the offset after them. `bytes` are verified.
+/// The batches that have any of these `offsets`, and the offset after them. The caller must have
+/// verified `bytes`.
 pub fn overlapping(bytes: &[u8], offsets: Range<Offset>) -> (&[u8], Option<Offset>) {
     let mut range = 0..0;
     let mut next = None;

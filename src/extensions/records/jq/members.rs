@@ -1,9 +1,9 @@
 //! Finds the names by which a jq program may look up the columns of a row, which are the members of
 //! its JSON object.
 //!
-//! Any constant string may be such a name, as in `has("a")`. Those that cannot are left out: the
-//! keys that the program writes, the strings that it compares with values, and the members of
-//! `.source`, which holds a change event's metadata.
+//! Any constant string may be such a name, as in `has("a")`. Strings that cannot be a column's name
+//! are left out: the keys that the program writes, the strings that it compares with values, and
+//! the members of `.source`, which holds a change event's metadata.
 
 use super::numbers::children;
 use jaq_core::load::lex::StrPart;
@@ -11,6 +11,7 @@ use jaq_core::load::parse::{BinaryOp, Term};
 use jaq_core::path::{Part, Path};
 use std::collections::BTreeSet;
 
+/// Adds to `names` every string in `term` that may name a column.
 pub(super) fn collect(term: &mut Term<&str>, names: &mut BTreeSet<String>) {
     if let Some(name) = constant(term) {
         names.insert(name);
@@ -53,6 +54,7 @@ fn steps(term: &Term<&str>) -> Option<Vec<String>> {
     names.collect()
 }
 
+/// The text of `term`, if it is a string literal without interpolation.
 fn constant(term: &Term<&str>) -> Option<String> {
     let Term::Str(None, parts) = term else { return None };
     let mut text = String::new();

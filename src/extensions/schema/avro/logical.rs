@@ -1,4 +1,7 @@
 //! Avro's logical types, and the text that stands for their values in JSON.
+//!
+//! A `Node` is a JSON value in the schema's text. The number in a `Temporal` variant is its unit,
+//! as the count of decimal digits of a second: 3 means milliseconds.
 
 use super::model::{Binary, Temporal, Type};
 use crate::document::Node;
@@ -118,7 +121,7 @@ pub(super) fn ignored_in_type(node: &Node, kind: &Type) -> Option<String> {
 }
 
 /// Explains why a logical type or a scale that is declared on a field is ignored. `branches` are
-/// those of the field's type.
+/// the types that the field can have, which are several for a union.
 pub(super) fn ignored_in_field<'a>(
     node: &Node,
     mut branches: impl Iterator<Item = &'a Type>,

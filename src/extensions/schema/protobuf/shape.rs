@@ -8,6 +8,7 @@ use crate::shape::{Shape, ShapeBuilder};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 impl Protobuf {
+    /// The shape of the message type that the message indexes in `path` select.
     pub(crate) fn shape(&self, path: &[u32], builder: &mut ShapeBuilder) -> Result<Shape, Error> {
         let root = Kind::Message(self.message(path)?);
         catch_panic(Error::Invalid, || Ok(of_kind(&root, builder)))

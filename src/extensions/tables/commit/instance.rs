@@ -24,6 +24,7 @@ pub(crate) struct WriterInstance {
 }
 
 struct InstanceState {
+    /// The random generator for new ids.
     ids: Seeded,
     /// The id of the destination, once one was found.
     destination: Option<String>,
@@ -71,6 +72,8 @@ impl WriterInstance {
         self.clock.now().0
     }
 
+    /// Whether the local clock is known to be ahead of the destination's by more than the
+    /// tolerance.
     pub(crate) fn is_clock_ahead(&self) -> bool {
         self.state.lock().skew_ms > 0
     }
@@ -129,6 +132,7 @@ impl WriterInstance {
         Proposal::Claim { owner: self.owner, commit: self.new_id(), seen_epoch }
     }
 
+    /// Remembers that this instance has taken the epoch of `position`.
     pub(crate) fn record_claim(&self, position: &Position) {
         self.state.lock().epoch = Some(position.epoch());
     }
@@ -154,6 +158,7 @@ pub(crate) fn format_skew(ms: i64) -> String {
     }
 }
 
+/// The error for a destination that was dropped or replaced while the pipeline ran.
 pub(super) fn dropped_error(location: &str) -> Error {
     Error::Fatal(format!(
         "{location} was dropped or replaced while the pipeline ran; run the pipeline again to fill it \

@@ -1,5 +1,8 @@
 //! The attempts to commit one change to an Iceberg table. Each attempt writes a snapshot on the
 //! newest *base*, which is the table's metadata as it was last read.
+//!
+//! A pipeline's *position* is stored in the table with each commit. It has the pipeline's offsets,
+//! and an *epoch* that a writer raises to fence earlier writers.
 
 use super::contents::{Formats, READS_MAX, SnapshotContents, bins, corrupt, fetch};
 use super::manifest::{self, Manifest, ManifestGroup, Writer};
@@ -41,8 +44,11 @@ pub(super) struct AttemptedCommit {
     pub(super) schema: SchemaVersion,
 }
 
+/// The state that the attempts to commit one change share.
 pub(super) struct Transaction<'a> {
+    /// The table as it was last read, with the means to reload it and commit to it.
     view: &'a mut TableView,
+    /// The cache of manifest formats.
     formats: &'a mut Formats,
     change: &'a Change,
     /// The files and the schema that the change was made for.
@@ -80,8 +86,9 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Deletes the files of the attempts that were not committed, and returns the last attempt. The
-    /// table's maintenance would find those files only after the pipeline has taken a new epoch.
+    /// Deletes the files of the attempts that were not committed, and returns the last attempt.
+    /// They are deleted here because the table's maintenance would find them only after the
+    /// pipeline has taken a new epoch.
     pub(super) async fn end(mut self, outcome: Outcome) -> Option<AttemptedCommit> {
         let id = self.last_attempt.as_ref().map(|last_attempt| last_attempt.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
@@ -107,7 +114,8 @@ impl<'a> Transaction<'a> {
     /// The updates that make `schema` current. Fails if another writer has changed the columns.
     fn evolve(&self, schema: &Schema) -> Result<Vec<Update>, Error> {
         let metadata = self.view.metadata();
-        // The ids of the new fields may now mean other columns, so the files are of no use.
+        // If another writer has changed the columns, the field ids in this change's data files may
+        // now mean other columns. Those files must then be written again.
         if SchemaVersion::of(metadata) != self.schema {
             let name = &self.view.access.name;
             return Err(Error::Outage(format!(
@@ -150,8 +158,8 @@ impl CommitTarget for Transaction<'_> {
                 formats: self.formats,
                 stored: &mut self.stored,
                 // Files are named with the stored epoch, even in a claim, which is a commit that
-                // takes the next epoch. So the instance whose claim wins can delete the files of
-                // failed claims.
+                // takes the next epoch. The files of failed claims thus belong to an earlier epoch,
+                // which allows the writer whose claim wins to delete them.
                 names: view.names(view.position().epoch()),
                 id: to.commit(),
                 sequence: metadata.number("last-sequence-number") + 1,
@@ -200,13 +208,17 @@ struct SnapshotBuilder<'a> {
     /// The base, with the new schema.
     metadata: &'a Metadata,
     formats: &'a mut Formats,
+    /// The transaction's list of written URLs, to which each new file is added.
     stored: &'a mut Vec<String>,
+    /// Generates the names of the new files.
     names: FileNames,
     id: i64,
+    /// The new snapshot's sequence number.
     sequence: i64,
 }
 
 impl SnapshotBuilder<'_> {
+    /// Returns the URL for a new file in the manifest directory, and adds it to `stored`.
     fn new_url(&mut self, name: &str) -> String {
         let url = format!("{}/{name}", self.view.manifest_directory());
         self.stored.push(url.clone());
@@ -222,6 +234,7 @@ impl SnapshotBuilder<'_> {
         ))
     }
 
+    /// Finishes the manifest, and uploads it.
     async fn store(&mut self, writer: Writer) -> Result<Arc<Manifest>, Error> {
         let url = self.new_url(&self.names.manifest());
         let (manifest, file) = writer.finish(&url);
@@ -273,6 +286,8 @@ impl SnapshotBuilder<'_> {
         self.store(writer).await
     }
 
+    /// Rewrites the manifests that `change` affects, and uploads the manifest list. Returns the
+    /// snapshot and its files, without committing it.
     async fn finish(
         mut self,
         change: &Change,

@@ -5,6 +5,8 @@
 //! - An earlier epoch of this pipeline wrote the file, and no snapshot references it now that the
 //!   current epoch is committed. Such a file is an *orphan*, and the search for orphans is a
 //!   *sweep*.
+//!
+//! An *epoch* is a number that a writer of the pipeline raises to fence earlier writers.
 
 use super::catalog::PRUNE_PROPERTY;
 use super::history::HistoryOwnership;
@@ -18,7 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A round walks the whole history, so it waits for this many snapshots, or for `ROUND_INTERVAL`.
+/// A round is due after this many new snapshots, or after `ROUND_INTERVAL`. It does not follow
+/// every commit, because it walks the table's whole history.
 const ROUND_SNAPSHOTS: i64 = 50;
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -29,17 +32,23 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 /// The state of a table's maintenance, which expires snapshots and deletes unreferenced files.
 #[derive(Default)]
 pub(super) struct Upkeep {
-    /// The setting `expire_history`.
+    /// The setting `expire_history`, which says whether upkeep may expire the snapshots of other
+    /// engines.
     expires_history: Option<bool>,
+    /// Whether the warning that the history grows without a limit has been logged.
     has_warned_of_history: bool,
+    /// The files that each snapshot that has been read so far refers to.
     references: References,
     /// The URLs of the manifest lists of the snapshots that this writer has tried to expire since
     /// it last deleted files.
     expired: BTreeSet<String>,
     /// Whether the orphaned files of earlier epochs have been deleted.
     has_swept: bool,
+    /// When the last sweep began.
     last_sweep: Option<Instant>,
+    /// When merging the table's manifests last failed.
     last_failed_merge: Option<Instant>,
+    /// The last warning, until `take_warning` hands it out.
     warning: Option<String>,
     /// When the last round ended, and the table's sequence number at its start.
     last_round: Option<(Instant, i64)>,
@@ -78,6 +87,7 @@ impl Upkeep {
         (self.has_swept, self.last_sweep, self.last_round) = (false, None, None);
     }
 
+    /// Whether manifests may be merged, which is so unless a merge has failed recently.
     pub(super) fn may_merge(&self) -> bool {
         self.last_failed_merge.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL)
     }
@@ -96,6 +106,8 @@ impl Upkeep {
         }
     }
 
+    /// Runs one round, and returns whether there is more to do at once. Fails if the table's stored
+    /// position shows that another writer has taken over.
     async fn round(
         &mut self,
         view: &mut TableView,
@@ -231,6 +243,7 @@ impl Upkeep {
         result.ok()
     }
 
+    /// Logs the warning and keeps it for `take_warning`, unless another was logged recently.
     fn warn(&mut self, warning: String) {
         if self.last_warning.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL) {
             self.last_warning = Some(Instant::now());

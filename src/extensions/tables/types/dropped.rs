@@ -38,12 +38,14 @@ impl Field {
     }
 }
 
+/// Finds the field with this id, at any depth.
 fn find(fields: &mut [Field], id: i32) -> Option<&mut Field> {
     fields.iter_mut().find_map(|field| {
         if field.id == id { Some(field) } else { find(field.kind.children_mut(), id) }
     })
 }
 
+/// Adds the paths of the fields that were dropped within `fields`, at any depth.
 fn add_paths(fields: &[Field], parent: &str, paths: &mut Vec<String>) {
     for field in fields {
         let path = path_of(parent, &field.name);
@@ -52,6 +54,7 @@ fn add_paths(fields: &[Field], parent: &str, paths: &mut Vec<String>) {
     }
 }
 
+/// Removes the names that `wanted` lacks from `dropped`, and likewise within each of `fields`.
 fn keep_wanted(fields: &mut [Field], dropped: &mut Vec<String>, wanted: &[Field]) {
     dropped.retain(|name| wanted.iter().any(|field| field.name == *name));
     for field in fields {

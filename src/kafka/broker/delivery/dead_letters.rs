@@ -47,6 +47,7 @@ struct DeadLetterTopic {
 
 /// The result of one step of the dead-letter writer.
 enum Progress {
+    /// The step achieved something, and the next one can follow at once.
     Made,
     /// Nothing can be done until the next write to the store has ended.
     Waits,
@@ -99,11 +100,13 @@ impl Queue {
         }
     }
 
+    /// The group and the partition that this queue's letters come from.
     fn source(&self) -> Source {
         let partition = self.partition.topic_partition().clone();
         Source { group: self.key.group.to_string(), partition }
     }
 
+    /// Takes the next step towards writing the due letters, which depends on the state of the mark.
     async fn dead_letter_step(&self, delivery: &Delivery) -> Result<Progress, Failure> {
         let config = {
             let inner = self.lock_refreshed()?;
@@ -121,6 +124,8 @@ impl Queue {
                 Ok(Progress::Waits)
             }
             Route::Send(mark) => self.send_letters(delivery, &config, &target, mark).await,
+            // The mark is in a former dead-letter topic. It is cleared once that topic has been
+            // searched to the end, or is gone.
             Route::Leave(mark) => {
                 let exists = delivery.current_image().await?.topic_by_id(mark.topic).is_some();
                 if !exists || self.append_letters(delivery, mark, Bytes::new()).await?.is_complete {
@@ -155,11 +160,13 @@ impl Queue {
         }
     }
 
+    /// Changes the mark, and wakes the task that writes it to the store.
     fn set_mark(&self, mark: Option<Mark>) {
         self.lock().state.mark.set(mark);
         self.store_wakeup.notify_one();
     }
 
+    /// Builds one batch of the due letters, and sends it to the mark's partition.
     async fn send_letters(
         &self,
         delivery: &Delivery,
@@ -262,6 +269,7 @@ impl Delivery {
         Ok(DeadLetterTopic { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })
     }
 
+    /// Checks that the user who configured the dead letters has the rights that they need.
     fn check_rights(&self, config: &DeadLetters, source: &str) -> Result<(), String> {
         let policy = self.handles.config.access_policy();
         let image = self.handles.metadata.image();

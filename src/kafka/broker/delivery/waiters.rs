@@ -18,6 +18,7 @@ pub(super) struct Waiters {
     watch: Mutex<Option<ChangeGuard>>,
 }
 
+/// Wakes the first waiting fetch when the log changes.
 #[derive(Debug)]
 struct WakeOne(Weak<Waiters>);
 
@@ -47,7 +48,9 @@ impl Waiters {
 pub(crate) struct Waiting {
     waiters: Arc<Waiters>,
     partition: Arc<Partition>,
+    /// Wakes this fetch, and identifies its entry in the queue.
     wake: Arc<Notify>,
+    /// The log's count of changes before this fetch last looked for records.
     seen_changes: ChangeCount,
     /// Whether this fetch wakes the next one when it leaves, because it was woken or got records.
     wakes_next: bool,

@@ -44,6 +44,7 @@ pub(super) async fn build_intent(
     Ok(Intent::new(target.clone(), producer, min_offset, letters))
 }
 
+/// Whether the intent's target partition exists.
 pub(super) async fn has_target(cluster: &Arc<Cluster>, intent: &Intent) -> Result<bool, Error> {
     match cluster.require_topic(&intent.target.0).await {
         Ok(topic) => Ok(topic.partition(intent.target.1).is_some()),
@@ -108,6 +109,7 @@ pub(super) async fn write(
     }
 }
 
+/// Sends the batch to the target's leader once, and returns the refusal if there is one.
 async fn produce(
     cluster: &Cluster,
     intent: &Intent,

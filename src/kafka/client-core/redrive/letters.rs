@@ -21,12 +21,15 @@ pub struct Letter {
     pub record: ConsumerRecord,
     pub source: TopicPartition,
     pub source_offset: Offset,
+    /// How many times the record was delivered, if the letter says so.
     pub deliveries: Option<u32>,
+    /// Why the group gave the record up, if the letter says so.
     pub cause: Option<String>,
     /// The id of the source topic. Kafka's dead letters do not have it.
     pub(super) source_id: Option<String>,
     /// Whether the source record's transaction was uncommitted when the letter was written.
     pub(super) was_uncommitted: bool,
+    /// The compression of the batch that holds the letter.
     pub(super) compression: Compression,
 }
 

@@ -55,11 +55,17 @@ use std::sync::Arc;
 /// This node's access to share groups.
 #[derive(Debug)]
 pub struct Shares {
+    /// Runs the shards of `__share_group_state` that this node leads.
     pub(super) runtime: Runtime<Store>,
+    /// The group coordinator, which has the groups' members.
     groups: Arc<Runtime<Groups>>,
+    /// Reaches the shards that other nodes lead.
     network: Option<Arc<Network>>,
+    /// The settings that this node was started with.
     statics: StaticConfigs,
+    /// The operations that wait to be sent to each shard.
     queues: calls::Queues,
+    /// The share-partitions that were recently reported to have a backlog.
     backlogs: backlogs::Backlogs,
 }
 
@@ -94,7 +100,7 @@ impl Shares {
         ShareSettings::of(image.state(), &broker, group)
     }
 
-    /// `group.share.max.share.sessions`.
+    /// The value of `group.share.max.share.sessions` on this node.
     pub fn sessions_max(&self) -> usize {
         broker::GROUP_SHARE_MAX_SHARE_SESSIONS.get(&SingleLayer(Some(&self.statics.0)))
     }

@@ -1,4 +1,9 @@
 //! Opens partitions, and records which of them lost records or did not open.
+//!
+//! A partition's *checkpoint row* holds the offsets and the topic id that were last checkpointed
+//! for it. A replica is *incomplete* if it may lack committed records. The `evidence` is what this
+//! node tells a recovery election about its replicas. `failed()` holds the partitions that have not
+//! opened yet.
 
 use super::replica_checkpoint::CheckpointRow;
 use super::stored_checkpoints::StoredCheckpoints;
@@ -17,7 +22,7 @@ use std::sync::Arc;
 pub(crate) struct UnopenedPartition {
     pub(super) name: TopicPartition,
     pub(super) checkpoint_row: CheckpointRow,
-    /// False during the first attempt.
+    /// Whether an attempt to open it has failed. It is false during the first attempt.
     pub(super) has_failed: bool,
 }
 
@@ -32,6 +37,7 @@ pub(super) enum OpenTime {
     Start {
         clean_shutdown: bool,
     },
+    /// After the start, while the node runs.
     Running,
 }
 
@@ -129,12 +135,15 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// The partitions of which `image` gives this node a replica.
     fn assigned<'a>(&self, image: &'a Image) -> Vec<(&'a Topic, PartitionIndex)> {
         let local_partitions =
             |topic| self.local_partitions(topic).map(move |index| (topic, index));
         image.topics().flat_map(local_partitions).collect()
     }
 
+    /// Gives the open partitions the high watermarks of the `high-watermarks` file, which is
+    /// written more often than the checkpoints.
     fn restore_watermarks(&self) {
         for (PartitionId { topic_id, partition: index }, watermark) in
             watermarks::read(&*self.disk, &self.logs_dir)
@@ -145,6 +154,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// Opens the partitions in parallel. `row_of` gives each one's checkpoint row.
     pub(super) fn open_each(
         &self,
         image: &Image,
@@ -213,14 +223,14 @@ impl<F: Fetchers> Reconciler<F> {
             || (partition.failure().is_some() && has_peers() && is_gone())
     }
 
-    /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
-    /// its old leadership with a shorter log.
+    /// Opens a stopped replica again, once the metadata shows it offline. If it were opened
+    /// earlier, it could resume its old leadership with a shorter log.
     pub(crate) fn reopen(&self, image: &Image, stopped: &Partition) {
         let _changes_guard = self.lock_changes();
         let topic_id = stopped.topic_id();
         let name = stopped.topic_partition();
         let index = name.partition;
-        // It may have been deleted while this waited for the lock.
+        // The partition may have been deleted while this call waited for the lock.
         let current = self
             .table
             .by_id(topic_id, index)
@@ -246,6 +256,8 @@ impl<F: Fetchers> Reconciler<F> {
         // does that.
     }
 
+    /// Opens a partition, and adds it to the table. A failure is reported to the controller, and
+    /// the partition stays in `failed()` for a retry.
     fn open(
         &self,
         image: &Image,
@@ -266,7 +278,8 @@ impl<F: Fetchers> Reconciler<F> {
         match self.try_open(image, topic, &name, checkpoint_row, open_time) {
             Ok(partition) => {
                 self.failed().remove(&PartitionId::new(topic.id, index));
-                // A partition of an older topic id was taken out before.
+                // A partition of the same name with an older topic id has already been removed from
+                // the table.
                 let replaced = self.table.insert(partition);
                 if let Some(old) = replaced {
                     old.retire();
@@ -285,6 +298,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// Opens or creates the partition's log, and reports any records that it has lost.
     fn try_open(
         &self,
         image: &Image,

@@ -77,6 +77,7 @@ pub(super) fn principal(text: &str) -> Result<Principal, String> {
     }
 }
 
+/// Parses `--topic`, which is a topic name, a prefix of one, or `*`.
 fn topic(text: &str) -> Result<String, String> {
     if text != WILDCARD && text.contains(WILDCARD) {
         return Err("* stands alone, for all topics; for a prefix, use --prefix".to_owned());
@@ -95,6 +96,7 @@ fn or_any<T: Clone>(values: &[T]) -> Vec<Option<T>> {
 }
 
 impl ResourceFlags {
+    /// Every resource that the flags name, with its type.
     pub(super) fn all(&self) -> Vec<(ResourceType, &str)> {
         let named = [
             (ResourceType::Topic, &self.topic),

@@ -3,6 +3,8 @@
 //! A mirror copies another cluster, the source, until a cut-over makes its topics writable here.
 //! Its readiness list compares items such as topics, groups and ACLs with the source's. A gap is an
 //! item that this cluster lacks, and a waiver accepts a gap.
+//!
+//! A mirror or partition is *open* once its cut-over is complete, so that clients can write.
 
 use super::{ClusterArgs, Mirror, MirrorArgs, POLL};
 use purlin_base::ordered::Tree as _;
@@ -27,6 +29,7 @@ pub(crate) struct DescribeArgs {
     pub(super) mirror: MirrorArgs,
 }
 
+/// Formats `items` as indented lines under `title`. Without items, the result is empty.
 pub(super) fn titled_list(title: &str, items: impl IntoIterator<Item = impl ToString>) -> String {
     let lines: String =
         items.into_iter().map(|line| format!("  {}\n", printable(&line.to_string()))).collect();
@@ -52,6 +55,8 @@ pub(super) fn accepted_gaps(mirror: &Description) -> String {
         + &titled_list("waivers", &mirror.waivers)
 }
 
+/// Formats the readiness list: the verdict, the counts of equal items, and the other items by
+/// state.
 fn readiness(args: &MirrorArgs, list: &Readiness) -> String {
     let equal = list.equal.iter().filter(|(kind, _)| *kind != "setting");
     let equal = Vec::from_iter(
@@ -106,6 +111,7 @@ pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
     })
 }
 
+/// The status line of a waiting command: the records left to copy, and the first problem.
 pub(super) fn progress(mirror: &Description) -> String {
     let remaining = format!("{} left", counted(mirror.lag.lag_records as usize, "record"));
     mirror
@@ -118,6 +124,7 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
     let mirror = args.mirror.open().await?;
     let line = StatusLine::new();
     let mut description = mirror.describe().await?;
+    // The wait gives up only after the mirror has been failing for `WAIT_MAX` without a break.
     let mut healthy_at = std::time::Instant::now();
     let is_behind = |mirror: &Description| {
         mirror.lag.lag_seconds >= 2.0
@@ -222,6 +229,7 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
     ))
 }
 
+/// Prints what a new mirror copies and leaves out, or with `dry_run` what it would.
 pub(super) fn report(args: &MirrorArgs, report: &Report, dry_run: bool) -> Result<(), Failure> {
     let mut all = json!(report);
     (all["name"], all["dry_run"]) = (json!(args.name), json!(dry_run));

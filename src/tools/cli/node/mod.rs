@@ -132,6 +132,7 @@ pub(super) struct NewNode {
 }
 
 impl NewNode {
+    /// The start-up options that follow from `--or-start` and `--check`.
     fn launch(&self) -> Launch {
         let seed_policy = SeedPolicy { waits_indefinitely: self.or_start, uncounted: 0 };
         Launch { or_start: self.or_start, is_image: false, only_checks: self.check, seed_policy }
@@ -223,12 +224,14 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
     }
 }
 
+/// Runs the node of `node init` or `node join`.
 fn serve_new(mode: StartMode, seeds: Vec<String>, new: NewNode) -> Result<(), Failure> {
     let launch = new.launch();
     let security = new.secure.options(false)?;
     Ok(settings::serve(mode, with_seeds(new.node, &seeds), security, launch)?)
 }
 
+/// Puts the `--seed` addresses into the node's flags.
 fn with_seeds(flags: NodeFlags, seeds: &[String]) -> NodeFlags {
     NodeFlags { seed: (!seeds.is_empty()).then(|| seeds.join(",")), ..flags }
 }

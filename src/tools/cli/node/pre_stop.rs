@@ -3,6 +3,8 @@
 //! stop until the cluster can spare the node.
 //!
 //! Kubernetes tells a pod that it is to stop, but not why. Only its StatefulSet shows that.
+//!
+//! A pod is *scaled away*, or *surplus*, if its ordinal is beyond the StatefulSet's size.
 
 mod update;
 
@@ -19,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// How long the hook keeps trying to connect to the cluster.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -48,6 +51,7 @@ pub(crate) struct PreStopArgs {
 /// `POD.DOMAIN`.
 #[derive(Debug)]
 pub(super) struct SurplusPods<'a> {
+    /// The StatefulSet's name.
     pub(super) set: &'a str,
     pub(super) domain: &'a str,
     pub(super) replicas: u64,
@@ -70,6 +74,7 @@ impl SurplusPods<'_> {
 /// Appends messages to the pod's log, and skips one that equals the previous one.
 struct Log<'a> {
     path: &'a Path,
+    /// The previous message.
     last: Vec<u8>,
 }
 
@@ -94,6 +99,8 @@ pub(super) async fn run(args: PreStopArgs) -> Result<(), Failure> {
         .inspect_err(|failure| log.write("this pod stops without removing its node", Some(failure)))
 }
 
+/// Removes the pod's node from the cluster if the pod is surplus. Otherwise it only waits until the
+/// pod may stop.
 async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> Result<(), Failure> {
     let Some((set, _)) = pod.rsplit_once('-') else {
         return Err(Failure::Usage("POD_NAME does not name a pod of a StatefulSet".to_owned()));
@@ -154,6 +161,7 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
         surplus.replicas = size;
     }
     log.write("the StatefulSet was scaled again, so this pod keeps its node", None);
+    // The interrupted removal may have marked this node as draining, so the mark is cleared.
     let host = format!("{pod}.{}", args.domain);
     let brokers = admin.describe_cluster().await?.brokers;
     for own_broker in

@@ -9,6 +9,7 @@ use purlin_terminal::output::{printable, table};
 use purlin_terminal::text::counted;
 use serde_json::json;
 
+/// Formats the output of `connect describe`.
 pub(super) fn description(description: &Description) -> Result<String, Failure> {
     let Description { summary, statuses, positions, partitions } = description;
     let mut fields = Vec::new();
@@ -29,7 +30,7 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
         field("stuck", &(counted(stuck_records as usize, "record") + &pause_text(stuck())));
     }
     // The longest streak of bad records is shown. Instances whose state differs from the pipeline's
-    // are ignored, because an ended one may have been replaced by one that works.
+    // are ignored, because an instance that has ended may have been replaced by a working instance.
     let current = statuses.iter().filter(|status| status.state == summary.state);
     let is_paused = stuck().any(|stuck| stuck.is_paused);
     let run = current.filter_map(|status| match is_paused {
@@ -86,6 +87,7 @@ fn pause_text<'a>(stuck: impl Iterator<Item = &'a Stuck>) -> String {
     format!("; reading is paused where the buffer is full: {}", names.join(", "))
 }
 
+/// One instance's row in the table of instances.
 fn instance(status: &Status) -> serde_json::Value {
     json!({
         "instance": status.instance,
@@ -98,11 +100,13 @@ fn instance(status: &Status) -> serde_json::Value {
     })
 }
 
+/// Formats milliseconds since 1970 as a UTC time in whole seconds.
 fn time(ms: i64) -> String {
     jiff::Timestamp::from_second(ms / 1000)
         .map_or_else(|_| ms.to_string(), |timestamp| timestamp.to_string())
 }
 
+/// Formats the output of `connect delete`.
 pub(super) fn deleted(deleted: &Deleted) -> String {
     let mut text = format!("pipeline '{}' is deleted\n", deleted.name);
     if let Some(removed) = &deleted.removed {

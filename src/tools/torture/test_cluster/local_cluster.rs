@@ -1,4 +1,4 @@
-//! The options of a cluster that the run starts itself, and the search for libfaketime.
+//! The options of a cluster that a torture run starts itself, and the search for libfaketime.
 
 use crate::disk::FileSystem;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ pub struct LocalCluster {
     pub settings: Vec<String>,
     /// A deliberate bug that is enabled in every node, to prove that the checks find it.
     pub mutant: Option<String>,
-    /// Whether this process is in namespaces of its own.
+    /// Whether this process is in Linux namespaces of its own.
     pub uses_namespaces: bool,
     /// The real file system between a node and its simulated disk, if any.
     pub file_system: Option<FileSystem>,

@@ -25,9 +25,12 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// The tiering settings that a run's seed draws.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tiering {
+    /// The name and value of the topic config that limits local retention.
     local_retention: (&'static str, &'static str),
     upload_interval_ms: u64,
+    /// The time between two searches of the bucket for objects to delete.
     sweep_interval_ms: u64,
+    /// How long the objects of deleted data stay in the bucket.
     grace_ms: u64,
     /// Whether the workload `state` enables tiering on its topic with unlimited retention only
     /// after that topic has records.
@@ -61,12 +64,14 @@ impl Tiering {
         ]
     }
 
+    /// The topic configs that enable tiering.
     pub(super) fn configs(self) -> [(&'static str, &'static str); 2] {
         [("remote.storage.enable", "true"), self.local_retention]
     }
 }
 
-/// A partition's leader. Its look-ups fail once it knows of a later epoch.
+/// A connection to a partition's leader. Look-ups fail once that node knows of a leader epoch later
+/// than `epoch`.
 pub(super) struct Leader<'a> {
     connection: Connection,
     topic: &'a str,
@@ -111,6 +116,7 @@ impl World {
     /// Configs that tier a new topic with small segments. Empty in a run without a bucket.
     pub(super) fn tier_configs(&self) -> Vec<(&'static str, &'static str)> {
         let Some(tiering) = self.load.tiering else { return Vec::new() };
+        // A `REACHED` entry is not a failure. It notes that the run has covered this case.
         self.recorder.fault(REACHED, TIERED, true);
         [tiering.configs(), [("segment.bytes", "65536"), ("segment.ms", "3000")]].concat()
     }
@@ -123,6 +129,7 @@ impl World {
         }
     }
 
+    /// Waits until the topic's partitions are uploaded, and records a failure after `CATCH_UP_MAX`.
     pub(super) async fn expect_uploaded(&self, topic: &str, partitions: i32) {
         let until = Instant::now() + CATCH_UP_MAX;
         let mut index = 0;

@@ -42,7 +42,8 @@ pub(super) async fn leaders(world: Arc<World>, with_controller: bool) {
     }
 }
 
-/// Updates each key's leader, and returns the controller. A client that fails is dropped.
+/// Updates each key's leader, and returns the controller. After a failure `client` is left empty,
+/// so that the next call connects again.
 async fn query_leaders(
     world: &World,
     client: &mut Option<Arc<Cluster>>,
@@ -69,7 +70,7 @@ async fn query_leaders(
     Ok(snapshot.controller)
 }
 
-/// Asks leaders for high watermarks, in turn.
+/// Polls each partition's high watermark in turn, and records the responses until the run is over.
 pub(super) async fn watermarks(world: Arc<World>) {
     let process = world.new_process();
     let mut cluster = None;
@@ -98,6 +99,7 @@ pub(super) async fn watermarks(world: Arc<World>) {
     }
 }
 
+/// Asks the partition's leader for its leader epoch and high watermark.
 async fn query(world: &World, cluster: &Cluster, key: Key) -> Result<(i32, LogOffset), Error> {
     let (topic, partition) = world.topic_partition(key);
     cluster.require_topic(&topic).await?;
@@ -111,7 +113,7 @@ async fn query(world: &World, cluster: &Cluster, key: Key) -> Result<(i32, LogOf
     Ok((row.leader_epoch.0, row.offset.0))
 }
 
-/// Asks for the group's committed offsets.
+/// Polls the group's committed offsets, and records the responses until the run is over.
 pub(super) async fn committed(world: Arc<World>) {
     let process = world.new_process();
     let group = world.group();

@@ -14,13 +14,14 @@ use purlin_client_core::{Cluster, Error, requests};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long the zombie is silent, which is longer than its session lasts.
+/// How long the zombie waits before it commits, which is longer than its group session lasts.
 const SILENCE: Duration = Duration::from_secs(8);
 
-/// How often it checks whether the run is over.
+/// How often the zombie checks whether the run is over.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// Waits, and commits the member's last positions under its old member id and epoch.
+/// Waits, and commits the member's last positions under its old member id and epoch, all of which
+/// are in `membership_state`. The run's history records the commit as an operation of `process`.
 pub(super) async fn commit(world: &World, process: Process, membership_state: Membership) {
     let wake_at = Instant::now() + SILENCE;
     while Instant::now() < wake_at {
@@ -45,6 +46,7 @@ pub(super) async fn commit(world: &World, process: Process, membership_state: Me
     world.recorder.record_entry(process, kind, action, error);
 }
 
+/// Sends the commit to the group's coordinator, and returns the first error code of a partition.
 async fn send_commit(
     world: &World,
     cluster: &Cluster,

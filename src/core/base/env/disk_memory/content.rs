@@ -5,6 +5,7 @@ use crate::env::rng::Seeded;
 /// A power cut keeps or loses each sector of a write independently.
 const SECTOR_BYTES: usize = 512;
 
+/// A change to the file that is not synced yet.
 #[derive(Debug, Clone)]
 enum Change {
     Write { at: usize, bytes: Vec<u8> },
@@ -14,7 +15,9 @@ enum Change {
 /// One file's content.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Content {
+    /// The bytes that reads see.
     current: Vec<u8>,
+    /// The bytes that are sure to survive a power cut.
     durable: Vec<u8>,
     /// What was done since the last sync, oldest first.
     pending: Vec<Change>,
@@ -49,6 +52,7 @@ impl Content {
         self.pending.clear();
     }
 
+    /// Simulates corruption of one bit, in the visible bytes, the durable ones and unsynced writes.
     pub(super) fn flip_bit(&mut self, byte: usize, bit: u8) {
         self.current[byte] ^= 1 << bit;
         if let Some(stored) = self.durable.get_mut(byte) {
@@ -101,6 +105,7 @@ impl Content {
         self.current.clone_from(&self.durable);
     }
 
+    /// Makes the whole change durable.
     fn persist(&mut self, change: Change) {
         match change {
             Change::Write { at, bytes } => overwrite(&mut self.durable, at, &bytes),
@@ -133,6 +138,7 @@ impl Content {
     }
 }
 
+/// Writes `bytes` at `at`, and first extends `target` with zeros if it is too short.
 fn overwrite(target: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     if bytes.is_empty() {
         return;

@@ -1,4 +1,11 @@
 //! The list of planted bugs. Each comment describes the wrong behaviour that its bug causes.
+//!
+//! The ELR is KIP-966's set of eligible leader replicas. A replica is *retained* if it stays in the
+//! ELR after a planned stop although the ISR still has its minimum size. A *history* is a sequence
+//! of committed metadata changes. A *horizon* is the offset below which compaction may drop
+//! tombstones and transaction markers. A *staged* batch is queued in memory for its segment. A
+//! *sealed* leader has stopped accepting writes for a planned change of leader. A *restore point*
+//! is a state of the cluster that is saved in the bucket.
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)*) => {

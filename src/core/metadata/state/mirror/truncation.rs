@@ -13,8 +13,9 @@ pub fn splits_tier(bounds: LogBounds, end: Offset) -> bool {
     bounds.pointer().is_some_and(|pointer| bounds.start() < end && end < pointer.end)
 }
 
-/// The bounds after a truncation to `end`. Returns `None` if the tier needs a `shorter` manifest,
-/// and none was made from the current one.
+/// The bounds after a truncation to `end`. If the tier has records on both sides of `end`,
+/// `shorter` must locate a manifest of the next generation that ends at `end`. Otherwise the result
+/// is `None`.
 pub(super) fn truncated(
     bounds: LogBounds,
     end: Offset,

@@ -25,6 +25,7 @@ pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {
     if is_enabled { Ok(()) } else { Err(Error::ActionsDisabled) }
 }
 
+/// Runs the action called `name` with the fields in `body`, and returns its result as JSON.
 pub(super) async fn run(call: &Call<'_>, name: &str, body: Body) -> Result<String, Error> {
     check_enabled(call)?;
     let body = &fields::read(body).await?;

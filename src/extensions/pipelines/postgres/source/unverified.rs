@@ -1,9 +1,10 @@
 //! Tracks the changes to a table's partitions that the WAL omits. The module does no I/O.
 //!
-//! The server publishes neither the `TRUNCATE` of a partition, nor the rows that a table had before
-//! it became one. The catalog cannot prove either, because `VACUUM FULL` also replaces a file, and
-//! most new partitions are empty. So such partitions are kept as [`UnverifiedPartitions`], until
-//! the stream or their rows show what happened.
+//! Partitions here are those of a partitioned PostgreSQL table. The server publishes neither the
+//! `TRUNCATE` of a partition, nor the rows that a table had before it became a partition. The
+//! catalog cannot prove either: `TRUNCATE` gives a partition a new data file, but so does `VACUUM
+//! FULL`, and most new partitions are empty. So such partitions are kept as
+//! [`UnverifiedPartitions`], until the stream or their rows show what happened.
 //!
 //! A *reading* is one query of the catalog for the table's partitions. A *copy* is a pass in which
 //! the PostgreSQL source sends all rows of the table to the topic. A partition's *writers* are the
@@ -55,6 +56,7 @@ pub(super) struct PartitionChanges {
     pub(super) returned: Vec<Detachment>,
     /// The partitions that may have been detached or dropped.
     pub(super) left: Vec<u32>,
+    /// The partitions that have a new file, and so may have been truncated.
     pub(super) rewritten: Vec<Rewrite>,
     /// Whether a change of the table's columns has rewritten all partitions.
     pub(super) is_table_rewritten: bool,
@@ -76,6 +78,7 @@ impl PartitionChanges {
             && self.witnesses.is_empty())
     }
 
+    /// Whether the partition is new, or was attached again.
     pub(super) fn was_attached(&self, oid: u32) -> bool {
         self.joined.contains(&oid) || self.returned.iter().any(|detachment| detachment.oid == oid)
     }
@@ -89,7 +92,7 @@ pub(super) struct UnverifiedPartitions {
     open: PartitionChanges,
     /// The changes that need no verification once the copy in progress ends.
     copying: PartitionChanges,
-    /// Whether an abandoned copy may have sent some of their rows.
+    /// Whether an abandoned copy may have sent some rows of the partitions in `copying`.
     is_second_copy: bool,
     /// The writers of the joined partitions, and of those that the stream has named before the
     /// catalog did.
@@ -108,10 +111,12 @@ impl UnverifiedPartitions {
         *self == Self::default()
     }
 
+    /// The changes that have yet to be verified.
     pub(super) fn open(&self) -> &PartitionChanges {
         &self.open
     }
 
+    /// The changes that the copy in progress will resolve.
     pub(super) fn copying(&self) -> &PartitionChanges {
         &self.copying
     }
@@ -180,6 +185,7 @@ impl UnverifiedPartitions {
         self.forget_writers(now);
     }
 
+    /// Records that the partition was attached, either as a former partition or as a new one.
     fn note_attachment(&mut self, oid: u32) {
         if let Some(index) = self.detached.iter().position(|detachment| detachment.oid == oid) {
             return self.open.returned.push(self.detached.remove(index));
@@ -189,12 +195,14 @@ impl UnverifiedPartitions {
         self.open.unwritten.extend(is_unwritten.then_some(oid));
     }
 
+    /// Whether the partition's writers must be remembered, because it is new or still unknown.
     fn needs_writers(&self, oid: u32, known: &PartitionTree) -> bool {
         self.open.joined.contains(&oid)
             || self.copying.joined.contains(&oid)
             || is_unknown(oid, known, &self.detached)
     }
 
+    /// Drops the writers of the partitions that no longer need them.
     fn forget_writers(&mut self, known: &PartitionTree) {
         let mut writers = std::mem::take(&mut self.writers);
         writers.retain(|writer| self.needs_writers(writer.partition(), known));
@@ -248,6 +256,7 @@ impl UnverifiedPartitions {
         }
     }
 
+    /// Whether the whole table was truncated after the state `old`.
     pub(super) fn was_truncated_since(&self, old: &Self) -> bool {
         self.truncated_by != old.truncated_by
     }
@@ -293,6 +302,7 @@ impl UnverifiedPartitions {
         self.copying.unwritten.extend(open.unwritten);
     }
 
+    /// Records the end of the copy, which resolves the changes in `copying`.
     pub(super) fn end_copy(&mut self, known: &PartitionTree) {
         (self.copying, self.is_second_copy) = (PartitionChanges::default(), false);
         self.forget_writers(known);

@@ -4,13 +4,18 @@ use super::Options;
 use csv::{ByteRecord, Reader, ReaderBuilder};
 use std::ops::Range;
 
+/// Reads the rows of `text`, one at a time.
 pub(super) struct Rows<'a> {
     reader: Reader<std::io::Chain<&'a [u8], &'a [u8]>>,
     text: &'a [u8],
     delimiter: u8,
+    /// Whether a backslash escapes the byte after it.
     has_backslashes: bool,
+    /// Whether quotes are ordinary characters, as in the text format of PostgreSQL and MySQL.
     has_no_quoting: bool,
+    /// Whether a backslash escapes only a quote, as in R's tables.
     escapes_only_quotes: bool,
+    /// Whether `text` reaches the end of the file.
     is_last: bool,
     /// The cells of the row that was read last.
     pub(super) cells: ByteRecord,
@@ -23,8 +28,11 @@ pub(super) struct Rows<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Quoting {
     Valid,
+    /// A quoted cell has no closing quote.
     Unclosed,
+    /// Text follows a cell's closing quote.
     TextAfterQuote,
+    /// Spaces precede a cell's opening quote.
     SpaceBeforeQuote,
 }
 
@@ -173,6 +181,7 @@ pub(super) fn quoted_cells(row: &[u8], delimiter: u8, escapes_only_quotes: bool)
     cells.map(|cell| cell.starts_with(b"\"")).collect()
 }
 
+/// Checks the quotes in the raw bytes of one row.
 fn quoting(row: &[u8], delimiter: u8, has_backslashes: bool) -> Quoting {
     let is_escaped = |at: usize| {
         has_backslashes

@@ -28,8 +28,8 @@ const NAN_COUNTS: (i32, i32) = (137, 138);
 const LOWER_BOUNDS: (i32, i32) = (125, 126);
 const UPPER_BOUNDS: (i32, i32) = (128, 129);
 
-/// A file of the current snapshot. It has no metrics, which would not fit into memory for a wide
-/// table.
+/// A file of the current snapshot. Its column metrics are left out, because those of a wide table
+/// would not fit into memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LiveFile {
     pub(crate) path: String,
@@ -81,15 +81,19 @@ pub(super) struct Entry {
     pub(super) status: Status,
     pub(super) snapshot_id: i64,
     sequence: i64,
+    /// The sequence number of the snapshot that added the file, if it is known.
     file_sequence: Option<i64>,
+    /// The entry's `data_file` record, as decoded Avro.
     file: Datum,
 }
 
+/// Converts a count or a size to an Avro integer.
 pub(super) fn count(number: u64) -> Datum {
     Datum::Integer(number.cast_signed())
 }
 
 impl Entry {
+    /// Creates the entry for a file that the snapshot `snapshot_id` adds.
     pub(super) fn added(file: &DataFile, format: &Format, snapshot_id: i64, sequence: i64) -> Self {
         let metrics = &file.metrics;
         let map = |(id, key): (i32, i32), value: fn(&ColumnMetrics) -> Option<Datum>| {

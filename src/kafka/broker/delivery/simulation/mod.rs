@@ -4,6 +4,10 @@
 //!
 //! `PURLIN_TEST_SEED` sets the first seed, and `PURLIN_SIMULATION_SECONDS` keeps trying further
 //! seeds for that long.
+//!
+//! A *letter* is a dead letter, and a *redrive* sends dead letters back to be delivered again. A
+//! `Safeguard` is a defence that a test omits to show that it is needed. `RARE` names the unusual
+//! situations that the seeds together must reach.
 
 mod checker;
 mod redrive;
@@ -17,6 +21,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use world::{RARE, Safeguard, World};
 
+/// The number of seeds that a test tries by default.
 const SEEDS: u64 = 300;
 
 #[test]

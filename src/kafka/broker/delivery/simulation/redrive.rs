@@ -13,27 +13,38 @@ use purlin_base::env::rng::Seeded;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The most runs that overlap.
 const RUNS_MAX: usize = 3;
 
+/// What a run does next.
 enum Phase {
+    /// Reads the intent that an earlier run may have left in the ledger.
     ReadIntent,
+    /// Reads which letters are done, and then resumes the intent if it is unfinished.
     ReadDone(Option<Intent>),
+    /// Chooses the letters of the next batch.
     Choose,
+    /// Takes the next step of writing a batch.
     Send(Attempt),
+    /// Clears the ledger's intent, and ends.
     Close,
 }
 
 struct Run {
+    /// The run's producer epoch. The run is fenced once the ledger has a higher one.
     epoch: i16,
     /// Whether the run also sends the letters whose records are invalid.
     forces: bool,
+    /// The letters that this run knows to be done.
     done: Done,
     phase: Phase,
 }
 
-/// The dead-letter partition. `None` is a deleted letter, or a record of another source.
+/// The dead-letter partition, with the source offset of each letter's record. `None` is a deleted
+/// letter, or a record of another source.
 type Letters<'a> = &'a [Option<Offset>];
 
+/// The simulated runs, ledger and source partition.
 #[derive(Default)]
 pub(super) struct Redrives {
     runs: Vec<Run>,
@@ -49,7 +60,9 @@ pub(super) struct Redrives {
     late: Vec<Intent>,
     /// The source offsets of the letters that some run has read.
     sources: BTreeMap<Offset, Offset>,
+    /// The offsets of the letters whose records have become invalid.
     invalid: BTreeSet<Offset>,
+    /// The offsets of the letters that were written to the source.
     sent: BTreeSet<Offset>,
     /// The highest epoch that the source has seen of each producer id.
     highest: BTreeMap<ProducerId, i16>,
@@ -62,6 +75,7 @@ pub(super) struct Redrives {
 }
 
 impl Redrives {
+    /// Takes one random action: it starts, advances or kills a run, or injects another fault.
     pub(super) fn step(&mut self, random: &mut Seeded, letters: Letters<'_>) -> CheckResult {
         let index = random.below(self.runs.len().max(1) as u64) as usize;
         match random.below(100) {
@@ -195,6 +209,7 @@ impl Redrives {
         Ok(())
     }
 
+    /// Carries out the attempt's next step, and returns the run's next phase.
     fn send(
         &mut self,
         mut attempt: Attempt,

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DeadLetter {
     pub(crate) offset: Offset,
+    /// How many times the record was delivered.
     pub(crate) deliveries: u16,
     pub(crate) cause: Cause,
 }

@@ -12,7 +12,8 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
-/// With this many unstored ranges, finishing deleted records pauses until the next write.
+/// Background work, such as finishing the records that the log has deleted, pauses while this many
+/// runs have changes that the store lacks.
 const UNSTORED_RANGES_MAX: usize = 8_000;
 
 /// The retry time of a record that need not wait.
@@ -45,6 +46,7 @@ impl Owner {
     }
 }
 
+/// An owner's exclusive right to process records, which expires at `until_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lock {
     pub(super) owner: Owner,
@@ -56,6 +58,7 @@ impl Lock {
         matches!(self.owner.session, 0 | INHERITED_RECEIPT)
     }
 
+    /// Whether `owner` holds this lock. An inherited lock matches any session of its member.
     pub(super) fn is_of(&self, owner: Owner) -> bool {
         self.owner == owner
             || (self.is_inherited()
@@ -67,6 +70,7 @@ impl Lock {
 /// Whether the log, and the other records of its key, let a record be delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Readiness {
+    /// Nothing holds the record back.
     Free,
     /// The record is free now, after it was `Behind`.
     Next,
@@ -94,21 +98,28 @@ impl Readiness {
 /// Why a record becomes a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
+    /// A consumer rejected the record.
     Rejected,
+    /// The record has used up its delivery attempts.
     DeliveryLimit,
     /// The job left the log while it waited.
     Removed,
 }
 
+/// The delivery state of a run's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
+    /// The records may be delivered from the retry time `at_ms` on.
     Available {
         at_ms: i64,
     },
+    /// The records asked for delayed delivery, and are not due before `at`.
     Delayed {
         at: TimestampMs,
     },
+    /// The records were delivered, and are locked.
     Acquired(Lock),
+    /// The group has given the records up, and their dead letters have yet to be written.
     Archiving(Cause),
     /// Kafka's Acknowledged and Archived. They are one state here, so that adjacent runs can merge.
     Finished,
@@ -117,8 +128,11 @@ pub(super) enum State {
 /// Whether the latest change has reached the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Durability {
+    /// The store has the latest change.
     Stored,
+    /// The change has not been sent to the store yet.
     Unwritten,
+    /// A write with the change is in flight.
     Writing,
 }
 
@@ -126,6 +140,7 @@ pub(super) enum Durability {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Undo {
     pub(super) lock: Lock,
+    /// Whether the acknowledgement accepted the records.
     pub(super) is_accept: bool,
 }
 
@@ -134,6 +149,7 @@ pub(super) struct Undo {
 pub(super) struct Run {
     pub(super) offsets: Range<Offset>,
     pub(super) state: State,
+    /// How many times each of the records has been delivered.
     pub(super) deliveries: u16,
     /// The number of records in its last delivery; 0 if unknown.
     pub(super) last_delivery_size: u16,
@@ -242,6 +258,7 @@ impl Run {
                 == (other.state, other.durability, other.undo, other.readiness)
     }
 
+    /// A run with the same state, for a part of this run's offsets.
     fn part(&self, offsets: Range<Offset>) -> Self {
         Self { offsets, ..self.clone() }
     }
@@ -297,6 +314,7 @@ impl Runs {
         }
     }
 
+    /// Makes the records up to `end` active, as never delivered.
     pub(super) fn extend_to(&mut self, end: Offset) {
         self.push(Run::fresh(self.end()..end));
     }
@@ -306,6 +324,7 @@ impl Runs {
         self.push(Run { readiness: Readiness::Gone, ..Run::fresh(self.end()..end) });
     }
 
+    /// The positions in `list` of the runs that overlap `offsets`.
     fn indexes(&self, offsets: &Range<Offset>) -> Range<usize> {
         let first = self.list.partition_point(|run| run.offsets.end <= offsets.start);
         if offsets.is_empty() {

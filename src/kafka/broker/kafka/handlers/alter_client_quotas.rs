@@ -1,4 +1,5 @@
-//! AlterClientQuotas: sets and removes quotas (KIP-546). An entity's changes apply all or none.
+//! AlterClientQuotas: sets and removes quotas (KIP-546). Either all of an entity's changes apply,
+//! or none of them.
 
 use std::collections::BTreeSet;
 

@@ -16,6 +16,7 @@ pub(in crate::kafka) async fn handle(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut response = DescribeTransactionsResponse::default();
+    // The budget limits the response's size. Once it is used up, the remaining ids get an error.
     let mut budget = ResponseBudget::new(broker);
     for (handled_count, transactional_id) in request.transactional_ids.into_iter().enumerate() {
         let result = match budget.check() {

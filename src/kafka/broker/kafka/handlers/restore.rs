@@ -106,6 +106,7 @@ fn admit<'a>(
     Ok((partition, batches))
 }
 
+/// Appends the batches at their own offsets, and returns the wait for their commit.
 fn append(
     broker: &Broker,
     call: &Call,
@@ -132,6 +133,7 @@ fn append(
     }))
 }
 
+/// Parses and validates the attachment in `json`.
 fn attachment(
     request: &ProduceRequest,
     json: &[u8],
@@ -149,6 +151,7 @@ fn attachment(
         })
 }
 
+/// Authorises the attachment, and returns the future that carries it out.
 fn attach(
     broker: &Broker,
     call: &Call,

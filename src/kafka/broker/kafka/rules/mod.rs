@@ -16,12 +16,14 @@ pub(super) mod transactions;
 use super::call::Call;
 use purlin_base::protocol::{ErrorCode, Request, Str};
 
+/// Authorises a request of type `R`, and may remove the denied items from it.
 pub(super) type Rule<R> = fn(&Call, &mut R) -> AuthDecision<<R as Request>::Response>;
 
 /// The outcome of a rule, for a response of type `T`.
 pub(super) enum AuthDecision<T> {
+    /// The handler runs, and its response is sent unchanged.
     Allow,
-    /// The handler does not run.
+    /// The handler does not run, and this response is sent instead.
     Refuse(T),
     /// The handler runs, and its response is then completed or filtered.
     Amend(Box<dyn FnOnce(&mut T) + Send>),

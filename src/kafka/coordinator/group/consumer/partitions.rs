@@ -1,4 +1,4 @@
-//! Sets of partitions, and their forms on the wire and in records.
+//! Sets of partitions, and their forms on the wire and in the records of `__consumer_offsets`.
 
 use crate::group::record::TopicPartitions;
 use purlin_base::ordered::CollectTree as _;

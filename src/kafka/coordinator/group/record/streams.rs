@@ -12,6 +12,7 @@ use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
 use purlin_base::types::PartitionIndex;
 
+// The record types. Each is stored in the first two bytes of a record's key.
 const GROUP: i16 = 17;
 const MEMBER: i16 = 19;
 const TARGET: i16 = 20;
@@ -23,12 +24,19 @@ const GRAPH: i16 = 1023;
 /// A record of one group. Without a value it is a tombstone.
 #[derive(Debug)]
 pub(crate) enum StreamsRecord {
+    /// The group's epoch and other metadata.
     Group(Option<GroupValue>),
+    /// The subtopologies, from which the group's tasks are derived.
     Topology(Option<TopologyValue>),
+    /// The encoded description of the application's processors.
     Graph(Option<Bytes>),
+    /// The epoch and time of the target assignment.
     Target(Option<TargetValue>),
+    /// The metadata of the member with this id.
     Member(Str, Option<MemberValue>),
+    /// The tasks that the target assignment gives to the member with this id.
     TargetMember(Str, Option<TasksValue>),
+    /// The tasks that the member with this id has now, and those that it must give up.
     CurrentMember(Str, Option<CurrentValue>),
 }
 

@@ -16,12 +16,16 @@ use crate::workload::retry_until;
 use purlin_client_core::Admin;
 use std::time::{Duration, Instant};
 
+/// The number of nodes in the standby.
 const NODES: u64 = 3;
 
 /// Starts the standby, injects its faults and promotes it.
 pub(super) struct StandbyDriver {
     context: Context,
+    /// Switches the mirror's protection, which keeps records that the source deletes, and checks
+    /// it.
     protection: Protection,
+    /// Reads the groups' committed offsets from the promoted standby.
     reader: ReplicaReader,
 }
 
@@ -34,6 +38,7 @@ impl StandbyDriver {
         }
     }
 
+    /// Runs the standby until the workload is over, and then stores it for `promote_standby`.
     pub(super) async fn run_standby(self) {
         let mut standby = Standby::new(
             self.context.state.tools.clone(),
@@ -45,6 +50,8 @@ impl StandbyDriver {
         self.context.known().standby = Some(standby);
     }
 
+    /// Starts the nodes and the mirror. Until the workload is over, it then reads the replicas, and
+    /// either kills and restarts a node or pauses the mirror.
     async fn inject_faults(&self, standby: &mut Standby) -> Result<(), Failure> {
         for number in 0..NODES {
             standby.start(number).await?;
@@ -88,6 +95,7 @@ impl StandbyDriver {
         Ok(())
     }
 
+    /// Promotes the standby, and reads its records and groups for the final check.
     pub(super) async fn promote_standby(&self, within: Duration) {
         let standby = self.context.known().standby.take();
         let promote = async {
@@ -118,6 +126,8 @@ impl StandbyDriver {
         }
     }
 
+    /// Records what each replica of the standby holds. `source` is the kind of reading, which
+    /// decides how it is checked.
     async fn read_standby(&self, standby: &Standby, source: Source) -> Result<(), Failure> {
         let cluster = standby.connect().await?;
         // Compacted topics are read only in the final read, because their copies are guaranteed to

@@ -38,7 +38,8 @@ pub(super) struct Parts {
 
 impl Parts {
     /// Divides `body`, from which `topics` were decoded, if large batches make up most of it. The
-    /// topic names are copied out in any case, so that they do not keep the buffer shared.
+    /// topic names are copied out in any case, because a buffer that they still referred to could
+    /// not be divided without a copy.
     pub(super) fn of(body: Bytes, topics: &mut [TopicProduceData]) -> Self {
         topics.iter_mut().for_each(|topic| topic.name = topic.name.detach());
         let sizes = topics
@@ -51,7 +52,8 @@ impl Parts {
         let is_huge = unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX;
         let parts_max = if is_huge { 2 } else { PRODUCE_PARTS_MAX };
         // Batches above `staged_max` skip the write stage. If there is one, the smaller batches are
-        // copied, so that they do not keep it in memory while they are in the stage.
+        // copied, so that they do not keep the large batch's buffer in memory while they are in the
+        // stage.
         let staged_max = WalBounds::ENTRY_BYTES_MAX as usize;
         let has_unstaged = sizes.clone().any(|size| size > staged_max);
         let part_bytes_floor = if has_unstaged { staged_max + 1 } else { PRODUCE_PART_BYTES_MIN };
