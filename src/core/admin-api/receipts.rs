@@ -60,6 +60,7 @@ impl FetchMode {
 /// The acknowledgement types. Up to `Renew`, the numbers are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
+    /// The offset has no record, as after compaction.
     Gap = 0,
     Accept = 1,
     Release = 2,

@@ -1,13 +1,13 @@
-//! Encodes and decodes values in bincode's two layouts. The order of fields and variants is the
-//! format.
+//! Encodes and decodes values in bincode's two layouts. Fields and variants are encoded by
+//! position, so reordering them changes the format.
 //!
 //! Invariant: no length in the input reserves memory before the input is known to be that long.
 //!
 //! bincode's own serde decoder allocates a string or a byte buffer before it reads it. Its only
 //! guard is a limit that is fixed at compile time, and that counts every integer at its full width.
-//! So bincode encodes, and decodes every primitive, but `Decoder` walks the value and borrows
-//! strings and byte buffers from the input first. It needs no limit, so it refuses no valid value,
-//! and is compiled once per type.
+//! This module therefore uses bincode only to encode, and to decode primitives. Its own `Decoder`
+//! walks the value, and borrows a string or a byte buffer from the input before it copies it.
+//! `Decoder` needs no limit, so it refuses no valid value, and is compiled once per type.
 
 use bincode::config::{self, Config, Configuration, Fixint, LittleEndian, Varint};
 use bincode::de::read::{Reader as _, SliceReader};

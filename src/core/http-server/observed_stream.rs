@@ -17,15 +17,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// The stream of one HTTP connection, as hyper reads and writes it.
 pub(super) struct ObservedStream<'a> {
     stream: &'a mut Stream,
     socket: RawFd,
     handler: &'a dyn Handler,
+    /// Tracks whether the connection is busy or idle. `touch` restarts its idle time.
     activity: &'a Activity,
     /// Detects bytes that follow the head of a request without a body.
     input: &'a InputTracker,
     /// The deliveries whose responses are in the socket, but may not have been sent yet.
     flushed: FlushedDeliveries,
+    /// Measures for how long the client has read nothing. It exists only while a write is blocked.
     stall: Option<StallDetector>,
 }
 
@@ -61,6 +64,7 @@ impl<'a> ObservedStream<'a> {
         }
     }
 
+    /// Confirms the deliveries whose responses have been sent, and is ready once none is left.
     fn poll_delivered(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.flushed.poll_delivered(context, || self.activity.touch())
     }
@@ -75,6 +79,8 @@ impl AsyncRead for ObservedStream<'_> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut *self.stream).poll_read(context, buffer))?;
         let received = &buffer.filled()[before..];
+        // A client may close its sending side and still wait for the response, so the end of the
+        // input can be hidden from hyper until `reveal_eof`.
         if received.is_empty() && self.activity.half_close().hides_eof(context) {
             return Poll::Pending;
         }

@@ -1,4 +1,4 @@
-//! Remembers the nodes whose connections have just broken.
+//! Remembers the nodes whose connections have just broken. They are *suspected* of having died.
 //!
 //! Every node sees a killed process's connections close at once, but the controller needs some
 //! milliseconds to fence it and move its partitions. A client that gets the old leader in between

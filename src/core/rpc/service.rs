@@ -29,11 +29,12 @@ pub enum Service {
     Transaction,
 }
 
-/// Whether a call was handed to the connection. The caller and the writer decide that atomically,
-/// so that a call which is reported as never sent is never sent later.
+/// Whether a call was handed to the connection. The caller and the connection's writer decide that
+/// atomically, so that a call which is reported as never sent is never sent later.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ticket(Arc<AtomicU8>);
 
+/// The state of a `Ticket` whose call is still queued. It then becomes `SENT` or `WITHDRAWN`.
 const WAITING: u8 = 0;
 const SENT: u8 = 1;
 const WITHDRAWN: u8 = 2;
@@ -82,7 +83,8 @@ pub(super) trait Cluster {
     async fn clock(call: Call) -> CallResponse;
     /// A step of an audit, which compares the logs of a partition's replicas.
     async fn audit(call: Call) -> CallResponse;
-    /// Checks that the node can be reached, and exchanges the routes for relaying.
+    /// Checks that the node can be reached, and exchanges the routes by which nodes relay
+    /// connections for peers that cannot reach each other.
     async fn ping(call: Call) -> CallResponse;
     /// Issues a one-time token with which the called node relays a connection. It is unrelated to
     /// the `Ticket` type above.
@@ -132,6 +134,7 @@ pub(super) trait WireResponse: Sized + Send + 'static {
     fn from_parts(number: u8, reply: CallResponse) -> Option<Self>;
 }
 
+/// Implements `WireRequest` and `WireResponse` for a service, from the wire number of each call.
 macro_rules! numbered {
     ($request:ident, $response:ident, { $($number:literal => $call:ident,)* }) => {
         impl WireRequest for $request {

@@ -1,8 +1,9 @@
 //! Calls between nodes about restore points and the bucket.
 //!
-//! A *restore point* (or *point*) saves the offsets of all groups and partitions in the bucket, as
-//! of one moment. The *keeper* is the node that takes points and writes the *catalog*, which stores
-//! them. A `u64` in a call is a point's id. A *shard* is a partition of `__transaction_state`.
+//! The *bucket* is the cluster's object store. A *restore point* (or *point*) saves there the
+//! offsets of all groups and partitions, as of one moment. The *stored point* is the latest one.
+//! The *keeper* is the node that takes points and writes the *catalog*, which stores them. A `u64`
+//! in a call is a point's id. A *shard* is a partition of `__transaction_state`.
 
 use super::ends::RequiredOffsets;
 use super::service::{CatalogService, flush_locally};
@@ -26,19 +27,25 @@ use std::time::Duration;
 /// How long a call about a restore point or the bucket may take.
 const BUCKET_CALL_MS: u64 = 3_000;
 
+/// The error for the calls that no node sends any more.
 const RETIRED_CALL: &str = "this call is no longer served";
 
+/// The reply to a call: a value, or an error message.
 pub(super) type Reply<T = ()> = purlin_rpc::Reply<Result<T, String>>;
 
+/// A request from one node to another, or to itself.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
-    /// No node sends this. It keeps the indexes of the later calls.
+    /// No node sends this. The variant stays because calls are encoded by their position in the
+    /// enum.
     PauseCommits(u64, Vec<(PartitionIndex, LeaderEpoch)>, Reply),
-    /// Ends the pause of `PauseBeside`. Fails if the pause has already timed out.
+    /// Resumes the transaction commits that `PauseBeside` has paused. Fails if the pause has
+    /// already timed out.
     ResumeCommits(u64, Reply),
     /// Asks a leader for the offsets of its partitions.
     PollOffsets(Option<u64>, Vec<LedPartition>, Reply<Vec<PolledOffsets>>),
-    /// No node sends this. It keeps the indexes of the later calls.
+    /// No node sends this. The variant stays because calls are encoded by their position in the
+    /// enum.
     Save(u64, Vec<UploadOrder>, Reply<Option<Vec<Saved>>>),
     /// Tells a leader that the point is given up, so that it can resume compaction.
     Abandon(u64, Reply),
@@ -65,7 +72,8 @@ pub(super) enum Call {
     Copy(u64, Vec<UploadOrder>, Reply<Option<Vec<UploadResult>>>),
     /// Asks a leader which topics are still uploading for a point.
     Uploading(u64, Reply<Vec<TopicId>>),
-    /// Lets the uploads of these topics outlast their points, and returns the outcome of those that ended.
+    /// Asks a leader to go on with these topics' uploads even after their points have ended.
+    /// Returns each upload's outcome, or `None` while it still runs.
     Follow(Vec<(u64, TopicId)>, Reply<Vec<Option<Outcome>>>),
 }
 

@@ -1,5 +1,5 @@
-//! A map from types to values, in which each group of HTTP routes keeps its own state. The port has
-//! one map, and so does each caller's session.
+//! A map from types to values, in which each group of HTTP routes keeps its own state. The HTTP
+//! listener has one map, and so does each caller's session.
 
 use purlin_base::env::sync::Mutex;
 use std::any::Any;
@@ -17,6 +17,7 @@ impl StateMap {
         drop(all);
     }
 
+    /// Returns the value of the type `T`, and creates it if there is none.
     pub(crate) fn get<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
         let mut all = self.0.lock();
         all.iter().find_map(|state| Arc::clone(state).downcast().ok()).unwrap_or_else(|| {

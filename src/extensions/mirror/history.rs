@@ -1,5 +1,6 @@
 //! Checks that a mirror's two clusters have the same records up to the offset at which the copying
-//! ended. A failback relies on that, because it keeps the old source's records below that offset.
+//! ended. A failback, which mirrors in the opposite direction after a failover, relies on that,
+//! because it keeps the old source's records below that offset.
 
 use super::api::Settings;
 use super::records::batches;

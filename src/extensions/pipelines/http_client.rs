@@ -18,7 +18,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An idle connection is closed before the five seconds after which many servers close it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The extra request headers from a sink's setting `headers`.
+/// The extra request headers from a sink's setting `headers`. Each value is a secret, which may
+/// come from a file that changes.
 pub struct Headers(Vec<(HeaderName, LiveSecret)>);
 
 impl Headers {
@@ -61,7 +62,8 @@ fn header_value(secret: &LiveSecret) -> Option<HeaderValue> {
 }
 
 /// A client that trusts the certificates in `ca_file`, or else the system's. `timeout` covers a
-/// request with its response's body. It follows no redirect, which would pass secrets on.
+/// request with its response's body. The client follows no redirect, because that could send secret
+/// headers to another server.
 pub fn build(ca_file: Option<&Path>, timeout: Duration) -> Result<Client, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider)

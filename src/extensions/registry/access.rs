@@ -1,4 +1,6 @@
-//! Authorises registry requests by ACLs, and audits changes.
+//! Authorises schema registry requests by ACLs, and writes changes and denials to the audit log. A
+//! node's *policy* is its settings for authorization. *Groups* are groups of users, not consumer
+//! groups.
 
 use super::route::{CallKind, Listing, Op, Route, Verb};
 use crate::state::{Error, Selector, code};
@@ -32,6 +34,7 @@ pub(super) struct Caller {
 #[derive(Debug, Clone)]
 pub(super) struct Rights(Option<AclContext>);
 
+/// All that is needed to evaluate ACLs for one caller.
 #[derive(Debug, Clone)]
 struct AclContext {
     policy: Policy,
@@ -126,6 +129,7 @@ impl Caller {
 }
 
 impl Rights {
+    /// Whether ACLs apply to the caller.
     pub(super) fn is_restricted(&self) -> bool {
         self.0.is_some()
     }
@@ -187,6 +191,7 @@ pub(super) struct Audit<'a> {
     /// The request's name and the subject or registry that it changes, or `None` for a read, which
     /// is not audited.
     change: Option<(&'static str, String)>,
+    /// The result that the audit line reports. It is unknown until `finish` is called.
     outcome: String,
 }
 

@@ -1,4 +1,5 @@
-//! JSON bodies, and the errors that several stages of a request share.
+//! Reads and writes the JSON bodies of the schema registry's HTTP API, and builds the errors for
+//! requests that are too large or too slow.
 
 use crate::limits::{BODY_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::state::{Error, code};

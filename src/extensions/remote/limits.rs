@@ -1,7 +1,8 @@
 //! Bounds of tiered storage.
 //!
-//! A *head* is an object that points to a partition's list of uploaded blocks, and *index pages*
-//! hold parts of that list. A *slice* is a part of a block that is downloaded on its own.
+//! A *block* is the unit in which a partition's log is uploaded. A *head* is an object that points
+//! to a partition's list of uploaded blocks, and *index pages* hold parts of that list. A *slice*
+//! is a part of a block that is downloaded on its own.
 
 const MIB: u64 = 1024 * 1024;
 

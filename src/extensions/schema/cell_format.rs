@@ -7,10 +7,12 @@ use jiff::fmt::temporal::{DateTimeParser, Pieces};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use std::fmt::Display;
 
+/// The common date formats that error messages may suggest.
 const DATE_FORMATS: [&str; 11] = [
     "%d/%m/%Y", "%m/%d/%Y", "%d.%m.%Y", "%Y/%m/%d", "%d-%m-%Y", "%m-%d-%Y", "%d-%b-%Y", "%d/%m/%y",
     "%m/%d/%y", "%d.%m.%y", "%d-%b-%y",
 ];
+/// The times of day that may follow one of `DATE_FORMATS` in a suggestion.
 const TIME_FORMATS: [&str; 5] = ["", " %H:%M", " %H:%M:%S%.f", " %I:%M %p", " %I:%M:%S %p"];
 
 /// Whether the user gives options as flags or in a pipeline file. Messages spell options in the
@@ -75,7 +77,8 @@ impl Syntax {
     }
 }
 
-/// The character before the fraction of a number. The other one then separates thousands.
+/// The character before the fraction of a number. The other of the two characters may then separate
+/// thousands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecimalMark {
     Point,
@@ -158,6 +161,7 @@ pub struct CellFormat {
     pub time_formats: Vec<String>,
     /// The zone of times that have no offset.
     pub time_zone: Option<TimeZone>,
+    /// How error messages spell these options.
     pub syntax: Syntax,
 }
 
@@ -257,6 +261,7 @@ pub(super) struct TimeParts {
 }
 
 impl TimeParts {
+    /// Parses `text` with a `strptime` format.
     fn read(format: &str, text: &str) -> Option<Self> {
         let parts = strtime::parse(format, text).ok()?;
         let moment = match parts.to_timestamp().map(|instant| Offset::UTC.to_datetime(instant)) {

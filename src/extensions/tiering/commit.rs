@@ -1,6 +1,6 @@
 //! Batches the changes of log bounds from all tiered partitions of a node into shared entries of
 //! the metadata's Raft log. A partition's *bounds* are its start offsets, and the pointer to its
-//! manifest in the bucket.
+//! manifest (the list of its uploaded data) in the bucket. An *advance* is one change of them.
 
 use super::{Error, Proposal, Quorum};
 use crate::limits::ROUNDS_MAX;
@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 /// The changes that one caller submits, and the channel for the result of their commit.
 type Job = (Vec<Advance>, oneshot::Sender<Result<(), String>>);
 
+/// The queue of the changes that wait to be committed.
 #[derive(Debug)]
 pub(super) struct CommitBatcher {
     sender: mpsc::Sender<Job>,

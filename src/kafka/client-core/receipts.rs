@@ -35,7 +35,8 @@ pub struct Source {
     pub topic_id: TopicId,
 }
 
-/// An acknowledgement of those offsets from `first` to `last` that `holder` has locked.
+/// An acknowledgement of those offsets from `first` to `last` that `holder` has locked. `verb` is
+/// the type of acknowledgement, such as accept or release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ack {
     pub holder: Holder,
@@ -53,6 +54,7 @@ pub struct Fetch {
     pub wait: Duration,
 }
 
+/// The tagged field that marks a request, or a part of one, as using receipts.
 fn receipt_tag(content: Vec<u8>) -> TaggedFields {
     let mut tags = TaggedFields::default();
     tags.push(RECEIPT_TAG, content.into());

@@ -1,8 +1,10 @@
 //! Reads the positions of all groups of the cluster: the committed offsets of consumer groups, and
-//! the progress of share groups. Such an *export* goes into the catalog, which tiered storage keeps
-//! in the bucket. A shard is one partition of a coordinator's internal topic.
+//! the progress of share groups. Such an *export* goes into the *catalog*, the description of the
+//! cluster that tiered storage keeps in the object store. A shard is one partition of a
+//! coordinator's internal topic.
 //!
-//! It creates no topic and needs no login. A node or shard that does not respond costs one timeout.
+//! An export creates no topic and needs no login. A node or shard that does not respond costs one
+//! timeout.
 
 use super::group::Groups;
 use super::runtime::Runtime;
@@ -68,6 +70,7 @@ impl Runtime<Groups> {
 }
 
 impl Coordinators {
+    /// Reads the positions of all consumer groups and share groups that can be reached.
     pub async fn export(&self) -> Export {
         let mut all = self.export_shards().await;
 
@@ -86,6 +89,7 @@ impl Coordinators {
             .map(|export| export.positions)
     }
 
+    /// Reads all shards of `__consumer_offsets`, from their leaders in parallel.
     async fn export_shards(&self) -> Export {
         let mut all = Export::default();
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
@@ -159,8 +163,9 @@ impl Coordinators {
             let started_at = Instant::now();
             let Ok(rows) = timeout(limit, self.shares.progress(group, true)).await else { break };
             let Ok(rows) = rows else { continue };
-            // The time counts as busy only if every started partition has a lag. A missing lag may
-            // mean that the call waited for that partition's leader.
+            // The time counts as busy only if the lag is known for every partition that has a start
+            // offset. An unknown lag may mean that the call waited in vain for that partition's
+            // leader.
             if rows.iter().all(|(row, lag)| row.start.is_none() || lag.is_some()) {
                 part.busy += started_at.elapsed();
             }

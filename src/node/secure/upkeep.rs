@@ -35,11 +35,15 @@ const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
 /// only for that epoch, because the member may restart from an older disk.
 type Confirmation = (Option<BrokerEpoch>, Revision);
 
+/// The state of the background work.
 #[derive(Debug)]
 pub(crate) struct Upkeep {
+    /// This node's certificate and keyring.
     trust: Arc<Trust>,
     metadata: purlin_metadata::Handle,
+    /// The connections to other nodes.
     pool: Pool,
+    /// The keyring revision that each other member is known to have.
     confirmed: Mutex<BTreeMap<NodeId, Confirmation>>,
 }
 
@@ -52,7 +56,8 @@ impl Upkeep {
         Arc::new(Self { trust, metadata, pool, confirmed: Mutex::default() })
     }
 
-    /// Runs until the shutdown. The loops are separate, so that a hung disk or peer delays only one.
+    /// Runs until the shutdown. The loops are separate, so that a hung disk or peer delays only one
+    /// of them.
     pub(crate) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
         let distributing = async {
             loop {
@@ -164,6 +169,8 @@ impl Upkeep {
         outcome.map(drop).map_err(|error| error.0)
     }
 
+    /// Takes a rotation through its remaining stages, until the keyring is `Stable`. Fails if a
+    /// member does not get the keyring of some stage.
     async fn finish_rotation(&self) -> Result<(), String> {
         let mut keyring = self.keyring()?;
         if keyring.stage() == Stage::Stable {
@@ -186,6 +193,7 @@ impl Upkeep {
         Ok(())
     }
 
+    /// Issues a token with which a new node can join the cluster.
     fn token(&self, lifetime_s: i64) -> Result<IssuedToken, String> {
         if !(1..=TOKEN_LIFETIME_S_MAX).contains(&lifetime_s) {
             return Err(format!("a token lasts from 1 to {TOKEN_LIFETIME_S_MAX} seconds"));
@@ -199,6 +207,8 @@ impl Upkeep {
         })
     }
 
+    /// Describes the CAs and the rotation's stage. It also sends the keyring to the members that
+    /// may lack it.
     async fn describe(&self) -> Result<Authorities, String> {
         let keyring = self.keyring()?;
         let rows = keyring.authorities().map(|authority| AuthorityRow {

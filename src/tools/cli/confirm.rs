@@ -8,6 +8,7 @@ use purlin_terminal::output::printable;
 use purlin_terminal::progress::note;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
+/// The most bytes that are read of the user's answer.
 const ANSWER_BYTES_MAX: u64 = 256;
 
 /// Whether stderr is a terminal. If it is not, commands skip the requests that assess a change's

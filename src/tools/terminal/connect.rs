@@ -1,6 +1,8 @@
 //! Flags of every command that talks to a cluster, and the runtime it runs in.
 //!
-//! A context is a saved, named connection profile, with a cluster's addresses and client settings.
+//! A *context* is a saved, named connection profile, with a cluster's addresses and client
+//! settings. A bootstrap address is *foreign* if it belongs to another cluster than the one that
+//! was reached.
 
 use super::command_config::{ClientSettings, CommandConfig};
 use super::context::{ContextFlag, Selection, conflict};
@@ -54,6 +56,7 @@ pub struct Connect {
     local_node_address: OnceLock<Option<String>>,
 }
 
+/// The client settings, merged from the flags, the config file and the context.
 #[derive(Debug, Clone)]
 struct LoadedSettings {
     settings: ClientSettings,
@@ -185,6 +188,7 @@ impl Connect {
         self.loaded()?.settings.registry()
     }
 
+    /// Reads and merges the client settings on the first call, and returns them.
     fn loaded(&self) -> Result<&LoadedSettings, Failure> {
         if let Some(loaded) = self.loaded.get() {
             return Ok(loaded);
@@ -196,6 +200,8 @@ impl Connect {
         Ok(self.loaded.get_or_init(|| LoadedSettings { settings, selection }))
     }
 
+    /// The bootstrap list: from the flag or the settings, or else the container's own node, or else
+    /// the default address.
     fn addresses(&self) -> Result<&str, Failure> {
         let list = self
             .bootstrap

@@ -24,6 +24,7 @@ const RECORD_BYTES: u64 = 64;
 #[derive(Debug)]
 pub(crate) struct Recorder {
     begun: Instant,
+    /// The entries of the history.
     ops: Mutex<Vec<Op>>,
     /// The estimated memory of `ops`.
     bytes: AtomicU64,
@@ -79,7 +80,7 @@ impl Recorder {
         self.record_entry(process, Kind::Ok, action, None);
     }
 
-    /// Notes a query and its response. It changes nothing, so an error is a definite failure.
+    /// Notes a query and its response. A query changes nothing, so an error is a definite failure.
     pub(crate) async fn query<T: Clone>(
         &self,
         process: Process,
@@ -117,8 +118,8 @@ impl Recorder {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), true);
     }
 
-    /// As [`Self::event`], but written as the end of a fault, which earlier releases ignore.
-    /// They would count an unknown beginning as an injected fault.
+    /// As [`Self::event`], but written as the end of a fault, which earlier releases ignore. Those
+    /// releases would count a beginning with an unknown name as an injected fault.
     pub(crate) fn background_event(&self, name: &str, event: &impl serde::Serialize) {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), false);
     }
@@ -149,6 +150,7 @@ impl Recorder {
     }
 }
 
+/// How many records one step of a client's operation has sent or polled.
 fn records_of(step: &Step) -> usize {
     match step {
         Step::Send { .. } => 1,

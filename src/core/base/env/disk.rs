@@ -155,7 +155,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     }
 
     /// As [`Self::write_all_at`], bypassing the page cache if the file system allows that. The
-    /// address, the length and `position` should be multiples of 4096.
+    /// memory address and the length of `bytes`, and `position`, should be multiples of 4096.
     ///
     /// # Errors
     /// As [`Self::write_all_at`].

@@ -1,6 +1,8 @@
-//! What a data directory remembers of its address, and how it starts at a given one.
+//! Remembers the address at which a data directory's node last registered, and decides whether that
+//! node may start at a given address.
 //!
-//! A directory that starts at a new address may be a copy of another node's, which is its original.
+//! A directory that starts at a new address may be a copy of a running node's directory. That node
+//! is then its *original*. A `Mutant` is a deliberate bug that tests switch on.
 
 use purlin_base::types::mutant::Mutant;
 
@@ -17,9 +19,11 @@ pub struct AddressRecord<A> {
 /// What a node does when it starts at a given address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
+    /// Start without a check.
     Proceed,
     /// Save the record, and run a [`CopyCheck`](super::CopyCheck) until the node has registered.
     Check,
+    /// Do not start, because the directory is barred from new addresses.
     Refuse,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Invariant: an ISR change is accepted only from the current leader, at the current leader and
 //! partition epochs, and only if each member is named with its current broker epoch.
+//!
+//! The *ELR* is the set of eligible leader replicas (KIP-966). A `Delta` collects what a command
+//! has changed. A `Mutant` is a deliberate bug that tests switch on.
 
 use super::brokers::registered;
 use super::command::{AlterPartitions, IsrChange, LeaderRecoveryState, ReplicasFailed};
@@ -50,12 +53,15 @@ fn alter_one(
     next.recovery = change.recovery;
     let config = sweep::shared_config(state, &topic.name);
     let election = sweep::election(&config, statuses).of(topic.id, change.partition);
+    // `settle` brings the ISR, the ELR and the leader in line with the brokers' statuses, and
+    // returns whether the partition has changed. `lost` names the replicas that are known to lack
+    // committed records.
     if election.settle(&mut next, &before, &change.lost) {
         sweep::put(state, delta, &topic, vec![(change.partition, next.clone())]);
     } else if let Some(id) = isr.iter().find(|id| statuses.get(**id).slow && !next.isr.contains(id))
     {
-        // The slow replica was left out, so nothing changed. The request is refused, or the leader
-        // would keep waiting for a new partition epoch.
+        // The slow replica was left out, so nothing changed. The request is refused, because the
+        // leader would otherwise keep waiting for a new partition epoch.
         return Err(Refusal::new(
             RefusalKind::IneligibleReplica,
             format!("the disk of broker {id} is slow"),
@@ -99,6 +105,7 @@ fn check_epochs(
     Ok(())
 }
 
+/// Refuses a new ISR or recovery state that is invalid, whatever the brokers' statuses are.
 fn check_members(
     partition: &Partition,
     requester: NodeId,
@@ -179,6 +186,7 @@ pub(super) fn replicas_failed(
     command.partitions.iter().map(fail).collect()
 }
 
+/// Applies `replicas_failed` to one partition.
 fn fail_one(
     state: &mut State,
     statuses: &BrokerStatuses,

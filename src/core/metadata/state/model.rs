@@ -27,6 +27,7 @@ use std::sync::Arc;
 /// Everything that the metadata quorum has agreed on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
+    /// The nodes that were ever admitted to the cluster, removed ones included.
     pub(super) nodes: NodeRegistry,
     pub(super) brokers: RedBlackTreeMapSync<NodeId, Arc<Broker>>,
     /// For each broker, the epoch of its latest registration that was unfenced.
@@ -40,6 +41,7 @@ pub struct State {
     pub(super) named_configs: RedBlackTreeMapSync<NamedResource, Arc<ConfigMap>>,
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
+    /// The latest rebalance of replicas, and what starts the next one.
     pub(super) rebalancing: Arc<Rebalancing>,
     /// Whether the two settings that came with metadata version 11 are on by default:
     /// `REBALANCE_SOFT_PINS_ENABLE` and `HTTP_CONFLUENT_BYTES_ENABLE`. See [`super::migration`].
@@ -56,7 +58,9 @@ pub struct State {
     pub(super) diverged: BTreeSet<NodeId>,
     /// For each recent deletion, whether the removed records had reached the bucket.
     pub(super) receipts: Arc<Receipts>,
+    /// The rules of access control, such as the ACLs.
     pub(super) access: Arc<Rules>,
+    /// The mirrors, which copy topics from other clusters.
     pub(super) mirrors: super::mirror::Mirrors,
     /// The number of partitions of all topics. It is derived from `topics`.
     pub(super) partition_count: usize,
@@ -144,13 +148,17 @@ pub struct Topic {
     pub id: TopicId,
     /// When it was created.
     pub created_at: TimestampMs,
+    /// The leader epoch at which the topic's partitions start.
     pub(super) first_epoch: LeaderEpoch,
     pub(super) partitions: VectorSync<Arc<Partition>>,
+    /// Each partition's latest election that may have lost acknowledged records.
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
     /// The replication factor that the topic [grows to](super::replenish) as nodes join.
     pub(super) replenish_to: Option<i16>,
     /// The partitions that a rebalance must not move.
     pub(super) pins: Arc<Pins>,
+    /// Each partition's log start, compaction horizon and tiered range. They are kept in the
+    /// metadata, so that all replicas discard the same records.
     pub(super) bounds: RedBlackTreeMapSync<PartitionIndex, LogBounds>,
 }
 
@@ -212,8 +220,8 @@ pub struct Partition {
     /// registers again or reports them usable. A partition's only replica stays in the ELR, because
     /// no better copy exists.
     pub offline: Vec<NodeId>,
-    /// The last known leader (KIP-966), which is set only while the partition has none. It is the
-    /// next best candidate once the ELR is empty.
+    /// The last known leader (KIP-966), which is set only while the partition has no leader. It is
+    /// the next best candidate once the ELR is empty.
     pub leader_last_known: Option<NodeId>,
     /// Whether the leader may lack committed records (KIP-704).
     pub recovery: LeaderRecoveryState,
@@ -377,7 +385,7 @@ impl State {
 pub const INTERNAL_TOPICS: [&str; 4] =
     ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
 
-/// The factor of a topic whose creator chose none, in a cluster with enough nodes.
+/// The replication factor of a topic whose creator chose none, in a cluster with enough nodes.
 pub(super) const FACTOR_DEFAULT: i16 = 3;
 
 impl State {
@@ -386,8 +394,8 @@ impl State {
         &self.bucket
     }
 
-    /// For each deletion within its grace period, whether the removed records had reached the
-    /// bucket.
+    /// For each deletion that is recent enough for the bucket to still keep its objects, whether
+    /// the removed records had reached the bucket.
     pub fn receipts(&self) -> &Receipts {
         &self.receipts
     }

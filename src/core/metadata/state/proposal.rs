@@ -24,6 +24,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::sync::Arc;
 
+/// The variant index under which all extensions are encoded.
 const EXTENSION_INDEX: u32 = 128;
 
 /// One change to the metadata.
@@ -45,16 +46,20 @@ pub(crate) enum Extension {
     SetNamedConfigs(Vec<NamedUpdate>),
     /// New topics, each with whether its partitions are pinned, so that no rebalance moves them.
     AddTopicsWithPins(WithPins<AddedTopic>),
+    /// New partitions, with whether they are pinned.
     AddPartitionsWithPins(WithPins<AddedPartitions>),
+    /// Changes the state of rebalancing, which moves replicas between nodes.
     Rebalance(rebalance::Change),
+    /// Changes the rules of access control, such as ACLs.
     AlterAccess(Vec<Change>),
     /// Advances partitions' log bounds, such as the log start and the compaction horizon.
     AdvanceBounds(AdvanceBounds),
     MoveLeaders(Vec<LeaderMove>),
     /// Changes what the metadata records about the object store.
     Bucket(bucket::Change),
+    /// Changes a mirror, which copies topics from another cluster.
     Mirror(super::mirror::Change),
-    /// This node has committed entries that the cluster has lost.
+    /// Records that the given node has committed Raft entries that the cluster has lost.
     Diverged(NodeId),
     /// New partitions, with the time at which they were added.
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
@@ -117,9 +122,10 @@ impl Proposal {
         }
     }
 
-    /// As [`super::apply`]. An extension responds with one outcome per item, in the shape of
-    /// [`Response::AlterConfigs`], or of [`Response::ElectLeaders`] for elections, or of
-    /// [`Response::AlterReassignments`] for rebalancing.
+    /// Applies the Raft entry at `index` to `state`, as [`super::apply`] does. An extension
+    /// responds with one outcome per item, in the shape of [`Response::AlterConfigs`], or of
+    /// [`Response::ElectLeaders`] for elections, or of [`Response::AlterReassignments`] for
+    /// rebalancing.
     pub(crate) fn apply(self, state: &mut State, index: u64, delta: &mut Delta) -> Response {
         let extension = match self {
             Self::Command(command) => return super::apply(state, index, command, delta),
@@ -227,8 +233,8 @@ impl<'de> Visitor<'de> for ProposalVisitor {
         let (index, body) = data.variant::<u32>()?;
         if index == EXTENSION_INDEX {
             let extension = body.newtype_variant()?;
-            // A test mutant (a deliberate bug) makes extensions fail to decode. It spares these,
-            // because a node must apply them to become ready.
+            // A test mutant (a deliberate bug) makes extensions fail to decode. It spares the
+            // extensions below, because a node must apply them to become ready.
             let precedes_readiness = matches!(
                 extension,
                 Extension::SetConfigs(_)

@@ -2,9 +2,9 @@
 //!
 //! Once the successor has nearly caught up (it is *close*), the leader seals its log: it notes the
 //! log end offset, and the change waits until the successor has everything below it. For a moment
-//! writes are refused, so that none stays only in the old leader's log and has to be sent again. If
-//! the change takes longer or never comes, writes resume, but each is acknowledged only once it is
-//! committed.
+//! writes are refused, so that no write stays only in the old leader's log and has to be sent
+//! again. If the change takes longer or never comes, writes resume, but each is acknowledged only
+//! once it is committed.
 //!
 //! ```text
 //!  Open ── seal ──► Paused ── PAUSE_MS ──► CommitFirst ── SEAL_MS after the seal ──► Open
@@ -12,6 +12,8 @@
 //!
 //! Invariant: while a seal lasts, every record that was acknowledged before its commit lies below
 //! the sealed offset.
+//!
+//! A `Mutant` is a deliberate bug that tests switch on, to show that they detect it.
 
 use super::{Leader, State};
 use purlin_base::types::mutant::Mutant;
@@ -60,6 +62,7 @@ pub type Acknowledged = (LeaderEpoch, Offset);
 pub struct HandoverState {
     /// The log end that a successor must reach to count as close.
     target: Option<LogEndMark>,
+    /// The log end at which this leader sealed its log for a successor.
     seal: Option<LogEndMark>,
     shutdown_seal: Option<ShutdownSeal>,
     write_block: Option<WriteBlock>,
@@ -68,12 +71,13 @@ pub struct HandoverState {
     /// The records that were acknowledged when a planned change began. Truncating any of them loses
     /// acknowledged writes.
     promised: Option<Acknowledged>,
-    /// How far the furthest follower had come when a stopping leader last looked.
+    /// The offset that the most advanced in-sync follower had reached at the last call of `stop`.
     handed_over: Option<Offset>,
     /// Whether the node is stopping. It then acknowledges only committed writes, even in a leader
     /// epoch that it gains meanwhile.
     is_stopping: bool,
-    /// Most replicas have stopped, and may elect one of themselves when they return.
+    /// Whether most replicas have shut down in a planned way. They may elect one of themselves when
+    /// they return.
     is_in_minority: bool,
 }
 
@@ -85,8 +89,8 @@ struct LogEndMark {
     at_ms: i64,
 }
 
-/// The seal for replicas that copy the last records before they stop. No change of leader depends
-/// on it, so it ends once they are all back in sync.
+/// The seal that a leader sets for followers that are shutting down, so that they can copy its last
+/// records first. No change of leader depends on it, so it ends once they are all back in sync.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct ShutdownSeal {
     seal: LogEndMark,
@@ -222,8 +226,8 @@ impl HandoverState {
             let eligible = leader.followers().filter(|(node, progress)| {
                 has_tail && leader.isr.elr.contains(node) && progress.broker_epoch.is_some()
             });
-            // With `must_rejoin`, an eligible replica is reported as lacking at least one offset,
-            // because it can take over only once it is in the ISR again.
+            // If no follower is in sync (`must_rejoin`), an eligible replica is reported as lacking
+            // at least one offset, because it can take over only once it is in the ISR again.
             let lacks = |node| missing(state, leader, node, end).max(i64::from(must_rejoin));
             lacking.extend(eligible.map(|(node, _)| (node, lacks(node))));
             // The previous leader may have acknowledged records that are still not committed.
@@ -250,7 +254,7 @@ impl HandoverState {
         self.handed_over
     }
 
-    /// Takes what [`Self::promised`] returned before a restart.
+    /// Restores, after a restart, the value that [`Self::promised`] returned before it.
     pub(crate) fn restore(&mut self, promised: Acknowledged) {
         self.promised = self.promised.max(Some(promised));
     }
@@ -317,6 +321,7 @@ fn with_leader(state: &State, epoch: LeaderEpoch, inspect: impl FnOnce(&Leader) 
     }
 }
 
+/// Returns `Done` if the follower `node` has every record below `end`, and otherwise `Pending`.
 fn reaches(state: &State, leader: &Leader, node: NodeId, end: Offset) -> Drain {
     let is_behind = missing(state, leader, node, end) > 0;
     if is_behind && !Mutant::SealNotAwaited.is_active() { Drain::Pending } else { Drain::Done }

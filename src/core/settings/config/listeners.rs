@@ -50,6 +50,7 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
+/// Parses the list of listeners that is the value of the setting `key`.
 fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, InvalidSetting> {
     let mut entries: Vec<Entry> = Vec::new();
     for item in items(list.unwrap_or_default()) {
@@ -104,6 +105,7 @@ impl HostPort {
     }
 }
 
+/// Parses a list of `NAME:PROTOCOL` pairs.
 fn protocol_map(list: &str) -> Result<Vec<(&str, Protocol)>, InvalidSetting> {
     let pair = |item| {
         let parsed = str::split_once(item, ':')
@@ -143,6 +145,8 @@ impl NodeConfig {
         Err(settings.get(&key).unwrap_or(&unset).invalid(&key, reason))
     }
 
+    /// Builds the listeners from the settings. `fallback` is the protocol of a node's only listener
+    /// if no setting gives one.
     fn resolve_listeners(&self, fallback: Protocol) -> Result<Vec<ListenerConfig>, InvalidSetting> {
         let settings = &self.broker;
         let mut bound = entries(LISTENERS, settings.get(LISTENERS))?;
@@ -194,6 +198,8 @@ impl NodeConfig {
     /// `listeners` and `advertised.listeners`. The source with the higher precedence wins. Within
     /// one source, `kafka` and `advertise` win over the lists.
     pub(super) fn align_first_listener(&mut self, settings: &Layer) {
+        // The precedence of a setting's source. A *saved* value is one that the node has kept in
+        // its `node.toml` from an earlier start.
         let rank = |key: &str| {
             settings.get(key).map(|setting| match setting.origin {
                 _ if setting.saved => 0,

@@ -1,4 +1,5 @@
-//! The layouts of `.index` and `.timeindex`, and look-ups in them.
+//! The layouts of a segment's `.index` and `.timeindex`, and look-ups in them. Offsets are stored
+//! relative to `base`, the segment's base offset.
 //!
 //! ```text
 //! .index      relative last offset of a batch  u32 | position of that batch in the log  u32

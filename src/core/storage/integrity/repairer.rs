@@ -28,16 +28,23 @@ use std::sync::Arc;
 pub struct Repairer<'a> {
     pub(super) dir: &'a mut LogDir,
     pub(super) config: &'a LogConfig,
+    /// The log's state in the write-ahead log.
     wal_member: &'a Option<Arc<WalMember>>,
     pub(super) segments: &'a mut Segments,
+    /// The log's known corrupt ranges.
     pub(super) corruption: &'a mut CorruptionLedger,
+    /// Segments that compaction has replaced, and whose files may not be deleted yet.
     replaced: &'a mut Option<ReplacedSegments>,
     pub(super) epochs: &'a mut Epochs,
     pub(super) producers: &'a mut Producers,
+    /// What the producer state and the transaction indexes were derived from.
     pub(super) txn_provenance: &'a mut TxnProvenance,
     checkpoints: &'a mut Checkpoints,
+    /// The log's changes that have yet to be synced to the disk.
     pub(super) unsynced: &'a mut UnsyncedChanges,
+    /// The cache of the log's most recent batches.
     tail: &'a Tail,
+    /// Counts the log's truncations, repairs and replaced segments.
     pub(super) rewrites: &'a RewriteCounter,
 }
 
@@ -79,6 +86,7 @@ impl Log {
 }
 
 impl Repairer<'_> {
+    /// The view of the log that can change its segment files.
     pub(super) fn editor(&mut self) -> Editor<'_> {
         let Self {
             dir,
@@ -105,6 +113,8 @@ impl Repairer<'_> {
         }
     }
 
+    /// The view of the state that the log derives from its batches: producers and transaction
+    /// indexes.
     pub(super) fn derived(&mut self) -> DerivedState<'_> {
         let Self { dir, segments, producers, txn_provenance, unsynced, tail, config, .. } = self;
         let is_compacted = config.compact;

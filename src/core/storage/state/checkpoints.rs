@@ -2,7 +2,7 @@
 //! recovery checkpoint, lets recovery resume at a position inside a segment.
 //!
 //! Invariants:
-//! - At most one job writes them at a time.
+//! - At most one background job writes the files at a time.
 //! - The checksum is that of the epochs' file as it was last read or completely written.
 
 use super::producers::Producers;
@@ -10,6 +10,7 @@ use crate::config::AbortedTransaction;
 use crate::file::index::TimeEntry;
 use purlin_base::types::Offset;
 
+/// What is known of one log's checkpoint files.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
     is_writing: bool,
@@ -37,6 +38,7 @@ impl Checkpoints {
         self.epochs_crc
     }
 
+    /// Records that the leader epoch checkpoint now has this content.
     pub(crate) fn note_epochs(&mut self, content: &[u8]) {
         self.epochs_crc = crc32c::crc32c(content);
     }
@@ -46,6 +48,7 @@ impl Checkpoints {
         self.resume.filter(|(segment, _)| *segment == base).map_or(0, |(_, position)| position)
     }
 
+    /// Records that the recovery checkpoint is at byte `position` of the segment at `base`.
     pub(crate) fn note_resume(&mut self, base: Offset, position: u64) {
         self.resume = Some((base, position));
     }
@@ -66,5 +69,6 @@ pub(crate) struct RecoveryCheckpoint {
     pub(crate) index_entries: [u64; 2],
     /// The segment's aborted transactions that end before `cursor`.
     pub(crate) aborted: Vec<AbortedTransaction>,
+    /// The state of the producers at `cursor`.
     pub(crate) producers: Producers,
 }

@@ -17,8 +17,8 @@ use std::sync::{Arc, Weak};
 /// A read checks this many of the newest batches before it falls back to a binary search.
 const LINEAR_SEARCH_MAX: usize = 4;
 
-/// The batches of one read. One is stored inline, because most reads at the end of a log find only
-/// one.
+/// The batches of one read. A single batch needs no allocation, because most reads at the end of a
+/// log find only one.
 pub(crate) type Batches = SmallVec<Bytes, 1>;
 
 /// One cached batch, with its first and last offset.
@@ -93,6 +93,7 @@ impl Tail {
         self.0.lock().push_back(chunk);
     }
 
+    /// Drops the batches that end at or before `last`.
     fn evict(&self, last: Offset) {
         let mut chunks = self.0.lock();
         while chunks.front().is_some_and(|chunk| chunk.last <= last) {
@@ -125,6 +126,7 @@ impl QueuedBatch {
     }
 }
 
+/// The cached batches of all logs, in the order of their eviction.
 #[derive(Debug, Default)]
 struct Queue {
     queued: VecDeque<QueuedBatch>,

@@ -1,10 +1,11 @@
 //! A restore point: the offsets of all groups and saved partitions as of one moment
 //! (docs/contributing/FORMAT.md#restore-points).
 //!
-//! A cluster stores its points in the *catalog*, its description in the bucket. A topic is *saved*
-//! if its records go to the bucket, either by tiering or as *snapshots*, which are uploaded for a
-//! point. A partition's *cut* is its offsets at the point. A topic that cannot be saved for now
-//! *lags*, or is *held back*: it keeps its cut from an earlier point.
+//! A cluster stores its points in the *catalog*, which describes the cluster and is kept in its
+//! object store (the *bucket*). A topic is *saved* if its records go to the bucket, either by
+//! tiering or as *snapshots*, which are uploaded for a point. A partition's *cut* is its offsets at
+//! the point. A topic that cannot be saved for now *lags*, or is *held back*: it keeps its cut from
+//! an earlier point.
 
 use super::catalog::Catalog;
 use super::lag::Lag;
@@ -20,11 +21,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// One restore point.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     pub id: u64,
+    /// The point covers all that was written before this time.
     pub taken_ms: TimestampMs,
-    /// The `cut_ms` of the point's `CutTime`. Old points lack it, and the last two fields.
+    /// The point covers nothing that was written after this time. Points of earlier releases lack
+    /// this field, `transaction_ends` and `lag`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_ms: Option<TimestampMs>,
     /// All topics of that moment, by id.
@@ -32,7 +36,7 @@ pub struct Point {
     /// The consumer groups, with only their offsets in saved topics.
     pub(super) groups: Vec<Group>,
     pub(super) share_groups: Vec<ShareGroup>,
-    /// Where the shards of `__transaction_state` ended.
+    /// The end offset of each partition of `__transaction_state` at the point.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub transaction_ends: BTreeMap<i32, Offset>,
     /// The topics and groups that this point holds back.
@@ -57,7 +61,7 @@ pub(super) struct PointTopic {
     pub(super) facts: Option<TopicFacts>,
     /// The saved state of each partition. It is empty if the topic's records are not saved.
     pub(super) partitions: Vec<Saved>,
-    /// The earlier point whose cut a lagging topic keeps.
+    /// For a lagging topic, the time of the earlier point whose cut it keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) as_of: Option<CutTime>,
     /// Set if a deletion raised a partition's start after the cut was read. The deletion happened
@@ -124,6 +128,7 @@ impl Point {
         (self.groups, self.share_groups) = (groups, share_groups);
     }
 
+    /// When the point's offsets were read.
     pub(super) fn moment(&self) -> CutTime {
         CutTime { taken_ms: self.taken_ms, cut_ms: self.cut_ms.unwrap_or(self.taken_ms) }
     }
@@ -132,7 +137,8 @@ impl Point {
         self.topics.iter().filter(|(_, topic)| !topic.partitions.is_empty())
     }
 
-    /// A copy with only what `--at` reads.
+    /// A copy with only the id, the times and the saved topics, which is all that the option `--at`
+    /// reads.
     pub(super) fn only_saved_topics(&self) -> Self {
         let Self { id, taken_ms, cut_ms, .. } = *self;
         let topics =
@@ -140,7 +146,8 @@ impl Point {
         Self { id, taken_ms, cut_ms, topics, ..Self::default() }
     }
 
-    /// The ids of the snapshots that it names.
+    /// The ids of the snapshots that this point refers to. A snapshot is identified by a
+    /// `ClusterId`.
     pub fn snapshots(&self) -> impl Iterator<Item = ClusterId> {
         self.topics.values().flat_map(PointTopic::snapshots)
     }
@@ -166,6 +173,8 @@ impl Point {
         }
     }
 
+    /// Replaces a partition's saved state with the result of its upload. If the partition's start
+    /// has risen since the cut, `now` becomes the topic's `raised_ms`.
     pub fn set_saved(
         &mut self,
         topic: TopicId,
@@ -188,8 +197,8 @@ impl Point {
         self.topics.entry(topic.to_string()).and_modify(|topic| topic.gaps_ms = self.cut_ms);
     }
 
-    /// Copies each topic's `gaps_ms` from `last`, because that point may be dropped from the
-    /// history.
+    /// Copies each topic's `gaps_ms` from the previous point `last`, because that point may later
+    /// be dropped from the stored points.
     pub fn inherit_gaps(&mut self, last: &Self) {
         for (id, topic) in &mut self.topics {
             topic.gaps_ms = last.topics.get(id).and_then(|previous| previous.gaps_ms);
@@ -240,7 +249,8 @@ impl Point {
             })
     }
 
-    /// The number of group positions whose next record is not saved.
+    /// The number of group positions that lie below their partition's saved start, so that their
+    /// next record is not saved.
     pub fn overtaken_groups(&self) -> usize {
         let topics = by_name(&self.topics);
         let start = |topic, index| {
@@ -289,8 +299,9 @@ impl Point {
         lowest_offsets
     }
 
-    /// Sets the groups back to this point. A group that had no position then begins at the log
-    /// start, because its output is not restored. Returns those partitions.
+    /// Sets the groups in `snapshot` back to their positions at this point. A group that had no
+    /// position in a partition begins at the log start, because what it has produced from those
+    /// records since is not restored either. Returns those groups and partitions.
     pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> ReplayingGroups {
         let mut rewind = Rewind::new(self, snapshot);
         let offsets: BTreeMap<_, _> = self
@@ -349,6 +360,7 @@ struct Rewind {
     /// By name, the restored offsets of each partition, and whether the point knows this topic's
     /// id.
     topics: BTreeMap<String, (Vec<Range<Offset>>, bool)>,
+    /// By group and topic, the partitions in which the point has no position for the group.
     replaying: ReplayingGroups,
 }
 

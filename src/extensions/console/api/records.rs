@@ -29,6 +29,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Serves a request for one page of the topic `name`, and returns the JSON response.
 pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     call.check_exposure()?;
     let params = call.params(&[
@@ -109,6 +110,8 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     respond(&seek, &runs, &records, &failed)
 }
 
+/// Builds the JSON response. `runs` has the range that was read of each partition, and `failed` has
+/// the cause for each partition that could not be read.
 fn respond(
     seek: &Seek,
     runs: &[PartitionRecords],
@@ -122,6 +125,7 @@ fn respond(
         cursor.extend(runs.iter().map(|run| (run.partition, position(run))));
         format_cursor(&cursor)
     };
+    // A request for the latest records skips those between its cursor and the page's start.
     let skipped = |run: &PartitionRecords| match seek {
         Seek::Latest(since) => since.get(&run.partition).map_or(0, |at| (run.from - at).max(0)),
         _ => 0,

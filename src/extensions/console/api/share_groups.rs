@@ -1,7 +1,12 @@
 //! The web console's API for share groups: their backlog, records in flight, oldest record and
 //! redeliveries.
 //!
-//! No Kafka API has these figures, so they come from the leaders over the rpc port.
+//! No Kafka API has these figures, so they come from the leaders over the port for calls between
+//! nodes.
+//!
+//! A *queue* is one partition as a share group consumes it. Among its figures, `backing_off` counts
+//! the records that wait for a retry, `behind_key` those that wait for an earlier record of their
+//! key, and `expired` those that were deleted unfinished.
 
 use super::call::{Call, to_json};
 use super::groups;
@@ -75,10 +80,12 @@ fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFig
     })
 }
 
+/// The nodes that did not respond: these `coordinators`, and the leaders whose figures are missing.
 fn missing_nodes(coordinators: Vec<NodeId>, queues: &ClusterQueues) -> BTreeSet<NodeId> {
     coordinators.into_iter().chain(queues.unreachable.iter().copied()).collect_tree()
 }
 
+/// Serves one page of the share groups, each with its totals.
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "topic", "sort", "skip", "limit"])?;
     let sort = params.choice("sort", &["name", "backlog", "age"])?;
@@ -113,6 +120,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     to_json(&json!({ "groups": page, "missing_nodes": missing_nodes(missing, &queues) }))
 }
 
+/// Serves one share group's totals, configs and members, and one page of its partitions.
 pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["id", "sort", "skip", "limit"])?;
     let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;

@@ -22,6 +22,7 @@ use std::sync::Arc;
 enum State {
     Healthy,
     UnderReplicated,
+    /// A replica serves only reads, in place of a leader.
     ReadOnly,
     Offline,
 }
@@ -37,6 +38,7 @@ impl State {
     }
 }
 
+/// One topic, as the list and the topic's page show it.
 #[derive(Serialize)]
 struct Summary<'a> {
     name: &'a str,
@@ -47,11 +49,13 @@ struct Summary<'a> {
     /// The state of the topic's worst partition.
     state: State,
     unhealthy_partitions: usize,
+    /// The sum of the sizes of each partition's largest replica, if they are known.
     bytes: Option<i64>,
     /// The bytes in the remote tier, or `None` unless the topic is tiered.
     remote_bytes: Option<u64>,
     /// The bytes of a tiered topic that are not uploaded yet.
     pending_bytes: Option<u64>,
+    /// The number of offsets between the start and the end of all partitions.
     records: Option<i64>,
     end_offset_sum: Option<i64>,
 }
@@ -106,16 +110,19 @@ fn may_see_replicas(call: &Call<'_>) -> bool {
     call.permissions.allows(Operation::Describe, Resource::CLUSTER)
 }
 
+/// The replicas' disk usage, which is empty if the caller may not see it.
 async fn disks(call: &Call<'_>, session: &Session) -> Arc<DiskUsage> {
     if may_see_replicas(call) { session.disks().await } else { Arc::default() }
 }
 
+/// Serves one page of the topics that match the search and that the caller may see.
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "internal", "sort", "skip", "limit"])?;
     let matches = params.search();
     let internal = params.flag("internal")?;
     let sort = params.choice("sort", &["name", "partitions", "bytes", "state"])?;
     let session = call.session().await?;
+    // *Moves* are the partition reassignments in progress.
     let listed = match may_see_replicas(call) {
         true => session.topics_and_moves().await?,
         false => Arc::new((Arc::unwrap_or_clone(session.topics().await?), Moves::default())),
@@ -157,6 +164,7 @@ pub(super) async fn find(
     Ok((session, snapshot, topic))
 }
 
+/// Serves a topic's summary and one page of its partitions.
 pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let params = call.params(&["unhealthy", "skip", "limit"])?;
     let only_unhealthy = params.flag("unhealthy")?;
@@ -242,6 +250,7 @@ pub(super) fn config_change(key: &str, value: Option<&str>) -> Result<ConfigChan
     Ok(ConfigChange::Set(key.to_owned(), units::plain_value(key, value).map_err(invalid)?))
 }
 
+/// The JSON response that lists these configs.
 pub(super) fn config_list(entries: &[admin::ConfigEntry]) -> Result<String, Error> {
     let configs = entries.iter().map(|entry| {
         json!({

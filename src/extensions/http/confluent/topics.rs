@@ -94,6 +94,8 @@ fn partition_number(call: &Call) -> Result<i32, Error> {
     call.name(1).parse().map_err(|_| Error::not_found("a partition is a number").confluent(40402))
 }
 
+/// The metadata of the topic that the path names. Fails unless the caller may describe the topic,
+/// and it has these `partitions`.
 async fn describe(call: &Call, partitions: &[i32]) -> Result<Arc<TopicInfo>, Error> {
     let name = call.name(0);
     call.caller().require(Operation::Describe, Resource::topic(name))?;
@@ -106,6 +108,7 @@ async fn listing(work: impl FnOnce() -> String + Send + 'static) -> Result<Respo
     Ok(respond(StatusCode::OK, MEDIA_TYPE, render(work).await?))
 }
 
+/// Renders the rows as the text of a JSON array.
 fn array(rows: impl Iterator<Item = Value>) -> String {
     let mut text = String::new();
     push_array(&mut text, rows);

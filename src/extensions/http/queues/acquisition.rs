@@ -37,6 +37,7 @@ impl Default for Revocations {
     }
 }
 
+/// How much one acquisition may take.
 #[derive(Clone, Copy)]
 pub(super) struct AcquireLimits {
     pub(super) jobs_max: usize,
@@ -45,11 +46,14 @@ pub(super) struct AcquireLimits {
     pub(super) is_first: bool,
 }
 
+/// An acquired record.
 pub(super) struct Job {
     pub(super) record: ConsumerRecord,
+    /// The record's delivery count.
     pub(super) deliveries: i16,
 }
 
+/// The result of one ShareFetch to one leader.
 pub(super) struct Acquisition {
     pub(super) jobs: Vec<Job>,
     pub(super) locks: Locks,
@@ -58,6 +62,7 @@ pub(super) struct Acquisition {
     /// Whether the leader locked an offset that has no record, as after compaction. Such an offset
     /// counts against `jobs_max` but yields no job.
     pub(super) has_gaps: bool,
+    /// The bytes of all records that have been unpacked so far.
     bytes: usize,
     /// The partitions of the ShareFetch response that [`Self::unpack`] has yet to turn into jobs.
     rows: Vec<ShareFetchedPartition>,
@@ -66,7 +71,10 @@ pub(super) struct Acquisition {
 /// The locks that one fetch has acquired. Dropping this gives up the locks of the jobs that did not
 /// reach the client.
 pub(super) struct Locks {
+    /// The node's HTTP server.
     port: Arc<Port>,
+    /// The state that one caller's requests for this group and topic share. It sends the
+    /// acknowledgements.
     wait_queue: Arc<WaitQueue>,
     holder: Holder,
     /// Partitions for which the fetch has no definite result. On drop, all of the holder's locks in
@@ -78,8 +86,8 @@ pub(super) struct Locks {
 }
 
 impl Acquisition {
-    /// Acquires jobs from one leader. The fetch runs to its end even if the request is dropped, so
-    /// that no revocation overtakes it.
+    /// Acquires jobs from one leader. The fetch runs to its end even if the request is dropped,
+    /// because a revocation could otherwise reach the leader before the fetch has taken its locks.
     pub(super) async fn run(
         port: &Arc<Port>,
         wait_queue: &Arc<WaitQueue>,
@@ -239,6 +247,7 @@ fn acquired(row: &ShareFetchedPartition) -> BTreeMap<Offset, i16> {
     offsets.take(RECEIPTS_MAX).collect_tree()
 }
 
+/// The bytes of a record's key, value and headers.
 fn size(record: &ConsumerRecord) -> usize {
     let values =
         record.headers.iter().map(|header| &header.value).chain([&record.key, &record.value]);

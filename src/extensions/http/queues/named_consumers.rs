@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 const NAME_BYTES_MAX: usize = 255;
 
+/// Identifies one named consumer.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
     user: Principal,
@@ -27,6 +28,7 @@ struct Key {
 #[derive(Default)]
 struct ActiveReceives(Mutex<HashMap<Key, oneshot::Sender<Infallible>>>);
 
+/// Checks the length of a consumer's name.
 pub(super) fn check(name: &str) -> Result<(), Error> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(());
@@ -38,6 +40,7 @@ pub(super) fn check(name: &str) -> Result<(), Error> {
 pub(super) struct LatestReceive {
     active_receives: Arc<ActiveReceives>,
     key: Key,
+    /// Closes when a newer request replaces this one in `active_receives`.
     ended: oneshot::Receiver<Infallible>,
 }
 
@@ -52,6 +55,8 @@ impl LatestReceive {
         Self { active_receives, key, ended }
     }
 
+    /// Waits until a newer request of the consumer has ended this one, and returns the error to
+    /// respond with.
     pub(super) async fn superseded(mut self) -> Error {
         let _ = (&mut self.ended).await;
         Error::conflict("a newer receive of this consumer has ended this one")

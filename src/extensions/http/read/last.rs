@@ -23,7 +23,9 @@ const COUNT_TIME_MAX: Duration = Duration::from_secs(100);
 /// leaves the rest to its other readers.
 const PARTITIONS_AT_ONCE: usize = 4;
 
+/// The largest fetch that counting makes.
 const FETCH_BYTES_MAX: usize = 1024 * 1024;
+/// The assumed size of a record, from which the size of a fetch is estimated.
 const FETCH_BYTES_PER_RECORD: usize = 1024;
 
 /// The position that lies `record_count` records before the end of each partition, or its start if
@@ -53,12 +55,15 @@ pub(super) async fn find_last(
     })?
 }
 
+/// Counts in one range of offsets after another until `search` has found where the last records of
+/// one partition begin. Returns `read_position`, moved to that offset.
 async fn run(
     caller: &Caller,
     session: &Arc<Session>,
     mut read_position: ReadPosition,
     mut search: Search,
 ) -> Result<ReadPosition, Error> {
+    // `known` returns the result if the search needs no more counting.
     let mut start_offset = search.known();
     loop {
         if let Some(offset) = start_offset {
@@ -67,6 +72,7 @@ async fn run(
         }
         start_offset = match count(caller, session, &read_position, &search).await {
             Ok(count) => search.advance(count),
+            // The records were deleted meanwhile, so the search goes on from the log's new start.
             Err(error) if error.status() == StatusCode::GONE => {
                 let ReadPosition { topic, topic_id, at } = &read_position;
                 let starts =

@@ -5,7 +5,11 @@
 //! - Output and the position after it are committed together, so an attempt may end at any point.
 //!   A webhook gets its output first, and so may get it again.
 //! - Every attempt starts from the stored position.
-//! - A bad record is never skipped: it is a dead letter, or the position stays before it.
+//! - A bad record is never skipped: it becomes a dead letter, or the position stays before it.
+//!
+//! The *position* says how far the source has been read. A *bad record* is one that the pipeline
+//! cannot process, and a *dead letter* is such a record that was set aside in a separate
+//! destination.
 
 mod attempt;
 mod bad_records;
@@ -97,6 +101,8 @@ impl Runner {
         Ok(())
     }
 
+    /// Runs attempts until one ends without an outage. The first attempt that reaches the cluster
+    /// starts `reporter`, which stores the status there.
     async fn retry(&self, reporter: &mut Option<Reporter>) -> Result<(), Error> {
         let report = &self.context.report;
         let mut ownership = import::Ownership::new();
@@ -122,6 +128,8 @@ impl Runner {
         }
     }
 
+    /// Runs one attempt. The arguments outlive it: `ownership` fences other instances of an import,
+    /// and `sent` remembers the dead letters that were already written.
     async fn attempt(
         &self,
         reporter: &mut Option<Reporter>,

@@ -1,13 +1,16 @@
-//! Runs a pipeline from topics to a webhook, at least once. The group's offsets decide where to
-//! read, and stay at the first unfinished record of each partition.
+//! Runs a pipeline from topics to a webhook, at least once. The offsets of the pipeline's consumer
+//! group decide where to read, and stay at the first unfinished record of each partition.
 //!
-//! The *window* holds the records that were read and are not yet committed. A failed request is
-//! retried here, without restarting the reader, so that other keys go on. A partition that has used
-//! up its part of the window is suspended, so that other partitions go on.
+//! The *window* holds the records that were read and are not yet committed. A record is *finished*
+//! once the webhook has accepted it, or it has become a dead letter. The *schedule* decides when
+//! each record is sent. A failed request is retried here, without restarting the reader, so that
+//! other keys go on. A partition that has used up its part of the window is suspended, so that
+//! other partitions go on.
 //!
-//! Once `max_consecutive` records in a row have become dead letters, a further bad record counts as
-//! a failed request. That pauses the pipeline as an outage does, until the receiver accepts a
-//! record.
+//! A *bad* record is one that the pipeline cannot process or the webhook refuses. *Rejecting* it
+//! makes it a dead letter, or fails the pipeline if there are no dead letters. Once
+//! `max_consecutive` records in a row have become dead letters, a further bad record counts as a
+//! failed request. That pauses the pipeline as an outage does, until the receiver accepts a record.
 
 use super::attempt::Attempt;
 use super::bad_records::too_many;
@@ -111,8 +114,8 @@ impl UncommittedRecords {
         }
     }
 
-    /// Whether to read more. Failing records may stay for long, so a backlog does not stop reading
-    /// while there are any.
+    /// Whether to read more, given that `slots` requests may be in flight. A backlog stops reading
+    /// only while no record is failing, because failing records may stay in the window for long.
     fn wants_records(&self, slots: usize) -> bool {
         let is_busy = self.window.has_backlog(slots) && self.schedule.failing().is_empty();
         !is_busy && !self.window.is_full()
@@ -174,12 +177,14 @@ fn offset_of(record: &Record) -> Offset {
     Offset(offset)
 }
 
+/// The state of one attempt to run the pipeline.
 struct WebhookSender<'a> {
     attempt: Attempt<'a>,
     webhook: &'a Webhook,
     endpoint: Arc<Endpoint>,
     reader: Reader,
-    /// The copy of the group's offsets, with the producer that stores it.
+    /// The copy of the group's offsets that is kept in case the cluster lets them expire, with the
+    /// producer that stores it.
     copy: Option<(OffsetCopy, Producer)>,
     dead_letters: Option<DeadLetters<'a>>,
     /// The number of partitions in all source topics.
@@ -187,6 +192,7 @@ struct WebhookSender<'a> {
     uncommitted: UncommittedRecords,
     /// The schedule's times count from here.
     began: Instant,
+    /// The earliest time for the next warning of failed requests.
     warning_due: Instant,
 }
 
@@ -335,6 +341,7 @@ impl WebhookSender<'_> {
         let (cause, fault, is_in_flight) = match outcome {
             PostOutcome::Done => {
                 schedule.succeeded(number, now);
+                // A *run* is a series of consecutive bad records, which `max_consecutive` limits.
                 runner.count_runs([&*window.record(number)]);
                 window.finish(number);
                 return Ok(());
@@ -427,8 +434,8 @@ impl WebhookSender<'_> {
     }
 
     /// Waits for the requests that were begun, commits, and moves the reader back to the committed
-    /// offsets. Failed requests are retried only while later records are finished, which would
-    /// otherwise be sent again.
+    /// offsets. A failed request is retried only if a later record is already finished. That record
+    /// could otherwise not be committed, and would be sent again.
     async fn drain(&mut self) -> Result<(), Error> {
         let deadline = Instant::now() + DRAIN;
         let mut result = Ok(());
@@ -466,6 +473,8 @@ impl WebhookSender<'_> {
         }
     }
 
+    /// Drops the uncommitted records and their requests, and moves the reader back to the committed
+    /// offsets.
     fn forget(&mut self) {
         let UncommittedRecords { suspended, .. } = std::mem::replace(
             &mut self.uncommitted,
@@ -476,6 +485,8 @@ impl WebhookSender<'_> {
         self.reader.rewind();
     }
 
+    /// Commits the offsets up to each partition's first unfinished record, resumes the partitions
+    /// for which the window has room again, and updates the status.
     async fn commit(&mut self) -> Result<(), Error> {
         let report = &self.attempt.runner.context.report;
         let mut work = CommitStats::default();

@@ -1,4 +1,5 @@
-//! The child's side of a jq process: its pipes, and its limits on time and memory.
+//! The code that runs in the child process which evaluates jq programs: its pipes to the parent,
+//! and its limits on time and memory.
 
 use super::frame;
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use std::time::Duration;
 /// The exit code after a record took too long.
 pub(super) const EXIT_TIMEOUT: i32 = 124;
 
+/// The time between two checks of the limits.
 const TICK_MS: u64 = 100;
 
 /// The largest factor by which a lack of CPU can extend a record's time limit. The extended limit
@@ -22,9 +24,11 @@ const TIME_EXTENSION_FACTOR_MAX: u64 = 4;
 /// The number of the record in progress, or 0 between requests.
 static CURRENT_RECORD: AtomicU64 = AtomicU64::new(0);
 
+/// The child process's connection to its parent.
 pub struct Sandbox {
     stdin: File,
     stdout: File,
+    /// How many records have been begun.
     records: u64,
 }
 

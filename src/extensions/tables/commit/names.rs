@@ -15,9 +15,12 @@ const NAME_CHARS_MAX: usize = 64;
 /// The names of one pipeline's files in one destination.
 #[derive(Clone)]
 pub(crate) struct FileNames {
+    /// `PIPELINE-SCOPE-`, with which the names from `file` start.
     prefix: String,
+    /// The scope, formatted as the first two groups of a UUID.
     uuid_prefix: String,
     epoch: u64,
+    /// This process's identity as a writer, which supplies the random part of each name.
     instance: WriterInstance,
 }
 
@@ -52,10 +55,12 @@ impl FileNames {
         format!("{}{}-{label}-{id:016x}.{suffix}", self.prefix, self.epoch)
     }
 
+    /// Returns a new name for an Iceberg manifest.
     pub(crate) fn manifest(&self) -> String {
         format!("{}-m{}.avro", self.uuid(), self.epoch)
     }
 
+    /// Returns a new name for a snapshot's manifest list.
     pub(crate) fn manifest_list(&self, snapshot_id: i64) -> String {
         format!("snap-{snapshot_id}-{}-{}.avro", self.epoch, self.uuid())
     }

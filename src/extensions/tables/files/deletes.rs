@@ -1,4 +1,5 @@
-//! Position delete files, whose rows name a data file and a row in it.
+//! Writes and reads Iceberg's position delete files. Each of their rows marks one row of a data
+//! file as deleted.
 
 use super::{Cells, Codec, Error, FileWriter, Footer, Layout, Metrics};
 use crate::types::{Field, Schema, Type};
@@ -7,6 +8,7 @@ use std::collections::BTreeMap;
 
 /// The id of the column `file_path`.
 pub(crate) const DELETED_PATH_ID: i32 = i32::MAX - 101;
+/// The id of the column `pos`.
 const DELETED_POSITION_ID: i32 = i32::MAX - 102;
 
 fn columns() -> [Field; 2] {

@@ -1,4 +1,5 @@
-//! The hash of a row's key, which is the same for a new row and for one in any engine's file.
+//! Hashes the key of a table's row. A key has the same hash in a new row as in a Parquet file,
+//! whichever query engine wrote that file.
 
 use super::{Error, Footer, Storage};
 use crate::types::{Field, IncompatibleSchema, ReservedColumn, Scalar, Schema, Type};
@@ -65,6 +66,7 @@ impl KeyHasher {
         self.0.extend_from_slice(&u32::MAX.to_le_bytes());
     }
 
+    /// Returns the hash of the values added so far, and starts the next key.
     pub(crate) fn finish(&mut self) -> u128 {
         let hash = digest(&SHA256, &self.0);
         self.0.clear();
@@ -73,7 +75,8 @@ impl KeyHasher {
 }
 
 impl Footer {
-    /// The byte ranges of the file whose contents are the `chunks` of [`Self::key_hashes`].
+    /// The byte ranges of the key's columns in the row group `group`. The caller reads them, and
+    /// passes their contents as `chunks` to [`Self::key_hashes`].
     pub(crate) fn key_ranges(&self, group: usize, key: &Key) -> Vec<Range<u64>> {
         key.0.iter().filter_map(|column| self.column_ranges(group, column).pop()).collect()
     }

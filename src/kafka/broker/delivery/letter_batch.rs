@@ -16,13 +16,15 @@ use purlin_base::types::{Offset, TimestampMs, TopicId};
 use purlin_replication::partition::Isolation;
 use std::collections::VecDeque;
 
-/// Bytes of dead letters in one call, unless a single one is larger.
+/// The most bytes of letters in one batch, unless a single letter is larger. Each batch is sent to
+/// the dead-letter partition's leader in one call.
 const DEAD_LETTER_CALL_BYTES: usize = 1 << 20;
 
 /// A placeholder timestamp. The leader of the dead-letter partition sets the real one.
 const NO_TIME: TimestampMs = TimestampMs(0);
 
-/// Fills one batch with the letters that are due, in order of offset.
+/// Fills one batch with the letters that wait to be sent (`due`), in order of offset. `source` is
+/// the share group and the partition that they come from, and `source_id` is the id of that topic.
 pub(super) struct LetterBatchBuilder {
     source: Source,
     source_id: TopicId,
@@ -50,11 +52,13 @@ impl LetterBatchBuilder {
         }
     }
 
+    /// The offset of the next letter's record, or `None` if no more letters will be added.
     pub(super) fn next_offset(&self) -> Option<Offset> {
         self.due.front().map(|due| due.offset)
     }
 
-    /// Adds the next letter. If the batch is full, the rest is left for the next call.
+    /// Adds the next letter. If the batch is full, the remaining letters are left for a later
+    /// batch.
     fn add(&mut self, copy: Option<Record>, extra_header: Option<OptionalHeader>) {
         let Some(&due) = self.due.front() else { return };
         let has_copy = copy.is_some();
@@ -102,6 +106,7 @@ impl LetterBatchBuilder {
             if self.next_offset().is_none_or(|next| next >= header.next_offset()) {
                 continue;
             }
+            // The header marks a record whose transaction was aborted, or has no known outcome.
             let extra_header = match isolation {
                 Isolation::ReadUncommitted => header.is_transactional().then_some(UNDECIDED),
                 Isolation::ReadCommitted => (!is_committed).then_some(ABORTED),

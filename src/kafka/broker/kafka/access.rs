@@ -26,7 +26,9 @@ pub(super) struct Restrictions {
     metadata: purlin_metadata::Handle,
     node: NodeId,
     config: Arc<BrokerConfig>,
+    /// Caches the last topic that the connection was allowed to read.
     readable: LastAllowed,
+    /// Caches the last topic that the connection was allowed to write.
     writable: LastAllowed,
 }
 
@@ -55,6 +57,7 @@ impl Restrictions {
         })
     }
 
+    /// The ACL rules in the metadata `image`, as this node applies them.
     fn enforced<'a>(&self, image: &'a Image) -> EnforcedRules<'a> {
         image.enforced(self.node, &self.config)
     }
@@ -69,6 +72,7 @@ impl Access {
         self.0.is_some()
     }
 
+    /// Returns true if the request is unrestricted, and otherwise what `decide` returns.
     fn check(&self, decide: impl FnOnce(&Restrictions, &Image, ApiKey) -> bool) -> bool {
         self.0.as_ref().is_none_or(|(this, api)| decide(this, &this.metadata.image(), *api))
     }
@@ -171,11 +175,13 @@ impl Access {
         denied.fold(operations, |left, operation| left & !bit(operation))
     }
 
-    /// The topics that this sender's regular expressions may match, under the current ACLs.
+    /// A filter for the topics that this sender's regular-expression subscriptions may match under
+    /// the current ACLs, or `None` if the request is unrestricted.
     pub(super) fn viewer(&self) -> Option<Viewer> {
         let (this, _) = self.0.as_ref()?;
         let image = this.metadata.image();
         let enforced = this.enforced(&image);
+        // These are the user's groups in the login token, which ACLs can name.
         let applies_groups = enforced.applies_groups;
         let token_revision = if applies_groups { this.session.groups.revision() } else { 0 };
         let rules = Arc::clone(image.state().access());

@@ -1,8 +1,9 @@
 //! *Delegated* connections: Kafka connections that a node opens on behalf of an HTTP caller whom it
 //! has authenticated itself. The *client port* is the node's server for Kafka clients.
 //!
-//! They arrive from this process or through the rpc port, never through a listener. From then on
-//! they are served like any other, so ACLs, quotas and the audit log apply to the caller.
+//! Delegated connections arrive from this process or from another node through the rpc port, never
+//! through a listener. From then on they are served like any other, so ACLs, quotas and the audit
+//! log apply to the caller.
 
 use futures::future::BoxFuture;
 use purlin_base::env::sync::Mutex;
@@ -18,6 +19,7 @@ const HOST_PREFIX: &str = "node-";
 /// The entry point through which delegated connections reach the client port.
 #[derive(Debug, Default)]
 pub struct Delegated {
+    /// The client port's acceptor, while that port runs.
     serving: Mutex<Option<Arc<dyn Acceptor>>>,
     /// Counts the connections of the HTTP port, each of which holds a clone.
     sockets: Arc<()>,
@@ -53,6 +55,7 @@ impl Delegated {
         format!("{HOST_PREFIX}{node}")
     }
 
+    /// The node that a host from `host_of` stands for.
     pub fn node_of(host: &str) -> Option<NodeId> {
         host.strip_prefix(HOST_PREFIX)?.parse().ok().map(NodeId)
     }

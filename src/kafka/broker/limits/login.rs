@@ -5,9 +5,10 @@ use purlin_security::limits::login::{LOGIN_FAILURE_INTERVAL_MS, OAUTH_REQUEST_MS
 /// Time from accepting a connection until it has authenticated, the TLS handshake included.
 pub(crate) const LOGIN_MS_MAX: u64 = 10_000;
 
-/// The most failed logins of one address whose refusals are being delayed at once. Each is delayed
-/// until the allowed rate of failed logins has capacity for it. So this many clients can retry an
-/// outdated password without delaying a valid login.
+/// The most failed logins of one address whose refusals are being delayed at once. Each refusal is
+/// delayed until the allowed rate of failed logins has capacity for it, which slows that client's
+/// retries. This many clients can therefore retry an outdated password before the address is
+/// throttled, which would delay valid logins too.
 pub(crate) const LOGIN_REFUSALS_DELAYED_MAX: u32 = 80;
 
 /// The longest time that a login waits for its turn, if its address is throttled for failed logins.

@@ -25,6 +25,7 @@ pub enum OffsetQuery {
 }
 
 impl OffsetQuery {
+    /// The value that stands for this query in a ListOffsets request.
     fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
@@ -36,8 +37,8 @@ impl OffsetQuery {
 
 /// The offset of each partition that `query` finds; [`Offset::NONE`] where it finds none.
 ///
-/// # Errors [`Error::Refused`] by a broker, those of asking one; transient errors are retried for
-/// `request_timeout_ms`.
+/// Fails with [`Error::Refused`] if a broker refuses, or with the error of a request to a broker.
+/// Transient errors are retried for `request_timeout_ms`.
 pub async fn list_offsets(
     cluster: &Cluster,
     topic: &str,
@@ -275,6 +276,7 @@ impl Lookup<'_> {
     }
 }
 
+/// Sends one ListOffsets request to `node`, and returns each partition's result.
 async fn query_leader(
     cluster: &Cluster,
     node: NodeId,

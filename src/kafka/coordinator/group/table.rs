@@ -35,6 +35,7 @@ pub(super) enum Group {
     Consumer(ConsumerGroup),
     /// Members share partitions (KIP-932).
     Share(ShareGroup),
+    /// The broker assigns the tasks of a Kafka Streams application (KIP-1071).
     Streams(Box<StreamsGroup>),
 }
 
@@ -92,8 +93,8 @@ impl GroupTable {
         }
     }
 
-    /// Queues a record for the log, and applies it to the table as decoded from the written bytes,
-    /// exactly as a new coordinator would.
+    /// Adds a record to `step`, whose records are appended to the log together, and applies it to
+    /// the table as decoded from the written bytes, exactly as a new coordinator would.
     ///
     /// Panics if the record does not decode, which is a bug that would also fail every later load.
     pub(super) fn write(&mut self, step: &mut Step<'_>, record: &Record) {
@@ -125,6 +126,7 @@ impl Group {
         }
     }
 
+    /// The group's entry in a ListGroups response.
     fn list(&self, name: &Str) -> ListedGroup {
         let (protocol_type, group_state, group_type) = match self {
             Self::Classic(group) => {

@@ -50,6 +50,7 @@ impl Machine for Store {
 
     fn tick(&mut self, _: Now, _: &dyn Topics) -> Output<Self> {
         let mut batch = Batch::default();
+        // A *sweep* deletes the state of deleted topics, as much as fits into one batch.
         self.sweep(&mut batch);
         Output { records: batch.records, ..Output::default() }
     }
@@ -63,8 +64,8 @@ impl Machine for Store {
     }
 
     fn access(operations: &Vec<Operation>) -> Access {
-        // Every response needs proof that this node still leads. A deposed leader could report
-        // state that has since been reset as current, or newly created state as missing.
+        // Every response needs proof that this node still leads. A deposed leader could return
+        // state that has since been reset, or miss state that has since been created.
         Access { is_read: operations.iter().all(Operation::is_read), must_be_current: true }
     }
 

@@ -1,5 +1,9 @@
 //! Runs the state machine of [`super::txn`]: serves clients, verifies writes for partition leaders,
 //! and delivers markers.
+//!
+//! A *shard* is one partition of `__transaction_state` or `__consumer_offsets`, with its state in
+//! memory. An *id* is a transactional id. To *enlist* a partition is to verify that it is in a
+//! transaction, or to add it.
 
 mod markers;
 mod pause;
@@ -45,7 +49,8 @@ use tokio::time::{Instant, timeout_at};
 /// Milliseconds that a request waits for the previous transaction's markers before it gets
 /// `CONCURRENT_TRANSACTIONS`.
 const BUSY_WAIT_MS: u64 = 1_000;
-/// Milliseconds past the maximum time-out, at most, before an open transaction counts as hanging.
+/// An open transaction counts as hanging once it has outlasted the maximum time-out by at most this
+/// many milliseconds.
 const HANGING_GRACE_MS_MAX: i64 = 60_000;
 
 /// The first flexible version of TxnOffsetCommit. Its clients can be asked to repeat the request.
@@ -55,9 +60,12 @@ const COMMIT_RETRIABLE_FROM: i16 = 3;
 #[derive(Debug)]
 pub struct Transactions {
     pub(super) runtime: Runtime<TxnShard>,
+    /// Writes commit and abort markers, on this node and on others.
     markers: Arc<Markers>,
+    /// The gate that every commit passes, and that `pause_commits` closes.
     commits: Arc<pause::CommitGate>,
-    /// Calls about share groups arrive through the same RPC.
+    /// The share coordinator. It is here because other nodes' calls about share groups arrive
+    /// through the same RPC as those about transactions.
     shares: Arc<Shares>,
 }
 
@@ -66,7 +74,8 @@ pub struct Transactions {
 pub struct Writer {
     pub transactional_id: Str,
     pub producer: Producer,
-    /// Transaction version 2: the leader adds the partition, where version 1 only verifies it.
+    /// Whether the partition's leader adds the partition to the transaction, as in transaction
+    /// version 2. In version 1, the leader only verifies that it was added.
     pub adds_partitions: bool,
     /// The connection that the write came on.
     pub connection: Option<Arc<Connection>>,
@@ -144,6 +153,7 @@ impl Transactions {
         let waits = !matches!(operation, Operation::Init { .. });
         let deadline = Instant::now() + Duration::from_millis(BUSY_WAIT_MS);
         loop {
+            // This resolves when the shard has finished its next effect, such as writing markers.
             let completed = shard.effect_done();
             let sender = connection.map(Connection::sender);
             let request =
@@ -300,9 +310,9 @@ impl Transactions {
                 Err(error) => return Err(error),
             }
         }
-        // This commit is not compared with the write that opened the transaction here. The node
-        // that accepted that write has checked that it was no delayed request of an earlier
-        // transaction.
+        // `trust_opening` keeps `screen` from comparing this commit with the write that opened the
+        // transaction in this partition. The node that accepted that write has checked that it was
+        // no delayed request of an earlier transaction.
         if version >= COMMIT_RETRIABLE_FROM {
             guard.trust_opening();
         }

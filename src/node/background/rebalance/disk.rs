@@ -35,6 +35,7 @@ pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metad
 fn changed_usage(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
     let state = image.state();
     let node = reconciler.node;
+    // These are the node's static configs, which do not come from the metadata.
     let statics = reconciler.statics();
     let configs = image.config_layers(None, node, &statics);
     // The sum takes every partition's lock, so it is computed only when needed.

@@ -1,4 +1,6 @@
-//! Findings about the consumer groups that this node coordinates.
+//! Finds the consumer groups, among those that this node coordinates, whose unread records
+//! retention has deleted or may soon delete. Each *finding* is a problem in the node's health
+//! report, and a *reading* is one group's measured lag on one topic.
 
 use crate::background::lag::{GroupLag, Lags};
 use purlin_admin_api::findings::listing;

@@ -1,4 +1,5 @@
-//! Findings about the replicas on this node. Takes every partition's lock.
+//! Finds the problems (*findings*) of this node's replicas for its health report. That takes every
+//! partition's lock. The `Reconciler` opens and closes the replicas as the metadata requires.
 
 use crate::replicas::reconcile::{Fetchers, Reconciler};
 use purlin_admin_api::findings::{self as codes, listing};
@@ -28,7 +29,7 @@ pub(super) fn findings(
     findings
 }
 
-/// The partitions led here whose writes do not commit: as a finding, and by name.
+/// Returns a finding about the partitions led here whose writes do not commit, and their names.
 pub(super) fn stalls(
     reconciler: &Reconciler,
     metadata: &purlin_metadata::Handle,
@@ -50,6 +51,7 @@ pub(super) fn stalls(
     (finding.into_iter().collect(), names)
 }
 
+/// Findings about local storage: failed replicas, corrupt or lost records, and stray directories.
 pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     let range = |log: &dyn Display, from: Offset, upto: Offset| match upto.0 - 1 {
         last if last > from.0 => format!("{log} offsets {from} to {last}"),
@@ -77,8 +79,8 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     };
     let in_wal = quarantined.iter().filter(|file| file.log == WAL_DIR);
     // The advice is to repair every replica, for two reasons. `log repair` replaces a corrupt range
-    // with filler, which a leader does not copy from a follower. And the leader cannot be repaired
-    // alone, because leadership moves when its node stops.
+    // with placeholder batches, which a leader does not copy from a follower. And the leader cannot
+    // be repaired alone, because leadership moves when its node stops.
     let repair = "if it stays, no replica has a copy that can be verified: on each replica's node in \
                   turn, stop it, run `purlin log repair --data-dir DIR --apply`, and start it";
     let clear = "`purlin log export --data-dir DIR` prints what this node kept of them, and \

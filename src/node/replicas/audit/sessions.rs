@@ -2,7 +2,11 @@
 //! a session, which keeps the log cleaner from compacting that partition.
 //!
 //! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
-//! compaction runs on that partition. While the cleaner waits, the audit ignores its rate.
+//! compaction runs on that partition. While the cleaner waits, the audit ignores its rate limit, so
+//! that it ends sooner.
+//!
+//! A *key scan* computes a checksum over each key's latest record in a compacted log, and keeps
+//! keys in memory while it runs. It proceeds in *steps*, one for each request.
 
 use super::digest::KeyScan;
 use super::messages::AuditId;
@@ -24,6 +28,7 @@ const CLEANER_CLAIM_MS: i64 = 5_000;
 #[derive(Debug)]
 pub(crate) struct Sessions {
     clock: Arc<dyn Clock>,
+    /// The number of keys that the key scans of all audits may keep in memory together.
     keys_max: usize,
     state: Mutex<State>,
 }
@@ -31,10 +36,12 @@ pub(crate) struct Sessions {
 #[derive(Debug, Default)]
 struct State {
     open: BTreeMap<PartitionId, Session>,
+    /// The partition that the cleaner is compacting now.
     compacting: Option<PartitionId>,
     /// When the cleaner was last turned away from a partition.
     cleaner_claims: BTreeMap<PartitionId, i64>,
-    /// Counts the seconds that rate-limited reads take, because each audit has its own rate.
+    /// Paces the reads of all audits together. Each audit has its own rate in bytes, so reads are
+    /// counted in the seconds that they take at that rate.
     reading: Option<Limiter<i64>>,
 }
 
@@ -46,6 +53,7 @@ struct Session {
     expires_at_ms: i64,
     /// The number of keys that this audit may hold. It is zero until it scans keys.
     keys_max: usize,
+    /// The key scan in progress, with the number by which requests identify it.
     scan: Option<(u32, KeyScan)>,
 }
 
@@ -104,8 +112,8 @@ impl Sessions {
     }
 
     /// Lets the cleaner work on a partition. Returns `None` while an audit of it runs. Once the
-    /// cleaner has waited for `wait_ms`, the audit is ended instead, except that one for `cluster
-    /// verify` is ended only if `wait_ms` is 0.
+    /// cleaner has waited for `wait_ms`, the audit is ended instead, except that an audit for
+    /// `cluster verify` is ended only if `wait_ms` is 0.
     pub(crate) fn begin_compaction(
         &self,
         partition_id: PartitionId,
@@ -188,6 +196,7 @@ impl Sessions {
         Ok(running.map_or_else(|| KeyScan::new(range, session.keys_max), |(_, scan)| scan))
     }
 
+    /// Stores a scan in its session after a step, unless the session has ended.
     pub(super) fn put_scan(&self, id: AuditId, number: u32, scan: KeyScan) {
         if let Ok(session) = self.state().renew(id, self.clock.monotonic_ms()) {
             session.scan = Some((number, scan));

@@ -1,5 +1,8 @@
 //! `purlin cluster rebalance`: previews, starts, follows or cancels a rebalance, which evens out
 //! replicas, bytes and leaders over the nodes. The cluster runs it, so it outlives the command.
+//!
+//! A *move* is the reassignment of one partition, and `run` is a rebalance's number. A full disk
+//! *sheds* replicas by moving them to other nodes.
 
 use super::ClusterArgs;
 use crate::moves::{CopyProgress, POLL_INTERVAL, ProgressReporter, progress_text, rate};
@@ -140,6 +143,7 @@ async fn finish(admin: &Admin, output: &Output, status: Status) -> Result<(), Fa
     Ok(())
 }
 
+/// Describes an amount of work by its partitions, and the replicas and bytes to copy.
 fn work_text(work: Work) -> String {
     let count = |count: u64, noun| counted(usize::try_from(count).unwrap_or(usize::MAX), noun);
     format!(
@@ -159,6 +163,7 @@ fn progress(status: &Status) -> String {
     progress_text(done.partitions, total.partitions, Some(copied)) + &waiting.unwrap_or_default()
 }
 
+/// One line that names the latest rebalance, with its state and progress.
 fn headline(status: &Status) -> String {
     let name =
         format!("{}rebalance {}", if status.automatic { "automatic " } else { "" }, status.run);

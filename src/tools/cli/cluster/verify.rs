@@ -1,5 +1,8 @@
 //! `purlin cluster verify`: compares the replicas of each partition, and checks its objects in
 //! tiered storage.
+//!
+//! A partition is *diverged* if a minority of its replicas differs from the rest, and *disputed* if
+//! its replicas differ and there is no majority.
 
 use super::ClusterArgs;
 use futures::future::try_join_all;
@@ -39,6 +42,7 @@ pub(crate) struct VerifyArgs {
     cluster: ClusterArgs,
 }
 
+/// The result for one partition, as it is printed.
 #[derive(Serialize)]
 struct Row {
     topic: String,

@@ -1,12 +1,14 @@
-//! Ends `dev` with the test runner whose fixture started it, however that runner ends.
+//! Lets `purlin dev` end when the test runner that started it as a fixture ends, even if that
+//! runner is killed.
 //!
-//! A fixture is a parent process that reads the output itself. A script that starts `dev` to leave it running
-//! redirects or pipes the output instead, or uses `nohup`.
+//! A parent process counts as a fixture if it reads the output of `dev` itself. A script that
+//! starts `dev` to leave it running redirects or pipes the output instead, or uses `nohup`.
 
 use purlin_base::env::process::reading_parent;
 use rustix::process::{Pid, getppid};
 use std::time::Duration;
 
+/// The time between two checks of whether the parent still runs.
 const POLL: Duration = Duration::from_millis(200);
 
 /// The parent process that started `dev` as a test fixture.
@@ -19,6 +21,7 @@ impl Fixture {
         reading_parent().map(Self)
     }
 
+    /// Waits until the parent has exited.
     pub(super) async fn ended(&self) {
         while getppid() == Some(self.0) {
             tokio::time::sleep(POLL).await;

@@ -51,8 +51,10 @@ const READ_ONLY: &[&str] = &[
     "user list",
 ];
 
+/// The result of checking the commands in some texts.
 #[derive(Default)]
 struct Findings {
+    /// How many commands were given to the parser.
     checked: usize,
     errors: Vec<String>,
 }

@@ -2,8 +2,9 @@
 //! Such a miss proves nothing about the cluster, so it becomes a caveat, which makes the run
 //! inconclusive, instead of a finding, which fails it.
 //!
-//! The evidence is the run's own wait for a CPU, which `cpu_probe` records. A missed deadline
-//! becomes a caveat instead of a finding only if both of these hold:
+//! The evidence comes from the *probe* in `cpu_probe`, which regularly does a little work and
+//! records in the run's history how long it waited for a CPU. A missed deadline becomes a caveat
+//! instead of a finding only if both of these hold:
 //! - The machine was starved for at least half of the wait.
 //! - Without the starved time, the wait was within its bound.
 //!
@@ -24,6 +25,7 @@ const STARVED_WAIT_MS: u64 = 100;
 /// The assumed length of a wait whose beginning is not recorded.
 const LOOK_BACK: Duration = Duration::from_secs(30);
 
+/// The words with which every caveat about starvation begins.
 const CAVEAT_PREFIX: &str = "the machine was starved of CPU";
 
 /// One measurement of the CPU probe. It covers the `span_ms` before the time of its entry.
@@ -34,7 +36,8 @@ pub(crate) struct CpuWait {
     pub(crate) wait_ms: u64,
 }
 
-/// A wait that was longer than its bound.
+/// A wait for the cluster that took longer than its time limit, `bound`. An `Op` is an entry of the
+/// run's history.
 #[derive(Debug, Clone)]
 pub(super) struct OverdueWait {
     span_ns: Range<u64>,

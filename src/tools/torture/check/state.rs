@@ -1,9 +1,10 @@
 //! Checks the torture workload `state`, which tests compaction, transactions, deletion and backups.
 //! Its history entries are replayed into the reference model, which knows what a reader may see.
 //!
-//! A reading, or view, is what one replica or restored backup showed of a partition, and its
-//! observer is the name of that reader. This file also counts rare states: unusual situations that
-//! a run records when it reaches them, so that the report shows what was tested.
+//! An incarnation tells a re-created topic from the earlier ones of its name. A reading, or view,
+//! is what one replica or restored backup showed of a partition, and its observer is the name of
+//! that reader. This file also counts rare states: unusual situations that a run records when it
+//! reaches them, so that the report shows what was tested.
 
 use super::events::{Event, PartitionIncarnation, REACHED, Reading, Row, STATE, Source, TIERED};
 use super::results::{Anomaly, CheckResults};
@@ -81,6 +82,7 @@ const COVERED: [Anomaly; 9] = [
     Anomaly::StaleRead,
 ];
 
+/// The anomaly under which the report lists a kind of finding of the model.
 fn anomaly_of(kind: Kind) -> Anomaly {
     match kind {
         Kind::Disordered => Anomaly::IntNonmonotonicPoll,
@@ -128,14 +130,20 @@ struct WriteInfo {
 struct Replay {
     model: Model,
     writes: BTreeMap<u64, WriteInfo>,
+    /// The readings that show only committed records.
     views: Vec<View>,
+    /// The observations of groups' committed offsets.
     offset_reads: Vec<OffsetRead>,
+    /// The readings that were made with `read_uncommitted`.
     uncommitted: Vec<View>,
+    /// The observations of the offsets that bound a tiered partition's local and remote parts.
     tier_reads: Vec<TierRead>,
+    /// The look-ups of a record by its timestamp.
     seeks: Vec<Seek>,
     /// The log start offsets of restored topics and of mirrored copies.
     copies: Vec<CopyStart>,
-    /// The entry and the source of each observer.
+    /// For each observer, the index of its history entry, and the kind of replica or backup that it
+    /// read.
     observers: BTreeMap<String, (u64, Source)>,
     /// The restored snapshots that claim to hold only whole transactions. Each has its entry's
     /// index, its readings, and the ids of the records that are visible after the readings' ends.
@@ -269,8 +277,10 @@ impl Replay {
         self.views.push(view);
     }
 
+    /// Converts a reading from the history into the model's form.
     fn view(&mut self, op: &Op, reading: &Reading) -> View {
         let seen = |&(offset, id, key, tombstone): &Row| Seen { offset, id, key, tombstone };
+        // `reach` says how current the model may expect the reading to be.
         let (reach, snapshot) = match reading.source {
             Source::Follower => (Reach::Lagging, false),
             Source::Local => (Reach::Local, false),

@@ -6,6 +6,10 @@
 //! - Every acknowledged record stays intact on a node other than the victim.
 //! - A late node returns before the cluster may stop waiting for it, which takes five minutes.
 //! - The cluster need not serve while it waits, and no node is expected to be ready then.
+//!
+//! A *canary* is a set of records that must outlive a scenario. To *follow advice* is to do what
+//! the cluster's health report recommends. A function that begins a scenario returns its
+//! description, or `None` if the cluster was not in a state for it.
 
 use super::health::ADVICE_EVERY;
 use super::node_loss::TIMEOUT_MS;
@@ -29,7 +33,7 @@ const LATE_SECONDS_MAX: u64 = 120;
 /// How long the replaced voter and the rolled-back victim run before the other nodes start.
 const OLD_QUORUM_ALONE: Duration = Duration::from_secs(10);
 
-/// What happens to the victim while the complete replica is away.
+/// What happens to the victim while the late node is down.
 #[derive(Debug, Clone, Copy)]
 enum VictimFault {
     /// A bit flips in the first batch of each partition's newest leader epoch.
@@ -63,8 +67,8 @@ impl AbsenceScenarios {
         self.canary.take()
     }
 
-    /// One node falls behind, all crash, the victim's data is corrupted or rolled back, and all but
-    /// a third node start.
+    /// One node falls behind, all crash, the victim's data is corrupted or rolled back, and all
+    /// nodes start except the late one, which is neither of those two.
     pub(super) async fn withhold_replica(
         &self,
         testbed: &mut Testbed,
@@ -194,7 +198,8 @@ impl AbsenceScenarios {
         Ok(Some(format!("node {victim}: {days:+} days, while node {down} is down")))
     }
 
-    /// Corrects the victim's clock, before or after the node that stayed down returns.
+    /// Corrects the victim's clock, before or after the node that stayed down returns. `fault`
+    /// describes the scenario, in case the health report misses the wrong clock.
     pub(super) async fn correct_clock(
         &self,
         testbed: &mut Testbed,

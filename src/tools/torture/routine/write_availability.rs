@@ -13,9 +13,10 @@ const VOTERS: usize = 3;
 /// Where the replicas are, and which nodes the operator has stopped. Nodes are given by their ids.
 #[derive(Debug, Default)]
 pub(super) struct WriteAvailability {
+    /// The nodes of each partition's replicas. A `Key` is a partition's number in the run.
     replicas: BTreeMap<Key, Vec<i32>>,
     node_count: usize,
-    /// Each stopped node, and the nodes that were not running when it stopped.
+    /// Each stopped node, and the nodes that were not running once it had stopped, itself included.
     stopped_nodes: BTreeMap<i32, BTreeSet<i32>>,
 }
 
@@ -42,6 +43,7 @@ impl WriteAvailability {
     }
 
     /// Whether the partition must accept writes, given that a majority of the voters runs.
+    /// `partition.pair` is its replication factor and minimum ISR.
     pub(super) fn must_accept_writes(&self, partition: &PairPartition) -> bool {
         let replicas = self.replicas.get(&partition.key).map_or(&[][..], Vec::as_slice);
         let absent: Vec<_> = replicas.iter().filter_map(|id| self.stopped_nodes.get(id)).collect();

@@ -32,7 +32,8 @@ const GAP_MS_MAX: u64 = 60;
 /// The percentage of attempts that go to any replica, as with stale metadata.
 const STALE_PERCENT: u64 = 50;
 
-/// The chance that a producer ends after a burst, so that partitions often meet a new one.
+/// The chance, in percent, that a producer ends after a burst, so that partitions often meet a new
+/// producer.
 const END_PERCENT: u64 = 30;
 
 /// A batch of one record, with its offset if a response named it.
@@ -43,6 +44,7 @@ struct Producer<'a> {
     world: &'a World,
     cluster: &'a Cluster,
     rng: Seeded,
+    /// The partition's number in the run.
     key: Key,
     id: ProducerId,
     epoch: ProducerEpoch,
@@ -59,6 +61,7 @@ pub(super) async fn run(world: Arc<World>) {
     }
 }
 
+/// Runs one producer, which sends bursts to a random partition until it fails or ends.
 async fn produce(world: &World) -> Result<(), Error> {
     let cluster = world.cluster("torture-pipelined").await?;
     let (id, epoch) = new_producer(&cluster).await?;
@@ -87,6 +90,7 @@ async fn produce(world: &World) -> Result<(), Error> {
     }
 }
 
+/// The burst as an operation of the run's history.
 fn sends(key: Key, burst: &[Batch]) -> Action {
     Action::Steps(burst.iter().map(|&(value, offset)| Step::Send { key, value, offset }).collect())
 }

@@ -1,4 +1,5 @@
-//! Writes to every partition during a fault, so that a gap in acknowledgements means a stall.
+//! Writes to every partition during a fault, so that the checker can take a gap in acknowledgements
+//! for a stall of the cluster. A `Key` is the number of one of the run's partitions.
 
 use super::World;
 use super::final_phase::write_one;

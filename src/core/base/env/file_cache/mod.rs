@@ -1,12 +1,14 @@
 //! A disk wrapper that bounds the descriptors of its open files, so that a node can have more logs
 //! than descriptors. At the bound, the least recently used files are closed, and reopened on use.
+//! An *entry* is the state behind one file handle, whether its file is open or closed.
 //!
 //! Invariants:
 //! - A file with unsynced writes is synced before it is closed, because Linux may forget a
-//!   write-back error once nobody has the file open. If that sync fails, all later ones do.
+//!   write-back error once nobody has the file open. If that sync fails, all later syncs of the
+//!   file fail.
 //! - A handle never reaches another file. It follows the renames and removals of its disk, and a
 //!   reopened file must have the identity of the closed one. Otherwise it reports `NotFound`.
-//! - A removed file stays open, unless such files take more than a quarter of the open ones.
+//! - A removed file stays open, unless such files take more than a quarter of the open files.
 //! - Using an open file takes no shared lock and no extra system call.
 //! - An operation that fails for lack of descriptors has done nothing, and can be repeated.
 //!
@@ -51,6 +53,7 @@ pub struct FileCache {
     reopens: AtomicU64,
 }
 
+/// The cache's entries, and its counts of descriptors.
 #[derive(Debug, Default)]
 struct Registry {
     /// Entries whose file has a name, by that name's [`sort_key`].
@@ -119,6 +122,7 @@ impl FileCache {
         self.registry.lock()
     }
 
+    /// Whether files and connections use all descriptors of the budget.
     fn is_full(&self) -> bool {
         let mut registry = self.registry();
         let used = registry.open.len() + registry.closing + registry.leased;

@@ -13,7 +13,8 @@ use std::borrow::Cow;
 /// The session timeout and the heartbeat interval of one type of group.
 type Timeouts = [Key<i32, Group>; 2];
 
-/// The configs of one group, with the broker's layers as their fallback.
+/// The configs of one group, with the broker's configs as their fallback. Each *layer* is one
+/// source of values, and a `row` is the definition of one config.
 pub(super) struct GroupLayers<'a> {
     pub(super) group_configs: Option<&'a ConfigMap>,
     pub(super) broker: &'a ConfigLayers<'a>,
@@ -36,10 +37,12 @@ impl<'a> GroupLayers<'a> {
         Self { group_configs: state.named_configs(&NamedResource::Group(group.to_owned())), broker }
     }
 
+    /// The group's own value of a config, as it is stored.
     fn text(&self, row: &Setting) -> Option<&String> {
         self.group_configs?.get(row.name())
     }
 
+    /// The group's own value of a config, if it is an integer.
     fn number(&self, row: &Setting) -> Option<i32> {
         self.text(row)?.trim().parse().ok()
     }
@@ -68,6 +71,7 @@ impl<'a> GroupLayers<'a> {
         Ok(())
     }
 
+    /// Checks that the group's own value lies within the bounds that the broker's configs set.
     pub(super) fn check_bounds(&self, row: &Setting) -> Result<(), String> {
         let Some((value, [lower, upper])) = self.number(row).zip(row.bounds) else { return Ok(()) };
         match (row.name(), lower.get(self.broker), upper.get(self.broker)) {

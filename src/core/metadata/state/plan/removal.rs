@@ -2,6 +2,9 @@
 //!
 //! Invariant: a plan lowers a partition's replication factor only if the partition has a replica on
 //! every node. Another node that is merely down or drained blocks the plan instead.
+//!
+//! A `Layout` lists the cluster's brokers and partitions. A node is *drained* if an operator has
+//! asked to keep leaders and new replicas away from it.
 
 use super::super::command::Reassignment;
 use super::super::response::{Refusal, RefusalKind};
@@ -58,8 +61,9 @@ impl RemovalBlocker {
     }
 }
 
-/// As [`plan_removal`](super::plan_removal), with the load of each broker relative to its disk.
-/// `may_lower` says whether a topic with a replica on every node may lose one.
+/// Plans the reassignments that move all replicas off `node`. It is as
+/// [`plan_removal`](super::plan_removal), but `weights` makes each broker's load relative to its
+/// disk. `may_lower` says whether a topic with a replica on every node may lose one.
 pub fn plan(
     layout: &Layout,
     weights: &[DiskWeight],
@@ -116,9 +120,9 @@ fn target(
             .map(|id| if *id == leaving.id { best.id } else { *id })
             .collect());
     }
-    // Every node already has a replica, so the leaving one can only be dropped. If it is in sync, a
-    // remaining replica that is down blocks that, because the controller would wait for it to catch
-    // up.
+    // Every node already has a replica, so the leaving one can only be dropped. If the leaving
+    // replica is in sync, a remaining replica that is down blocks the plan, because the controller
+    // would wait for the down replica to catch up.
     let down =
         layout.brokers.iter().find(|broker| !broker.active && remaining.contains(&broker.id));
     match down {

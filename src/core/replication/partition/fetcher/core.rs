@@ -4,7 +4,9 @@
 //!
 //! A partition's *position* is its log end, last epoch and flushed offset. As in KIP-227, a request
 //! in a fetch session *lists* only the partitions whose position changed. A *flush report* is a
-//! separate call that tells the leader of newly flushed records, when no fetch carries that.
+//! separate call that tells the leader of newly flushed records, when no fetch carries that. A
+//! partition is *streaming* while it is in sync and each response continues its log where the
+//! previous one ended.
 
 use super::Throttle;
 use super::backlog::Backlog;
@@ -91,14 +93,15 @@ struct PartitionFetchState {
     requested_in: u64,
     /// Which position the next response has to refer to in order to be applied.
     flow: Flow,
-    /// The partition is not fetched before this time.
+    /// The partition is not fetched before this time. It is `i64::MIN` if there is no back-off.
     backoff_until_ms: i64,
+    /// The length of the partition's last back-off, which the next failure doubles.
     backoff_ms: i64,
     /// Whether the leader has committed records that this replica lacks.
     behind: bool,
     /// The catch-up progress, which decides how many fetched bytes count against the throttle.
     backlog: Backlog,
-    /// When the throttle last made it wait.
+    /// When the throttle last made the partition wait.
     throttled_at_ms: Option<i64>,
 }
 
@@ -119,11 +122,16 @@ pub struct Core {
     in_flight: BTreeMap<u64, u64>,
     /// Counts the sessions, so that a response from an older session is recognised.
     generation: u64,
+    /// The id of the next request.
     next_id: u64,
+    /// After a failure, no request is sent to the leader before this time.
     backoff_until_ms: i64,
+    /// The length of the last back-off from the leader, which the next failure doubles.
     backoff_ms: i64,
     /// The entries of the next flush report.
     reports: BTreeMap<PartitionId, FlushReport>,
+    /// Delays the fetch after a small response until its records are flushed, so that the fetch can
+    /// report the flush.
     fetch_delay: FetchDelay,
 }
 
@@ -167,8 +175,8 @@ impl Core {
                 state.backoff_until_ms = i64::MIN;
                 self.changed.insert(key);
             }
-            // Once the leader no longer needs a corrupt replica, its position drops and must be
-            // sent again.
+            // A corrupt replica truncates its log once the leader no longer depends on it. Its
+            // position then moves back, and must be sent again.
             let has_moved_back = |requested: &FetchPartition| {
                 partition
                     .following()
@@ -253,8 +261,8 @@ impl Core {
             .map(|(key, _)| *key)
     }
 
-    /// The next request, if one is due: the pipeline has capacity, or there are changes that the
-    /// requests in flight do not carry.
+    /// The next request, if one is due: there is room for another request in flight, or there are
+    /// changes that the requests in flight do not carry.
     pub fn next_request(&mut self, now_ms: i64) -> Option<InFlightFetch> {
         if !self.changed.is_empty() {
             self.fetch_delay.shorten_delay();
@@ -411,7 +419,7 @@ impl Core {
     }
 
     /// Handles the response to a report, or its absence. The next fetch repeats what the leader did
-    /// not accept, or the high watermark would wait for the next record.
+    /// not accept, because the high watermark would otherwise wait for the next record.
     pub fn on_report(&mut self, report: &Report, response: Option<&ReportResponse>) {
         let all_reported = || {
             report
@@ -478,6 +486,7 @@ impl Core {
         self.backoff_until_ms = now_ms + self.backoff_ms;
     }
 
+    /// Marks the partitions whose back-off is over as changed, so that the next request lists them.
     fn end_back_offs(&mut self, now_ms: i64) {
         while let Some((at_ms, key)) = self.backing_off.first().copied()
             && at_ms <= now_ms

@@ -1,7 +1,8 @@
 //! The follower's fetch loops. One fetcher copies all partitions that one other node leads.
 //!
-//! [`Core`] is synchronous and reads no clock, so the simulator drives the same code that runs in
-//! production. [`Manager`] gives each core a task that makes its calls.
+//! [`Core`] builds one fetcher's requests and applies the responses. It is synchronous and reads no
+//! clock, so the simulator drives the same code that runs in production. [`Manager`] gives each
+//! core a task that sends its requests to the leader.
 //!
 //! Invariants:
 //! - A response is applied only for the leader epoch and the log end of its request, or if

@@ -10,8 +10,8 @@ const AWAITED_PRODUCERS_MAX: usize = 1024;
 
 impl Producers {
     /// Forgets the idempotent producers that last wrote below `fork`, the offset from which this
-    /// log no longer follows another cluster's. They may have continued their sequences in that
-    /// cluster.
+    /// log no longer mirrors another cluster's. Those producers may have continued their sequences
+    /// in that cluster, so the sequences stored here may be outdated.
     pub fn forget_below(&mut self, fork: Offset) {
         self.by_id.retain(|producer| {
             producer.transaction_start.is_some()
@@ -20,13 +20,14 @@ impl Producers {
         });
     }
 
-    /// Whether the producer's sequences are checked here. A new one may begin with any.
+    /// Whether the producer's sequences are checked here. A producer that is not known may begin
+    /// with any sequence.
     pub fn knows(&self, id: ProducerId) -> bool {
         self.by_id.get(&id).is_some_and(|producer| producer.has_known_sequence())
     }
 
-    /// The sequence that continues the producer's batches of this epoch, and the offset of the
-    /// oldest that is remembered.
+    /// The sequence that continues the producer's batches of this epoch, and the last offset of its
+    /// oldest batch that is remembered.
     pub fn next_sequence(
         &self,
         id: ProducerId,
@@ -43,8 +44,8 @@ impl Producers {
             .is_some_and(|producer| producer.epoch == epoch && producer.transaction_start.is_some())
     }
 
-    /// Whether the producer's last marker or batch here may be an abort; `None` if it has neither
-    /// at this epoch.
+    /// Whether the producer's last marker or batch here may be an abort marker. Returns `None` if
+    /// the producer is not known here at this epoch.
     pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
         let producer = self.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
         let last = producer.batches.back().map_or(Offset::ZERO, |batch| batch.last_offset);
@@ -128,7 +129,8 @@ impl Producers {
     }
 
     /// Fails for a marker that should have bumped the epoch but carries the epoch of the open
-    /// transaction. Such a marker is a late one of the previous transaction (KIP-1228).
+    /// transaction. Such a marker belongs to the previous transaction, and has arrived late
+    /// (KIP-1228).
     pub fn check_marker_bumps_epoch(
         &self,
         id: ProducerId,

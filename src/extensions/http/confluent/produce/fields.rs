@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+/// A record's `key` or `value`, as the request gives it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Field<'a> {
@@ -55,6 +56,7 @@ impl Codec {
 }
 
 impl<'a> Field<'a> {
+    /// The JSON text of the field's data, which is `null` if it has none.
     pub(super) fn data(&self) -> &'a str {
         self.data.map_or("null", RawValue::get)
     }
@@ -117,6 +119,7 @@ impl<'a> Field<'a> {
         Ok(Codec { encoder, description: json!({ "type": kind }) })
     }
 
+    /// Builds the codec for a field whose schema is in the registry, or is to be registered.
     async fn schema_codec(
         &self,
         registry: &Registry,

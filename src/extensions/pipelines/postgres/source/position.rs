@@ -3,6 +3,9 @@
 //!
 //! Invariant: the topic holds exactly the rows that `copied` and `copying` name, as they were at
 //! `lsn` and after the changes that `transaction` counts.
+//!
+//! A table is *captured* if the source publishes its rows to the topic. Its *label* is
+//! `schema.table`. The *catalog* is PostgreSQL's system catalog.
 
 use super::alterations::Alterations;
 use super::key_cipher::KeyCipher;
@@ -68,8 +71,8 @@ pub(super) struct Position {
     /// release would otherwise ignore `ALTER TABLE`.
     #[serde(default)]
     checks_columns: bool,
-    /// The oldest transaction that ran at the last reading of the catalog, if a table is
-    /// partitioned.
+    /// The id of the oldest transaction that was running when the catalog was last read. It is set
+    /// only if a table is partitioned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) horizon: Option<u32>,
     /// The tables' definitions. They are stored under their own keys, which [`Self::changes`]
@@ -83,7 +86,8 @@ pub(super) struct Position {
 pub(super) struct PublishedTable {
     /// The table's OID.
     pub(super) table: u32,
-    /// The OID of its entry in the publication. Leaving and joining again gives a new one.
+    /// The OID of the table's entry in the publication. A table that leaves the publication and
+    /// joins it again gets a new entry.
     pub(super) membership: u32,
     /// The publication's other properties that affect the table. Releases before 0.2.0 did not
     /// store them.
@@ -96,6 +100,7 @@ pub(super) struct PublishedTable {
 pub(super) struct PublicationTerms {
     /// The transaction that last wrote the publication's options or its owner.
     pub(super) options: u32,
+    /// The OID of the publication's owner.
     pub(super) owner: u32,
     /// For a table that is published with its schema, a hash of the schema's entry in the
     /// publication, and of the transaction that put the table there.
@@ -144,8 +149,9 @@ pub(super) struct CopyProgress {
     pub(super) table: u32,
     /// See [`Self::columns_of`].
     pub(super) columns: Vec<i16>,
-    /// The key of the last copied row, or the `CopyCursor` of a table without a key. It is not
-    /// stored in clear, but is still read, because an earlier release (1691147) stored it so.
+    /// The key of the last copied row, or, for a table without a key, how far the copy has come (a
+    /// `CopyCursor`). The field is never written, because the key is stored encrypted. It is still
+    /// read, because an earlier release (1691147) stored it in clear.
     #[serde(default, skip_serializing)]
     pub(super) key: Vec<String>,
     /// The encrypted form of `key`, which is what is stored.
@@ -227,7 +233,7 @@ impl Position {
         lsn.and_then(|lsn| Lsn::deserialize(lsn).ok()).unwrap_or_default()
     }
 
-    /// The changes that store this position.
+    /// The updates to the pipeline's stored entries that save this position.
     pub(super) fn changes(&self) -> PositionChanges {
         let value = serde_json::to_value(self).expect("invariant: a position has only text keys");
         [(KEY.to_owned(), Some(value))].into()
@@ -239,7 +245,8 @@ impl Position {
         self.transaction.take_if(|transaction| transaction.commit < lsn);
     }
 
-    /// Counts a change. Returns false if it was counted before a restart.
+    /// Records a change as the last one published. Returns false if it was already published before
+    /// a restart.
     pub(super) fn count(&mut self, change: Sequence) -> bool {
         let is_new = Some(change.commit) >= self.lsn && Some(change) > self.transaction;
         if is_new {

@@ -5,12 +5,11 @@
 //! ends* are the end offsets that the partitions had at each addition of partitions. A record is
 //! *obsolete* if the sink already has a later record of its key.
 //!
-//! The first rule that applies decides which of two records is the earlier one:
-//! 1. Their sequences, if both are events of one stream.
-//! 2. The recorded ends, if one is below an end that the other is beyond.
-//! 3. Their timestamps, and then the partition count that placed them. This rule applies only if
-//!    the timestamps are likely to come from one writer's clock, as shown by a recorded addition of
-//!    partitions, or a change event.
+//! The first rule that applies decides which of two records is the earlier one: 1. Their sequences,
+//! if both are events of one stream. 2. The recorded ends, if one record was written before an
+//! addition and the other after it. 3. Their timestamps, and then the partition count that placed
+//! them. This rule applies only if the timestamps are likely to come from one writer's clock, as
+//! shown by a recorded addition of partitions, or a change event.
 
 use super::gates::Gates;
 use crate::events::Sequence;
@@ -62,6 +61,7 @@ impl RecordOrderInfo {
 struct Run {
     /// The first of these records that the sink has yet to apply.
     unread: Option<RecordOrderInfo>,
+    /// The latest of these records.
     last: RecordOrderInfo,
 }
 
@@ -69,6 +69,7 @@ struct Run {
 #[derive(Default)]
 pub(super) struct Runs {
     by_key: HashMap<Identity, Vec<Run>>,
+    /// The estimated memory of `by_key`.
     bytes: usize,
 }
 
@@ -148,8 +149,8 @@ impl Rules<'_> {
         let by_sequence = a.sequence.zip(b.sequence).and_then(|(a, b)| a.order(b));
         let layouts = self.layout(key, a.partition).zip(self.layout(key, b.partition));
         let by_layout = layouts.and_then(|(a, b)| decided(a.cmp(&b)));
-        // After a mirror's failover, new records may lie below an end. The partition count that
-        // placed them reveals that.
+        // After a mirror's failover, new records may lie below a recorded end. So the ends are
+        // ignored if the partition counts that placed the two records give the opposite order.
         let by_ends = decided(self.period(a).cmp(&self.period(b)))
             .filter(|order| by_layout != Some(order.reverse()));
         let by_time = a.timestamp_ms.zip(b.timestamp_ms).and_then(|(a, b)| decided(a.cmp(&b)));
@@ -165,7 +166,8 @@ impl Rules<'_> {
 pub(super) struct MovedKeyOrder {
     /// The records that must wait for records of other partitions.
     pub(super) gates: Gates,
-    /// For a partition and a key: up to this offset, its records precede one that the sink has.
+    /// For a partition and a key: the offset up to which the key's records in that partition are
+    /// obsolete.
     obsolete: HashMap<(usize, Identity), Offset>,
     obsolete_bytes: usize,
     /// Two records of one key that cannot be applied in a known order.
@@ -173,6 +175,8 @@ pub(super) struct MovedKeyOrder {
 }
 
 impl MovedKeyOrder {
+    /// Compares each key's runs in different partitions, and records which must wait, which are
+    /// obsolete and which conflict.
     pub(super) fn extend(&mut self, runs: Runs, rules: Rules<'_>) {
         for (key, runs) in runs.by_key {
             for (index, first) in runs.iter().enumerate() {
@@ -191,6 +195,8 @@ impl MovedKeyOrder {
         self.obsolete.get(&(partition, key)).is_some_and(|last| offset <= *last)
     }
 
+    /// Orders two runs of one key. The later run waits for the earlier one. If the sink already has
+    /// the later run, the earlier one is obsolete.
     fn add(&mut self, key: &Identity, [a, b]: [Run; 2], rules: Rules<'_>) {
         let are_both_unapplied = a.unread.is_some() && b.unread.is_some();
         let (earlier, later) = match rules.order(key, [a.last, b.last], are_both_unapplied) {

@@ -5,7 +5,9 @@
 //! addition of partitions. A *scan* reads a window ahead of the sink to find the *moved* keys,
 //! which are in several partitions. It yields *gates*, at which a record waits for an earlier one
 //! in another partition, and *obsolete* records, which are dropped because the sink has a later
-//! one. A *period* is the range of records between two additions of partitions.
+//! one. An *instance* is one process of the pipeline, and a *position* is the offset up to which
+//! the sink has a partition's records. A *period* is the range of records between two additions of
+//! partitions.
 
 use super::super::forks::unless_transient;
 use super::super::partition_additions::{LayoutPeriod, PartitionAdditions, PartitionOffsets};
@@ -37,7 +39,8 @@ const PROBE_OFFSETS: i64 = 1_000;
 /// The shortest time between two queries of the logs, or of the offsets of other instances.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The shortest wait at a gate before the window is given up. The awaited record may lie beyond it.
+/// The shortest wait at a gate before the window is given up. The awaited record may lie beyond the
+/// window.
 const GATE_WAIT: Duration = Duration::from_secs(5);
 
 /// The time between two warnings that the sink waits.
@@ -63,9 +66,13 @@ struct PendingWindow {
     scan_ends: Vec<Offset>,
 }
 
+/// Decides how far each partition of one topic may be read, so that every key's records reach the
+/// sink in order.
 pub(super) struct TopicOrder {
+    /// The source's setting `moved_keys`, which says what to do about moved keys.
     policy: MovedKeys,
     partition_additions: PartitionAdditions,
+    /// The partitioner that fits the topic's records best so far.
     partitioner: Partitioner,
     /// The position in each partition, including those of other instances. It is `None` where an
     /// instance has yet to store its offset.
@@ -79,9 +86,11 @@ pub(super) struct TopicOrder {
     /// The records that the sink has applied below these offsets are known to precede all unread
     /// records, so a scan need not look further back.
     ordered_below: Option<Vec<Offset>>,
+    /// The earliest time for the next query of the logs, or of the offsets of other instances.
     next_poll: Instant,
     /// When a position last moved.
     moved_at: Instant,
+    /// The earliest time for the next warning.
     warning_due: Instant,
 }
 
@@ -125,7 +134,8 @@ impl TopicOrder {
         window.ends[index].min(gate.unwrap_or(NO_LIMIT)).max(position)
     }
 
-    /// Closes a window that was not scanned, if one of `records` is displaced.
+    /// Closes a window that was not scanned, if one of `records` is displaced. Returns whether it
+    /// did.
     pub(super) fn closes_at<'a>(&mut self, mut records: impl Iterator<Item = &'a Record>) -> bool {
         let closes = self.policy != MovedKeys::Ignore
             && self.window.as_ref().is_some_and(|Window { moves, count, .. }| {
@@ -260,7 +270,7 @@ impl TopicOrder {
         Ok(starts.into_iter().zip(ends).zip(self.known()).map(bounds).collect())
     }
 
-    /// Lists an offset of each partition. It asks each leader once, so that one which cannot
+    /// Lists an offset of each partition. It asks each leader once, so that a leader which cannot
     /// respond holds up no other partition.
     async fn query_offsets(
         &self,
@@ -367,6 +377,7 @@ impl TopicOrder {
             return Ok(None);
         };
         let mut moves = MovedKeyOrder::default();
+        // *Suspects* are keys that may have moved.
         if key_scan.has_suspects() {
             let ordered_below = self.ordered_below.as_deref().unwrap_or(&period.starts);
             let starts = look_back(scanner, &key_scan, ordered_below, from).await?;
@@ -405,7 +416,8 @@ impl TopicOrder {
         Ok(Some(Window { ends, count: period.count, moves: Some(moves), gate_wait: GATE_WAIT }))
     }
 
-    /// Fails if the moves leave the order of a key open, unless the pipeline accepts that.
+    /// Fails if the order of a moved key's records cannot be determined, unless the pipeline
+    /// accepts that.
     fn check_conflicts(
         &mut self,
         topic: &str,

@@ -4,12 +4,13 @@
 //! jobs in order of offset and are kept in the *store* (the share coordinator). A *refresh* is a
 //! periodic call of `refresh_index`, and a *letter* is the dead letter of a job that was given up.
 //!
-//! Pages are appended as jobs begin to wait, and all are rewritten once most of their jobs are
-//! finished.
+//! A *load* restores a share partition on a new leader. A *run* is a range of consecutive records
+//! that have the same delivery state. Pages are appended as jobs begin to wait for delivery, and
+//! all are rewritten once most of their jobs are finished.
 //!
 //! Invariants:
 //! - A page states only facts about the log, so one that is stale or overlaps another does no harm.
-//! - A missing entry proves nothing. From the first unfinished offset without one, the log is
+//! - A missing entry proves nothing. From the first unfinished offset that has no entry, the log is
 //!   scanned.
 
 use super::runs::{Cause, Readiness, Run, State};
@@ -44,8 +45,10 @@ pub(crate) struct PageContents {
     pub(crate) has_times: bool,
 }
 
+/// One stored part of the index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Page {
+    /// The offset by which the store identifies the page.
     pub(crate) first: Offset,
     pub(crate) contents: PageContents,
     /// The jobs in ascending order of offset, from `first` on.
@@ -73,6 +76,7 @@ struct PageExtent {
 /// The pages that the store has, or will have after the write in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
+    /// The pages that are in use, by their first offset.
     pages: BTreeMap<Offset, PageExtent>,
     /// The pages to delete.
     obsolete: BTreeSet<Offset>,
@@ -128,6 +132,7 @@ impl Index {
         (self.is_due, self.refreshes_to_skip) = (false, REFUSAL_REFRESHES);
     }
 
+    /// Ends the write in flight. If it was not stored, its pages and deletions become due again.
     pub(super) fn end_write(&mut self, is_stored: bool) {
         if let Some((from, deleted)) = self.writing.take().filter(|_| !is_stored) {
             self.forget_from(from);
@@ -143,8 +148,10 @@ pub(super) struct IndexLookup<P> {
     pages: P,
     contents: PageContents,
     log_end: Offset,
-    /// The rest of the current page. `None` after a miss, since keys must be learnt in log order.
+    /// The rest of the current page. It is `None` once an offset was not found (a *miss*). The log
+    /// is scanned from there on, because keys must be learnt in log order.
     jobs: Option<std::vec::IntoIter<ScannedRecord>>,
+    /// The index that is rebuilt from the pages read so far.
     index: Index,
 }
 
@@ -206,6 +213,7 @@ impl<P: Iterator<Item = Page>> IndexLookup<P> {
 }
 
 impl Policy {
+    /// The fields that pages need under the group's delivery settings.
     pub(super) fn contents(&self) -> PageContents {
         PageContents { has_keys: self.is_ordered, has_times: self.has_delays }
     }
@@ -217,14 +225,14 @@ impl Policy {
     }
 
     /// Whether the records of `run` may be listed in a page, because this leader knows all that the
-    /// next one would need of them.
+    /// next leader would need of them.
     fn can_list(&self, run: &Run) -> bool {
         match (run.state, run.readiness) {
             (State::Finished | State::Archiving(Cause::Removed), _)
             | (_, Readiness::Unread | Readiness::Gone) => false,
-            // With key order, these are listed only if their key is known. A job that waits for its
-            // letter drops its key after a while, and a job may have left the log before its key
-            // was read.
+            // In a group that delivers in key order, a job that waits for its letter or has left
+            // the log is listed only if its key is known. A job that waits for its letter drops its
+            // key after a while, and a job may have left the log before its key was read.
             (State::Archiving(_), _) | (_, Readiness::Removed) => {
                 run.key.is_some() || !self.is_ordered
             }
@@ -277,6 +285,8 @@ impl SharePartition {
         deleted.into_iter().map(Page::empty).chain(pages).collect()
     }
 
+    /// The entries for one write: the first `WRITE_JOBS_MAX` jobs from `from` on that may be
+    /// listed.
     fn jobs_to_list(&self, from: Offset) -> Vec<ScannedRecord> {
         let offsets = from..self.scanned;
         let entries = |run: Run| {

@@ -76,6 +76,7 @@ fn plain_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitTopic {
     OffsetCommitTopic { name, topic_id, partitions: rows.collect(), ..Default::default() }
 }
 
+/// Converts a topic's result of a plain OffsetCommit to its form in this response.
 fn result(topic: OffsetCommitTopicResult) -> TxnOffsetCommitResponseTopic {
     let rows = topic.partitions.into_iter().map(|row| TxnOffsetCommitResponsePartition {
         partition_index: row.partition_index,

@@ -1,5 +1,7 @@
 //! Checks the topology of a streams group (KIP-1071), and derives its tasks and internal topics
 //! from the partitions of its sources.
+//!
+//! A *source* is an input topic that the user creates. A *part* is a subtopology.
 
 use super::limits::{ID_BYTES_MAX, PARTITIONS_MAX, SUBTOPOLOGIES_MAX, TASKS_MAX, TOPICS_MAX};
 use crate::group::Topics;
@@ -21,6 +23,7 @@ pub(super) struct Layout {
     tasks: Counts,
     /// The internal topics that have yet to be created.
     missing: Vec<InternalTopic>,
+    /// Why no task can run, as the status that members are sent.
     problem: Option<Status>,
 }
 
@@ -97,6 +100,7 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
     check_size(parts, &counts)
 }
 
+/// Rejects a topology that has too many tasks or partitions with these partition `counts`.
 fn check_size(parts: &[Subtopology], counts: &Counts) -> Result<(), String> {
     let tasks = |part| max_input_partitions(part, counts).unwrap_or(0).unsigned_abs() as usize;
     let partitions = parts.iter().map(|subtopology| {
@@ -192,6 +196,8 @@ impl Layout {
             .unwrap_or_else(|problem| Self { problem: Some(problem), ..Self::default() })
     }
 
+    /// Computes the layout, or fails if a source is missing or a partition count is wrong.
+    /// `min_partitions` gives the lowest count of each repartition topic whose count is not fixed.
     fn derive(
         parts: &[Subtopology],
         topics: &dyn Topics,
@@ -268,6 +274,7 @@ impl Layout {
         self.problem.as_ref()
     }
 
+    /// The internal topics that have yet to be created.
     pub(super) fn missing(&self) -> &[InternalTopic] {
         &self.missing
     }
@@ -277,6 +284,7 @@ impl Layout {
         self.tasks.get(subtopology).copied().filter(|_| self.problem.is_none()).unwrap_or(0)
     }
 
+    /// The partition count that the layout gives a topic, or 0 if it is unknown.
     pub(super) fn partitions(&self, topic: &str) -> i32 {
         self.partitions.get(topic).copied().unwrap_or(0)
     }

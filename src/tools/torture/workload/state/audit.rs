@@ -1,4 +1,5 @@
-//! Runs `purlin cluster verify` during the run and after it. Replicas that are in sync must not differ.
+//! Runs `purlin cluster verify` (an *audit*) during a torture run and after it. Replicas that are
+//! in sync must not differ.
 
 use super::context::Context;
 use crate::check::{AUDIT_ALARM, UNHEALTHY};
@@ -12,9 +13,9 @@ enum Audit {
     Passed,
     /// The binary has no such command.
     Unsupported,
-    /// Replicas differ.
+    /// Replicas differ. The text summarizes the command's output.
     Alarm(String),
-    /// It could not compare all replicas.
+    /// The command could not compare all replicas. The text summarizes its output.
     Incomplete(String),
 }
 
