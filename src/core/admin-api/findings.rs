@@ -10,6 +10,7 @@ use purlin_base::ordered::SortDyn as _;
 pub struct Code {
     /// The code's name, which must not change because it is also a metric label.
     pub name: &'static str,
+    /// How severe the problem usually is.
     impact: Impact,
     /// Whether the finding reports loss, corruption, a bad disk, a wrong clock or leftover replica
     /// directories. Planned work, such as a rolling restart, must not cause such a finding.
@@ -74,8 +75,11 @@ impl Code {
 #[derive(Debug, Clone, Copy)]
 pub struct Explanation {
     pub code: Code,
+    /// What the finding says about the node or the cluster.
     pub meaning: &'static str,
+    /// The remedy: what the operator should do.
     pub cure: &'static str,
+    /// The command with which the remedy begins, if there is one.
     command: Option<&'static str>,
 }
 
@@ -98,6 +102,8 @@ fn to_plain_text(mut markdown: &str) -> String {
     if pages.is_empty() { text } else { format!("{text} See {}", pages.join(" and ")) }
 }
 
+/// Defines a `Code` constant for each row, and the lists `ALL` and `EXPLANATIONS`. After its name
+/// and impact, a row names the methods of `Code` that set its flags.
 macro_rules! table {
     ($($constant:ident = $name:literal, $impact:ident $(, $property:ident)* {
         meaning: $meaning:literal,

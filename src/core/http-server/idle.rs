@@ -21,6 +21,7 @@ pub(super) struct Activity {
     last_active: Mutex<Instant>,
     /// Counts the protected requests in progress: each holds a clone until its response ends.
     requests: Arc<()>,
+    /// Decides whether hyper may see yet that the client has closed its sending side.
     half_close: HalfClose,
     /// The latest response's memory pool, if the response holds memory that others may need.
     charged: Mutex<Option<ChargedPool>>,
@@ -44,6 +45,7 @@ impl Activity {
         *self.last_active.lock()
     }
 
+    /// Records activity, which restarts the idle time.
     pub(super) fn touch(&self) {
         *self.last_active.lock() = Instant::now();
     }
@@ -69,6 +71,7 @@ impl Activity {
         Arc::strong_count(&self.requests) > 1
     }
 
+    /// Returns once the connection has had no activity for `limit`.
     pub(super) async fn wait_until_idle(&self, limit: Duration) {
         while self.last_active().elapsed() < limit {
             sleep_until(self.last_active() + limit).await;
@@ -79,6 +82,7 @@ impl Activity {
 /// A response's body, which keeps its connection busy.
 pub(super) struct OutgoingBody {
     body: Body,
+    /// The guard from `Activity::begin_request`, if the request is protected.
     _request: Option<Arc<()>>,
 }
 

@@ -3,7 +3,9 @@
 //! A request takes one image and reads everything from it, so it sees a consistent state without a
 //! lock.
 //!
-//! The bucket is the cluster's object storage, which holds tiered segments and restore points.
+//! The bucket is the cluster's object storage, which holds tiered segments and restore points
+//! (backups to which topics can be restored). A parameter `statics` holds the configs that a node
+//! has from its own settings, not from the metadata.
 
 use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
 use crate::state::configs::{
@@ -66,7 +68,8 @@ impl Image {
         }
     }
 
-    /// The digest of the state. Encodes all of it, so the work is done off the async workers.
+    /// A hash of the state. Computing it encodes the whole state, so the work is done off the async
+    /// workers.
     pub(super) async fn digest(&self) -> Result<u64, super::Error> {
         if let Some(digest) = self.digest.get() {
             return Ok(*digest);
@@ -77,7 +80,7 @@ impl Image {
         spawn::blocking("metadata digest", compute).await.ok_or(super::Error::Stopped)
     }
 
-    /// The cluster.
+    /// The cluster's id.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster_id
@@ -229,9 +232,10 @@ impl Image {
         if self.follows_source_start(topic) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
-        // Write caching is turned off for internal topics, because topics that sync every write
-        // depend on their records.
+        // Write caching is turned off for internal topics, because a crash must not lose internal
+        // records on which a topic that syncs every write depends.
         if config.write_caching && INTERNAL_TOPICS.contains(&topic.name.as_str()) {
+            // A `Mutant` is a deliberate bug, which is inactive except in tests.
             config.write_caching = Mutant::InternalTopicsCached.is_active();
         }
         config
@@ -269,8 +273,9 @@ impl Image {
         tier::uses_bucket(&self.state, &topic.name)
     }
 
-    /// The node that writes the bucket's catalog and removes the objects of deleted topics. It is
-    /// the controller, unless that cannot reach the bucket and another live broker can.
+    /// The node that writes the bucket's catalog, which describes the cluster for a restore, and
+    /// removes the objects of deleted topics. It is the controller, unless that cannot reach the
+    /// bucket and another live broker can.
     pub fn bucket_keeper(&self) -> Option<NodeId> {
         let controller = self.controller?;
         let others = self.brokers().map(|broker| broker.id);

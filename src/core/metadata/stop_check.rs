@@ -1,8 +1,8 @@
 //! Answers "can I stop these nodes?" from metadata that is known to be current.
 //!
 //! A controller that has lost its majority goes on describing the quorum, and a node that has just
-//! died is still in its ISRs. So each check first confirms which members are alive: a member counts
-//! only if it responds to the controller after the check began.
+//! died is still listed in the ISRs. So each check first confirms which members are alive: a member
+//! counts only if it responds to the controller after the check began.
 
 use super::state::State;
 use super::state::stop_cost::{
@@ -71,7 +71,7 @@ impl Description {
 /// The members that responded to the controller after the check began.
 #[derive(Debug)]
 pub struct LivenessCheck {
-    /// The last description.
+    /// The controller's last description of the quorum during the check.
     pub quorum: Description,
     /// The members that the controller has heard from, itself included.
     pub responded: Vec<NodeId>,

@@ -20,7 +20,7 @@ pub struct Caller {
     pub node: Option<NodeId>,
     /// The incarnation, which is new at each start of the process.
     pub incarnation: IncarnationId,
-    /// Where it says that other nodes reach it, as `host:port`.
+    /// The address that the caller advertises to other nodes, as `host:port`.
     pub rpc: String,
 }
 
@@ -62,7 +62,7 @@ pub trait RaftHandler: Send + Sync + 'static {
 
 /// Responds to control calls: registration, heartbeats, forwarded proposals, admission.
 pub trait ControlHandler: Send + Sync + 'static {
-    /// A call of a node of this cluster.
+    /// Responds to a control call from a node that already belongs to this cluster.
     fn control(
         &self,
         caller: Caller,
@@ -130,8 +130,8 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node has no mirrors".to_owned())))
     }
 
-    /// A call that probes the object storage bucket, or takes a step in creating a restore point,
-    /// the moment to which a restore returns. Declined by default.
+    /// A call that probes the object storage bucket, or does part of the work of creating a restore
+    /// point (a saved state to which the cluster can be restored). Declined by default.
     fn bucket(
         &self,
         _caller: Caller,

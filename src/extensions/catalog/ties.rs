@@ -19,10 +19,11 @@ use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The bytes that one call reads.
+/// The bytes of a shard's log that one call of `page` reads.
 const PAGE_BYTES: usize = 512 * 1024;
 
-/// The most distinct ties that one point reads from each node, and the most that it holds back.
+/// The most distinct ties that one restore point reads from each node, and the most that it holds
+/// back.
 pub(super) const TIES_MAX: usize = 100_000;
 
 /// Ties, and the offset at which the next page begins.
@@ -37,12 +38,13 @@ fn partition(
 
 /// The high watermark of a shard that this node leads. May wait for the disk.
 pub(super) fn end(service: &CatalogService, shard: LedPartition) -> Result<Offset, String> {
+    // `uploads` is the partition's interface for copying its log to the bucket.
     let cut = partition(service, shard)?.uploads(shard.epoch).snapshot_offsets(false);
     cut.map(|(cut, _)| cut.end).map_err(|error| format!("a transaction coordinator: {error}"))
 }
 
-/// Reads the ties of the first commits among these offsets of a shard that this node leads. May
-/// wait for the disk.
+/// Reads up to `PAGE_BYTES` from the start of `offsets`, in a shard that this node leads, and
+/// returns the ties of the commits in them. May wait for the disk.
 pub(super) fn page(
     service: &CatalogService,
     shard: LedPartition,

@@ -38,6 +38,7 @@ const PIECE_BYTES: usize = 16 * 1024;
 pub struct BodyStream {
     body: Body,
     gzip: Option<Box<Gunzip>>,
+    /// The memory budget that this body shares with other requests.
     memory: Arc<Memory>,
     metrics: Arc<Metrics>,
     /// When the wait for a chunk began, or when compressed bytes last arrived. Such bytes count as
@@ -48,7 +49,9 @@ pub struct BodyStream {
 /// The bytes of a body that have arrived, in pieces of `PIECE_BYTES`.
 #[derive(Default)]
 struct BodyBuffer {
+    /// The pieces that are complete.
     full: Vec<Vec<u8>>,
+    /// The piece that is being filled.
     last: Vec<u8>,
 }
 
@@ -142,7 +145,7 @@ impl BodyStream {
     }
 
     /// As [`Self::chunk`], for a reader that holds `reservation`. It fails at the deadline, or if
-    /// the client has stalled while others wait for memory.
+    /// the client has sent nothing for `STALL` while other requests wait for memory.
     pub(crate) async fn chunk_before(
         &mut self,
         deadline: Instant,
@@ -190,6 +193,8 @@ impl BodyStream {
         }
     }
 
+    /// Reads the whole body. The memory that is reserved for it stays reserved with the returned
+    /// bytes.
     pub(crate) async fn collect(mut self) -> Result<Bytes, Error> {
         let content_length = self.body.size_hint().exact().filter(|_| self.gzip.is_none());
         let length_max = content_length.map_or(Ok(BODY_BYTES_MAX), usize::try_from).ok();
@@ -223,6 +228,7 @@ impl BodyStream {
     }
 }
 
+/// The next data of the body, before decompression, or `None` at its end.
 async fn receive(body: &mut Body) -> Result<Option<Bytes>, Error> {
     while let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await {
         let frame = frame.map_err(|_| Error::bad_request("the body is incomplete"))?;

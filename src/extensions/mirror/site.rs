@@ -13,10 +13,11 @@ pub const UNKNOWN_REQUEST: &str = "needs a later release";
 /// By topic name, an offset for each partition.
 pub type TopicOffsets = BTreeMap<String, Vec<Offset>>;
 
+/// A request to one of the two sites.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// Asks a former source for the [`Truncation`] that a failback would apply to each topic.
+    /// Asks the old source for the [`Truncation`] that a failback would apply to each topic.
     Truncations(Split),
     /// Asks for each topic's [`Size`] from these offsets on. A partition without an offset counts
     /// in full.
@@ -31,7 +32,8 @@ pub struct Split {
     /// By the topic's id at the old source, where each partition's copy ended.
     pub forks: Vec<(TopicId, Vec<Offset>)>,
     /// The offset from which readers may see different records at the two sites: the fork, or the
-    /// start of a transaction that the failover aborted. Older command lines leave this empty.
+    /// start of a transaction that the failover aborted. Older releases of the command-line tool
+    /// leave this empty.
     pub starts: TopicOffsets,
 }
 
@@ -49,6 +51,7 @@ pub struct Truncation {
     pub is_replaced: bool,
 }
 
+/// The amount of data in a range of a topic's offsets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Size {
     /// The number of offsets, which includes markers and records that compaction removed.
@@ -58,6 +61,7 @@ pub struct Size {
 }
 
 impl Size {
+    /// The sum of both sizes.
     pub fn and(self, other: Self) -> Self {
         Self {
             records: self.records.saturating_add(other.records),

@@ -5,8 +5,8 @@
 //! Invariants:
 //! - Memory is reserved before a download starts. One item may exceed the limit, if it is alone.
 //! - A download goes on when its reader gives up, but does not wait for memory any longer.
-//! - An unread item is held for a while. More readers than the cache holds therefore take turns,
-//!   and do not evict each other's downloads.
+//! - An unread item is not evicted for `CACHE_HOLD_MS`. If there are more readers than the cache
+//!   has room for, they therefore take turns, and do not evict each other's downloads.
 
 use crate::limits::SLICE_IDLE_MS;
 use purlin_base::env::sync::Mutex;
@@ -57,20 +57,25 @@ struct CacheEntry<T> {
 
 #[derive(Debug)]
 struct State<T> {
+    /// The limit on `used`, in bytes.
     capacity: u64,
     /// The bytes of the cached items and of the downloads that have reserved memory.
     used: u64,
     /// The bytes of unread items and of all downloads, excluding slices. This bounds read-ahead.
     read_ahead_bytes: u64,
     serial: u64,
+    /// The cached items.
     slots: HashMap<Key, CacheEntry<T>>,
+    /// The keys of the cached items, in the order in which they are evicted.
     order: BTreeMap<EvictionRank, Key>,
     /// The downloads in progress. Dropping a sender wakes the readers that wait for it.
     loading: HashMap<Key, watch::Sender<()>>,
+    /// The error and the time of each download that failed recently.
     failed: HashMap<Key, (Error, Instant)>,
 }
 
-/// The bytes that count as read-ahead. A slice has none, because a reader has asked for all of it.
+/// The bytes that count as read-ahead. A slice never counts, because a reader has asked for all of
+/// it.
 fn read_ahead_share(key: &Key, bytes: u64) -> u64 {
     if key.3.is_none() { bytes } else { 0 }
 }
@@ -125,7 +130,9 @@ pub(super) struct Cache<T> {
     state: Mutex<State<T>>,
     /// Held by the download that is waiting for memory, so that downloads get it in order.
     memory_queue: tokio::sync::Mutex<()>,
+    /// Limits the downloads in flight to `DOWNLOADS_MAX`.
     downloads: Semaphore,
+    /// Wakes the download that waits for memory, when an item is released or a download ends.
     freed: Notify,
 }
 
@@ -164,6 +171,7 @@ impl<T> Cache<T> {
         state.failed.retain(|_, (_, at)| at.elapsed() < Duration::from_millis(FAILURE_MS));
     }
 
+    /// Removes the items that have not been used for a while.
     pub(super) fn drop_idle(&self) {
         let mut state = self.state.lock();
         let is_idle = |(rank, key): &(&EvictionRank, &Key)| {
@@ -245,17 +253,20 @@ impl<T> Cache<T> {
     }
 }
 
-/// A download. Dropping it publishes its outcome, so no reader waits for a cancelled one.
+/// A download. Dropping it stores its outcome in the cache and wakes its readers, also if the
+/// download was cancelled.
 pub(super) struct PendingDownload<T> {
     cache: Arc<Cache<T>>,
     key: Key,
     bytes: u64,
+    /// Whether `bytes` have been reserved in the cache's memory.
     is_reserved: bool,
     /// The result, or `None` if no memory could be reserved. A reader that still waits asks again.
     outcome: Option<Result<Arc<T>, Error>>,
 }
 
 impl<T> PendingDownload<T> {
+    /// Waits for memory and for room among the downloads in flight, and then runs `download`.
     pub(super) async fn run(mut self, download: impl Future<Output = Result<T, Error>>) {
         let cache = Arc::clone(&self.cache);
         let admission = async {

@@ -27,11 +27,15 @@ const EPOCHS_MAX: usize = 256;
 /// A manifest, or an index page, which has only entries. The order of fields is the format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
+    /// The first offset that can be read.
     start: Offset,
+    /// The offset after the last uploaded one.
     end: Offset,
+    /// The blocks and index pages, in offset order.
     entries: Vec<Entry>,
     /// The latest leader epochs, each with its first offset.
     epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The transactions whose records are uploaded but whose markers are not.
     unfinished: Vec<UnfinishedTransaction>,
     /// No transactional batch lies at or after this offset. It is sealed separately, after the
     /// fields above.
@@ -57,6 +61,7 @@ impl Manifest {
         (has_lower_levels && is_ascending).then_some(page)
     }
 
+    /// Decodes a sealed manifest or page. Returns `None` if the bytes are corrupt.
     pub(super) fn unseal(bytes: &[u8]) -> Option<Self> {
         let (mut page, mut at) = format::unseal_first::<Self>(bytes)?;
         if at < bytes.len() {
@@ -116,6 +121,7 @@ impl Manifest {
         &self.unfinished
     }
 
+    /// The total size of the blocks that the entries cover.
     pub fn bytes(&self) -> u64 {
         self.entries.iter().map(|entry| entry.bytes).sum()
     }
@@ -159,7 +165,7 @@ impl Manifest {
         self.unfinished.extend(block.transactions.into_values().flatten());
     }
 
-    /// Removes the first entry, and its offsets from the log.
+    /// Removes the first entry, and raises `start` to its end.
     pub fn pop_front(&mut self) -> Entry {
         let entry = self.entries.remove(0);
         self.raise_start(entry.end);
@@ -171,8 +177,8 @@ impl Manifest {
         self.entries.splice(index..=index, page.entries.iter().cloned());
     }
 
-    /// Replaces a full run of entries by a page, which the caller must store. The first entry is
-    /// never folded, because retention looks at it.
+    /// Replaces `PAGE_ENTRIES` consecutive entries of one level by a page, which the caller must
+    /// store. The first entry is never folded, because retention looks at it.
     pub fn fold(&mut self, object: ObjectId) -> Option<(Entry, Bytes)> {
         let is_run = |run: &[Entry]| run.iter().all(|entry| entry.level == run[0].level);
         let first = 1 + self.entries.get(1..)?.windows(PAGE_ENTRIES).position(is_run)?;
@@ -222,7 +228,8 @@ impl Manifest {
             .for_each(|transaction| transaction.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }
 
-    /// Encodes the manifest, and returns the pointer for the metadata with the object's bytes.
+    /// Encodes the manifest, and returns the `Pointer` by which the cluster's metadata names it,
+    /// and the bytes to store as the object `manifest`.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
         let keys =
             self.non_transactional_from.and(Some(&self.keys)).filter(|keys| !keys.is_empty());

@@ -5,6 +5,10 @@
 //! *head* repeats the pointer in the bucket, for restores. A *retired* head is kept for the grace
 //! period after records were dropped. To *evict* is to delete local records that the tier has. A
 //! *sweep* deletes *orphans*, the objects that no manifest needs, and finds lost blocks.
+//!
+//! The *grace period* is the time for which dropped records stay in the bucket, so that their
+//! deletion can be undone. The *claim* says which copy of the cluster may write to the bucket.
+//! *Attached* objects are those that a restore has taken over from another cluster.
 
 use super::change::PartitionTier;
 use super::handle::{Flush, Handle, TaskSettings, TaskState};
@@ -84,21 +88,27 @@ struct PublishedManifest {
     first: Option<Entry>,
 }
 
+/// The state of one partition's task.
 struct LeaderTask {
+    /// The state that the task shares with its `Handle`.
     shared: Arc<TaskState>,
     task_settings: TaskSettings,
+    /// Decides when the next upload is due.
     schedule: Schedule,
     /// Where the first record that is not uploaded lies in the segment files, cached between scans.
     position: Option<SegmentPosition>,
+    /// The latest manifest whose head this task has written.
     published: Option<PublishedManifest>,
     /// The objects that the last commit has dropped. They are deleted once its head is written.
     garbage: Vec<Entry>,
+    /// When the last sweep ended, or when the task started.
     swept_at: Instant,
     /// An upper bound on the time between sweeps, which is lowered while orphans are likely.
     sweep_within_ms: u64,
     /// Whether a manifest must be committed even if nothing has changed. A sweep has found orphans
     /// of the next generation, which it may delete only once that generation is committed.
     needs_commit: bool,
+    /// When rebuilding a lost manifest from its objects last failed.
     rebuild_failed_at: Option<Instant>,
     /// Whether deleted records are waiting for the end of their grace period.
     has_retired: bool,
@@ -169,6 +179,7 @@ impl LeaderTask {
         Duration::from_millis(interval_ms).saturating_sub(self.swept_at.elapsed())
     }
 
+    /// How long the task may sleep unless it is woken.
     fn idle_time(&self, tiering: &Tiering, needs_polling: bool) -> Duration {
         let upload_ms = self
             .schedule
@@ -405,6 +416,8 @@ impl LeaderTask {
         Ok(true)
     }
 
+    /// Replaces a manifest that is lost or another cluster's by the newest one in the bucket, or
+    /// rebuilds it. After a failed rebuild, the next one waits for `REBUILD_RETRY_MS`.
     async fn rebase(
         &mut self,
         tier: &PartitionTier<'_>,
@@ -506,6 +519,7 @@ impl LeaderTask {
         purlin_base::info!(%partition, from, upto, reason, grace_ms, "dropped records from the tier");
     }
 
+    /// Whether the published manifest may have records that `expiry` drops.
     fn has_expired(&self, expiry: &ExpiryPolicy) -> bool {
         self.published.as_ref().is_some_and(|PublishedManifest { pointer, first }| {
             let is_due =
@@ -523,8 +537,8 @@ impl LeaderTask {
         upload: Option<Upload>,
     ) -> Result<bool, Error> {
         if tier.bounds.pointer().is_none() && tier.bounds.generation() > 0 {
-            // Tiering was turned off and on. The old heads are dealt with first, because a new head
-            // would hide that the last one is not retired yet.
+            // Tiering was turned off and on. The old heads are retired or removed first, because a
+            // new head would hide that the last old one is not retired yet.
             let heads = tier.store.list(&tier.home.heads(tier.index)).await?;
             remove_old_heads(tier, heads.into_keys().collect()).await?;
         }
@@ -628,6 +642,8 @@ async fn evict(
     Ok(Vec::new())
 }
 
+/// Builds the head for `pointer`, with what a restore needs to recreate the topic. Returns `None`
+/// if the topic is gone.
 fn head(tier: &PartitionTier<'_>, pointer: Pointer, config: Option<TierConfig>) -> Option<Head> {
     let host = &tier.tiering.host;
     let image = tier.tiering.metadata.image();
@@ -635,8 +651,8 @@ fn head(tier: &PartitionTier<'_>, pointer: Pointer, config: Option<TierConfig>) 
     let topic_configs = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
     let topic_configs =
         topic_configs.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
-    // The retention in force is stored, or another cluster's defaults could delete restored
-    // records.
+    // The effective retention is stored, because otherwise the defaults of the cluster that
+    // restores the topic could delete its records.
     let total = config.map_or(Retention { ms: -1, bytes: -1 }, |config| config.total);
     let retention = [(RETENTION_MS.name, total.ms), (RETENTION_BYTES.name, total.bytes)];
     let retention = retention.into_iter().map(|(name, value)| (name.to_owned(), value.to_string()));

@@ -43,8 +43,8 @@ pub mod error {
     pub use purlin_client_core::error::{Attempt, Error, Unread};
 }
 
-/// Reading topics together with the other members of a group (KIP-848): the coordinator shares the
-/// partitions out, and keeps how far each was read.
+/// Reading topics together with the other members of a group (KIP-848): the coordinator assigns the
+/// partitions, and stores their committed offsets.
 pub mod group {
     pub use purlin_client_core::group::{Committed, GroupConsumer, GroupOptions, Membership, Next};
 }

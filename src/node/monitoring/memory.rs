@@ -1,8 +1,11 @@
-//! Watches the node's memory, and shows who holds it.
+//! Watches the node's memory, and reports which pools and clients use it.
 //!
 //! The memory budget is divided into pools, each with a share. Buffers and caches never exceed
-//! their shares. Stored state (producers, groups, transactional ids and schemas) may, until there
-//! is a [`shortage`]. From then on, the clients and partitions that hold the most cannot add to it.
+//! their shares. Stored state (producers, groups, transactional ids and schemas) may exceed its
+//! share until there is a [`shortage`]. From then on, the clients and partitions that hold the most
+//! cannot add to it.
+//!
+//! A *trim* returns the allocator's free pages to the operating system.
 
 use crate::background::producers::{fair_limit, producer_bytes};
 use crate::endpoints::http::Gateway;
@@ -55,6 +58,7 @@ pub(crate) struct MemoryMonitor {
     registry: Arc<Registry>,
     /// The partitions that refuse new producers.
     at_producer_limit: Mutex<Vec<String>>,
+    /// The memory use of the idempotency keys of HTTP writes, and the partitions that take no more.
     pub(crate) keys: Arc<crate::background::idempotency::State>,
 }
 
@@ -81,9 +85,8 @@ impl MemoryMonitor {
         let mut was_high = false;
         let mut swept = Instant::now();
         let mut swept_cpu_ms = 0;
-        // A trim returns free pages to the system. If the node was growing at the last trim, the
-        // next sweep trims again, because the burst may have gone on by too little to trigger a
-        // trim itself.
+        // If the node was growing at the last trim, the next sweep trims again. The growth may have
+        // continued after that trim, but by too little to trigger another.
         let mut was_growing = false;
         while sleep(CHECK_INTERVAL, &mut shutdown).await {
             let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
@@ -116,6 +119,8 @@ impl MemoryMonitor {
         self.handles.coordinators.memory_bytes() + self.registry.memory_bytes()
     }
 
+    /// Sets or lifts the limits on coordinator state and on producers, given the process's resident
+    /// bytes.
     fn limit_state(&self, resident: u64) {
         let budget = self.reconciler.config.memory_budget();
         let partitions = self.reconciler.table.all();
@@ -161,6 +166,7 @@ impl MemoryMonitor {
         self.handles.coordinators.admission().heavy_owners(self.reconciler.clock.monotonic_ms())
     }
 
+    /// The health findings that name the clients and partitions which may add no more state.
     pub(crate) fn findings(&self) -> impl Iterator<Item = Finding> + use<> {
         let owners = self
             .heavy_owners()
@@ -193,9 +199,11 @@ impl MemoryMonitor {
 #[derive(Debug)]
 pub(crate) struct PoolGauges {
     pub(crate) monitor: Arc<MemoryMonitor>,
+    /// Compares the logs of a partition's replicas.
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) pools: Arc<Pools>,
     pub(crate) http: Arc<Gateway>,
+    /// Delivers records to share groups.
     pub(crate) delivery: Arc<Delivery>,
     pub(crate) tiering: Arc<Tiering>,
 }
@@ -265,8 +273,9 @@ fn own_usage() -> usage::Usage {
     usage::of(None).unwrap_or_default()
 }
 
-/// Classifies the memory pressure. Buffers and caches can fill half of the budget on any busy day,
-/// so that alone is no shortage.
+/// Classifies the memory pressure. `anonymous` is the resident memory that no file backs, and
+/// `stored` is the size of the stored state. Buffers and caches can fill half of the budget on any
+/// busy day, so that alone is no shortage.
 fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage {
     if anonymous > budget / 8 * 7 {
         Shortage::Exhausted

@@ -16,7 +16,8 @@ use std::path::PathBuf;
 /// The most errors that are printed. More than this suggests that the wrong file was given.
 const ERRORS_SHOWN_MAX: usize = 20;
 
-/// The environment variables of which any one makes a node secure.
+/// The environment variables of which any one starts a node in secure mode, which has other
+/// defaults.
 const SECURING_VARIABLES: [&str; 6] = [
     "PURLIN_SECURE",
     "PURLIN_TOKEN",
@@ -65,11 +66,13 @@ pub(super) struct ShowArgs {
 #[derive(Serialize)]
 struct ValidationResult {
     valid: bool,
+    /// The number of settings that were given.
     settings: usize,
     errors: Vec<String>,
     warnings: Vec<String>,
 }
 
+/// One setting in the output of `config show`.
 #[derive(Serialize)]
 struct Row {
     key: String,

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a panic in one connection or one partition ends that task alone. The count of
 //! caught panics is a metric, and anything above zero is a bug.
+//!
+//! A *handover* moves an async worker's other tasks to another thread, so that the worker can block
+//! without stalling them.
 
 use super::wakeups;
 use std::any::Any;
@@ -18,6 +21,7 @@ use tokio::task::JoinHandle;
 /// The most attempts at a contended lock before an async worker hands its tasks to another thread.
 const LOCK_SPINS_MAX: usize = 200;
 
+/// The number of panics that have been caught.
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
@@ -50,8 +54,8 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
 }
 
 /// Whether the runtime's shutdown caused this panic. A runtime that shuts down cannot cancel a task
-/// inside [`in_place`]. Tokio ends that task with this panic at its next timer, which amounts to
-/// the cancellation.
+/// inside [`in_place`]. Tokio ends that task with this panic at its next timer, which has the
+/// effect of cancelling it.
 fn is_shutdown_panic(panic: &(dyn Any + Send)) -> bool {
     panic_message(panic) == "A Tokio 1.x context was found, but it is being shutdown."
 }
@@ -77,7 +81,7 @@ where
     spawn_boxed(task, future.boxed())
 }
 
-/// A task that ends with its owner.
+/// A task that is aborted when this handle is dropped.
 #[derive(Debug)]
 pub struct AbortOnDrop<T>(pub JoinHandle<Option<T>>);
 

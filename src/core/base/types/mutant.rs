@@ -1,7 +1,7 @@
 //! Planted bugs, which tests switch on one at a time to show that each is caught.
 //!
-//! A safety check tests `Mutant::X.is_active()`, and is skipped if that holds. In a release build
-//! without the feature `mutants`, it is `false` at compile time.
+//! Such a bug is a *mutant*. A safety check tests `Mutant::X.is_active()`, and is skipped if that
+//! holds. In a release build without the feature `mutants`, it is `false` at compile time.
 //!
 //! Invariant: a bug is active only if a test or the process's environment has named it.
 
@@ -49,6 +49,7 @@ pub(crate) mod active {
     use std::cell::Cell;
     use std::sync::OnceLock;
 
+    /// The bug that is active in the whole process, once one has been chosen.
     static PROCESS: OnceLock<Option<Mutant>> = OnceLock::new();
 
     /// Sets the bug of the whole process. `None` keeps every bug off, even if `PURLIN_TEST_MUTANT`

@@ -1,5 +1,5 @@
-//! This member's part in migrating an older release's metadata (decision 013), and the query for an
-//! older cluster's version.
+//! The part that this member of the metadata Raft group plays in migrating an older release's
+//! metadata (decision 013), and the query for an older cluster's version.
 //!
 //! A member that needs the migration starts paused. Invariant: a paused member votes and
 //! replicates, but is no controller and proposes nothing except the migration's entry.
@@ -18,6 +18,7 @@ use std::fmt;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
+/// The time limit for one call to another node, and for catching up with the Raft log.
 const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
 /// The longest wait for the snapshot that follows a migration.
@@ -97,8 +98,8 @@ impl Migration<'_> {
 /// Asks the cluster of a node of release 0.1.4 for its metadata version. `None` if no controller
 /// responds.
 ///
-/// That release has no call for it, but its controller names the version when it refuses to lower
-/// it. A refusal writes nothing.
+/// That release has no call that returns the version. So this asks the controller to lower the
+/// version, and reads the current one from the text of the refusal. A refusal writes nothing.
 pub async fn query_version(
     peers: &dyn Peers,
     node: NodeId,

@@ -1,7 +1,7 @@
 //! The requests with which tools and this node control and query rebalancing and self-healing.
 //!
 //! An `Order` changes the cluster, and is proposed to the controller. A query is served from this
-//! node's image.
+//! node's copy of the metadata.
 //!
 //! Self-healing replaces dead nodes, relieves full disks and spreads replicas over racks.
 
@@ -50,8 +50,8 @@ impl Handle {
 }
 
 impl RebalanceClient<'_> {
-    /// Lets this node report its replicas' sizes and hand its partitions over, and run rebalances
-    /// while it is the controller.
+    /// Gives access to this node's replicas. The node can then report their sizes, transfer its
+    /// leaderships to other replicas, and run rebalances while it is the controller.
     pub fn enable(self, node: Arc<dyn LocalNode>) {
         self.proposer.handovers.attach(Arc::clone(&node));
         self.rebalancer.attach(node);
@@ -77,6 +77,7 @@ impl RebalanceClient<'_> {
             Order::Start { throttle } => Change::Start { automatic: false, throttle },
             Order::Cancel => Change::Cancel,
             Order::Pin { topic, pinned } => Change::Pin { topic, pinned },
+            // This order stops a topic's replication factor from growing as nodes join.
             Order::KeepFactor { topic } => {
                 // The order is skipped until the metadata version supports it, because older nodes
                 // could not read the command.
@@ -120,8 +121,8 @@ impl RebalanceClient<'_> {
         self.rebalancer.query(query).await
     }
 
-    /// The state of self-healing. Only the controller knows the nodes that are down, the crowded
-    /// disks and the shared racks.
+    /// The state of self-healing. Only the controller knows the nodes that are down, the disks that
+    /// are above their threshold, and the partitions whose replicas share a rack.
     pub fn healing_status(self) -> HealingStatus {
         self.rebalancer.healing_status()
     }

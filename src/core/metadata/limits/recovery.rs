@@ -1,7 +1,8 @@
 //! The limits and delays of recovery elections. When a partition has no in-sync replica left, its
 //! replicas report their logs, and the controller elects the most complete one.
 
-/// How long an election waits for the remaining replicas once two reports confirm each other.
+/// How long an election waits for the remaining replicas once two replicas have reported logs that
+/// confirm each other.
 pub(crate) const WAIT_FOR_ALL_MS: u64 = 2_000;
 
 /// How long an election waits for a second report if no absent replica was in sync.
@@ -24,9 +25,10 @@ const _: () = assert!(WAIT_FOR_ALL_MS < WAIT_FOR_SECOND_MS);
 const _: () = assert!(WAIT_FOR_SECOND_MS < WAIT_FOR_STARTING_MS);
 const _: () = assert!(REPEAT_MS < WAIT_FOR_ALL_MS && REPEAT_MS < STARTING_VALID_MS);
 
-/// How long `node recover` waits for another node's response.
+/// How long a forced recovery (`purlin node recover`) waits for another node's response.
 pub const FORCED_CALL_MS_MAX: u64 = 3_000;
 
-/// How long a starting metadata voter waits by default, before it stands for election, for an
-/// absent node that may know of a change of voters. It is longer than a server takes to boot.
+/// An absent node may know that the metadata quorum's voters have changed. By default, a starting
+/// voter waits this long for such a node before it stands for election. The time is longer than a
+/// server takes to boot.
 pub(crate) const WAIT_FOR_ABSENT_NODE_MS: u64 = 300_000;

@@ -3,7 +3,8 @@
 //! The metadata log forks if a majority loses committed entries and then commits different ones.
 //! The branch that the majority no longer has is the lost history. Raft elects the log with the
 //! greatest last entry, and assumes that it holds all that was committed. A lost history can have
-//! the greater entry. Its holder would then lead, and the majority would stop.
+//! the greater entry. The voter with that history would then lead, and the nodes of the majority
+//! would stop, because its log contradicts what they have committed.
 
 use super::super::messages::control::{ControlCall, ControlResponse};
 use super::super::wire;
@@ -24,6 +25,7 @@ impl History {
     pub(crate) async fn of(voter: &Voter, theirs: Option<LogId>) -> Self {
         let log = voter.log().clone();
         let read = move || log.id_at(theirs?.index);
+        // The counterpart is this log's entry at the index of `theirs`.
         let counterpart = spawn::blocking("metadata history", read).await.flatten();
         // `applied` is read first, so that the broker epochs and the log end are at least as new.
         let applied = voter.raft.last_applied();
@@ -43,8 +45,9 @@ impl Conflicts {
         self.0.lock().clone()
     }
 
-    /// Counts voters with another history as abstaining. A voter that cannot be compared counts as
-    /// silent.
+    /// Changes the responses to a pre-vote poll. A voter whose history conflicts with this node's
+    /// counts as abstaining (`None`). A voter whose history cannot be fetched is removed, as if it
+    /// had not responded.
     pub(super) async fn mark_conflicting(&self, voter: &Voter, poll: &mut PollResponses) {
         let local_view = voter.local_view();
         let mut calls = Vec::new();

@@ -2,8 +2,9 @@
 //!
 //! Commands are stored in the Raft log and travel between nodes, so the order of variants and of
 //! fields is part of the format (docs/contributing/FORMAT.md): new ones go to the end, behind a new
-//! version of the entry. The proposer fills in every time, random value and setting of its own, so
-//! that every node that applies a command comes to the same state.
+//! version of the entry. The proposing node writes into the command every timestamp, random value
+//! and local setting that it depends on, so that every node that applies it comes to the same
+//! state.
 
 use super::configs::ConfigResource;
 use purlin_base::types::{
@@ -113,8 +114,8 @@ pub struct CreateTopics {
     pub topics: Vec<NewTopic>,
     /// Partitions of a topic that asks for -1 (the proposer's `num.partitions`).
     pub partitions_default: i32,
-    /// Replicas of a topic that asks for -1 (the proposer's `default.replication.factor`); -1
-    /// where that is not set: one per registered broker, up to 3.
+    /// Replicas of a topic that asks for -1 (the proposer's `default.replication.factor`). It is -1
+    /// if that is not set, which means one replica per registered broker, up to 3.
     pub replication_factor_default: i16,
     /// Whether to check the request without changing anything.
     pub validate_only: bool,

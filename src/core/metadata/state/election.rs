@@ -34,8 +34,11 @@
 //!
 //! The last rule has one exception. While an ISR has its minimum but no majority of the replicas,
 //! the ELR *retains* the replicas that leave it by a controlled shutdown. The leader commits no
-//! further records until it has had them removed from the ELR, so they can lead after a stop of the
-//! whole cluster.
+//! further records until the controller has removed those replicas from the ELR. A retained replica
+//! therefore has every committed record, and can lead after a stop of the whole cluster.
+//!
+//! A `Mutant` is a deliberate bug that a test can switch on. An `OldRule` is a behaviour of an old
+//! metadata version, by which that version's Raft entries are still applied.
 
 use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
@@ -77,7 +80,7 @@ pub(super) struct BrokerStatuses {
     /// lead.
     pub(super) need_reports: bool,
     /// Whether the ELR retains replicas after a controlled shutdown. Leaders of old metadata
-    /// versions do not wait for such replicas.
+    /// versions would go on committing records that such replicas lack.
     retains_stopped: bool,
     /// The leadership transfers that the entry allows. If this is set, an active leader is replaced
     /// only by a successor that is listed here.
@@ -281,6 +284,7 @@ impl Election<'_> {
         }
     }
 
+    /// Recomputes the ELR from the new ISR and from the ISR and the ELR in `before`.
     fn settle_elr(&self, partition: &mut Partition, before: &Partition, excluded: &[NodeId]) {
         let enough =
             partition.isr.len() >= self.insync_min(partition) && !Mutant::ElrNotCleared.is_active();
@@ -312,6 +316,7 @@ impl Election<'_> {
             && !partition.is_reassigning()
     }
 
+    /// Keeps the leader or elects another, in the order that the module's header describes.
     fn settle_leader(&self, partition: &mut Partition, before: &Partition) {
         let best = self.statuses.best(partition.isr.iter().copied());
         let incumbent = partition.leader.filter(|leader| {

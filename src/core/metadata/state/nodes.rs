@@ -64,6 +64,8 @@ fn refuse<T>(kind: RefusalKind, message: String) -> Result<T, Refusal> {
     Err(Refusal::new(kind, message))
 }
 
+/// Returns the id of a directory that was admitted before. Fails if its node was removed, or if it
+/// asks for another id.
 fn check_readmission(node: &Node, wanted: Option<NodeId>) -> Result<NodeId, Refusal> {
     let id = node.id;
     if node.removed {
@@ -190,10 +192,12 @@ pub(super) fn unregister(
     state.nodes.update(node);
     delta.nodes.insert(id);
     if state.brokers.remove_mut(&id) {
+        // `served` has the epoch of each broker's latest registration that was unfenced.
         state.served.remove_mut(&id);
         delta.brokers.insert(id);
     }
     super::rebalance::forget(state, id);
+    // `diverged` lists the nodes that returned with committed entries which the cluster has lost.
     state.diverged.remove(&id);
     let configs = ConfigResource::Broker(id);
     if state.configs.remove_mut(&configs) {

@@ -4,6 +4,9 @@
 //! those rules. The Raft log holds the outcome, and applying it checks nothing but conflicts.
 //!
 //! New partitions are *pinned* if the request chose their replicas. A rebalance leaves them alone.
+//!
+//! An `Extension` is the kind of Raft entry that holds such an outcome. A *conflict* is a change
+//! between validating and applying, such as a topic name that has been taken meanwhile.
 
 use super::configs::{ConfigResource, ConfigUpdate};
 use super::proposal::Extension;
@@ -71,6 +74,7 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
             });
             let added = added.map(|topic| (is_pinned(topic.id, 0), topic));
             let added: WithPins<_> = added.collect();
+            // `replenish_to` is the replication factor that a topic grows to as nodes join.
             let target =
                 |(_, topic): &(bool, AddedTopic)| after.topic_by_id(topic.id)?.replenish_to;
             let targets = Vec::from_iter(added.iter().map(target));
@@ -121,6 +125,7 @@ fn with_pins<T>(
     plain(items.into_iter().map(|(_, item)| item).collect())
 }
 
+/// Marks every item as not pinned.
 pub(super) fn unpinned<T>(items: Vec<T>) -> WithPins<T> {
     items.into_iter().map(|item| (false, item)).collect()
 }
@@ -193,6 +198,7 @@ pub(super) fn add_topics(
     added.into_iter().enumerate().map(add).collect()
 }
 
+/// Adds validated partitions, unless their topic is gone or its partition count has changed.
 pub(super) fn add_partitions(
     state: &mut State,
     added: &[(bool, AddedPartitions)],

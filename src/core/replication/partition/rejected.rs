@@ -1,10 +1,11 @@
 //! Keeps an idempotent producer's batches in order after one was rejected with a retriable error.
 //!
-//! The batches in flight behind it get a retriable error too. Otherwise they would fail with
-//! OUT_OF_ORDER_SEQUENCE_NUMBER, on which librdkafka changes its epoch and loses deduplication, or,
-//! from a producer that is new to the log, be appended ahead of it.
+//! The batches in flight behind it get a retriable error too. Without that, they would fail with
+//! OUT_OF_ORDER_SEQUENCE_NUMBER, on which librdkafka changes its epoch and loses deduplication. If
+//! the producer is new to the log, they would even be appended ahead of the rejected batch.
 //!
-//! The node keeps this state, because the first batch may arrive before the partition exists here.
+//! This state belongs to the node, not to the partition, because the first batch may arrive before
+//! the partition exists here.
 //!
 //! The sequences that a producer has to send again are its *gap*. A later batch is *held back* by
 //! refusing it with a retriable error. It is not stored.
@@ -69,7 +70,7 @@ pub struct RejectedBatches {
 }
 
 /// The gaps of some producers. A retry usually goes to another node, so most entries are removed
-/// only when the older map is dropped.
+/// only when `older` is dropped. That happens when `recent` is full and takes its place.
 #[derive(Debug, Default)]
 struct Shard {
     recent: BTreeMap<Key, Gap>,
@@ -86,6 +87,7 @@ struct Gap {
     /// and how often it was held back. It is let through after `holds_max` times, because the
     /// producer may have dropped the rejected batch.
     held: Option<(Sequence, usize)>,
+    /// How often the same batch is held back before it is let through.
     holds_max: usize,
     /// How often any batch was held back since the batch at `first` last arrived. That is limited
     /// too, because the producer may also drop the first held batch.
@@ -134,8 +136,9 @@ impl RejectedBatches {
         shard.lock()
     }
 
-    /// Whether the batch may be offered to the log. If not, it counts as out of order. A log that
-    /// knows the producer decides by itself: another leader may have appended the rejected batch.
+    /// Whether the batch may be offered to the log. If not, it counts as out of order. If the log
+    /// knows the producer, the batch is always offered and the log checks its sequence, because
+    /// another leader may have appended the rejected batch.
     pub fn admits(&self, batch: &ProducerBatch, partition: &Partition) -> bool {
         let inner = partition.lock();
         let is_known =

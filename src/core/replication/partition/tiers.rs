@@ -1,13 +1,18 @@
 //! Joins the local log and the remote tier for readers (decision 080).
 //!
-//! Replication and the [`Log`] know only the *local start*. Readers see the *log start*, and the
-//! offsets between the two come from the bucket. The bucket is the object store that holds the
-//! remote tier, and it is read in blocks. Records are *evicted* once only the bucket has them. A
-//! `Pointer` names the manifest that lists a partition's remote objects.
+//! Replication and the [`Log`] know only the *local start*, the first offset on disk. Readers see
+//! the *log start*, the first offset in either tier, and the offsets between the two come from the
+//! bucket. The bucket is the object store that holds the remote tier, and it is read in blocks.
+//! Records are *evicted* once only the bucket has them. A `Pointer` names the manifest that lists a
+//! partition's remote objects.
 //!
 //! Invariants:
-//! - No request to the bucket is awaited under the lock, or by a fetch.
+//! - No request to the bucket is awaited under the partition's lock, or by a fetch.
 //! - A remote offset that cannot be read is an error. It is never skipped or out of range.
+//!
+//! A `Miss` means that a remote read has failed or is still downloading, and `settled` repeats a
+//! read until its downloads have ended. A *fault* is a failed remote read, which the health check
+//! reports.
 
 use super::history::RemoteOnlyRange;
 use super::{
@@ -94,8 +99,8 @@ impl TieredLog<'_> {
         .await?
     }
 
-    /// The first batches of a range from the bucket, for a repair. `None` unless all of it is
-    /// uploaded and can be read.
+    /// The first batches of a range from the bucket, to repair a corrupt range of the local log.
+    /// `None` unless all of it is uploaded and can be read.
     pub async fn read_uploaded(self, offsets: Range<Offset>) -> Option<Bytes> {
         let pointer =
             self.0.lock().history.bounds().pointer().filter(|pointer| offsets.end <= pointer.end);
@@ -106,9 +111,9 @@ impl TieredLog<'_> {
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
-    /// The first batches of a range from the snapshot that was uploaded for a restore point. The
-    /// snapshot is not used below the compaction horizon, where tombstones may be gone and it could
-    /// bring back a deleted value.
+    /// The first batches of a range from the copy of the log (*snapshot*) that was uploaded for a
+    /// restore point, which is a backup in the bucket. The snapshot is not used below the
+    /// compaction horizon, where tombstones may be gone and it could bring back a deleted value.
     async fn read_snapshot(self, offsets: Range<Offset>) -> Option<Bytes> {
         let (epoch, prefix, Snapshot { pointer, .. }) = self.0.restore_point.snapshot()?;
         let first = self.0.history().horizon()?.offset.max(pointer.first.0);

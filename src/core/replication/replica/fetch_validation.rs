@@ -1,7 +1,9 @@
-//! The leader's checks of a follower's fetch: epochs, membership, divergence and range.
+//! The leader's checks of a follower's fetch: its epochs, whether the sender is a replica, whether
+//! the logs diverge, and whether the offset is in range.
 //!
-//! They come before anything is read or counted, because the offset of a divergent log would
-//! acknowledge records that the follower does not have.
+//! They come before any record is read, and before the fetch offset counts towards the high
+//! watermark. Otherwise the offset of a divergent log would acknowledge records that the follower
+//! does not have. A `Mutant` is a deliberate bug, which is inactive except in tests.
 
 use super::State;
 use purlin_base::types::mutant::Mutant;
@@ -32,10 +34,10 @@ pub enum FetchValidation {
     Diverging {
         /// This log's largest epoch that is not above the follower's last.
         epoch: LeaderEpoch,
-        /// Where it ends here.
+        /// The offset at which that epoch ends in the leader's log.
         end: Offset,
     },
-    /// There is nothing at the offset here.
+    /// The fetch offset is before the start or after the end of the leader's log.
     OutOfRange,
     /// This node does not lead.
     NotLeader,
@@ -91,8 +93,9 @@ impl State {
     /// Whether a fetch that [`Self::validate_fetch`] would serve comes from a log that cannot be
     /// compared with this one.
     ///
-    /// The follower's records end at this log's start, in an epoch that this log has forgotten.
-    /// They may be divergent, and an open transaction among them would outlive their deletion.
+    /// That is so if the follower's records end at this log's start, in an epoch that this log has
+    /// forgotten. Those records may be divergent. If they include an open transaction, the follower
+    /// would still count it as open after they are deleted.
     pub(crate) fn cannot_compare(
         &self,
         claim: &FetchClaim,

@@ -4,8 +4,8 @@
 //! holds the producer and index state at an offset inside the active segment, so that recovery can
 //! resume there.
 //!
-//! Invariant: the recovery point covers only batches that are durable, along with all that is
-//! derived from them.
+//! Invariant: the recovery point (the offset from which the next open scans) covers only batches
+//! that are durable, along with all that is derived from them.
 
 use super::log::Log;
 use super::rebuild::DerivedState;
@@ -29,8 +29,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// For each idempotency key that the log remembers, this many bytes must be appended between two
-/// recovery checkpoints. It is about twice what a key adds to that file.
+/// For each idempotency key of an HTTP write that the log remembers, this many bytes must be
+/// appended between two recovery checkpoints. It is about twice what a key adds to that file.
 const INTERVAL_BYTES_PER_KEY: usize = 112;
 
 /// A write of the leader epochs and the recovery checkpoint. It is made under the log's lock, run
@@ -40,7 +40,7 @@ const INTERVAL_BYTES_PER_KEY: usize = 112;
 pub struct CheckpointJob {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// The text of the epochs' file, and their version.
+    /// The text of the leader epoch checkpoint, and the version of the epochs that it holds.
     epochs: Option<(String, u64)>,
     /// The content of the recovery checkpoint, if one is due.
     resume: Option<Vec<u8>>,
@@ -68,14 +68,20 @@ impl CheckpointJob {
 pub struct Checkpointer<'a> {
     dir: &'a LogDir,
     config: &'a LogConfig,
+    /// The log's state in the shared write-ahead log, if it uses that.
     wal_member: &'a Option<Arc<WalMember>>,
     segments: &'a mut Segments,
     epochs: &'a mut Epochs,
+    /// What the last checkpoints held, and whether a job is writing new ones.
     checkpoints: &'a mut Checkpoints,
+    /// The *corruption ledger*, which lists the log's corrupt ranges.
     corruption: &'a mut CorruptionLedger,
     producers: &'a mut Producers,
+    /// What the producer state and the transaction indexes were derived from.
     txn_provenance: &'a mut TxnProvenance,
+    /// The changes to the log's files that are not synced yet.
     unsynced: &'a mut UnsyncedChanges,
+    /// The log's most recent batches, which are cached in memory.
     tail: &'a Tail,
 }
 
@@ -206,6 +212,7 @@ impl Checkpointer<'_> {
         resume::capture(self.segments, self.producers, self.checkpoints)
     }
 
+    /// Borrows the parts of the log that maintain its producer state and transaction indexes.
     fn derived(&mut self) -> DerivedState<'_> {
         let Self { dir, segments, producers, txn_provenance, unsynced, tail, config, .. } = self;
         let is_compacted = config.compact;

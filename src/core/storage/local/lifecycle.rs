@@ -1,4 +1,5 @@
-//! Closes a log so that the next open has little to scan, and releases what an idle log holds.
+//! Closes a log so that the next open has little to scan, and frees the preallocated disk space of
+//! an idle log.
 
 use super::log::Log;
 use crate::error::Error;
@@ -6,7 +7,8 @@ use purlin_base::types::Offset;
 use std::io;
 
 impl Log {
-    /// Whether the whole log is intact, and durable in its own files.
+    /// Whether the whole log is intact, and durable in its segment files, without relying on the
+    /// write-ahead log.
     pub fn is_settled(&self) -> bool {
         self.durability().is_flushed()
             && !self.durability().is_flushing()
@@ -31,6 +33,7 @@ impl Log {
             let why = "a flush or a checkpoint of it is still in progress";
             return Err(Error::Failed(why.to_owned()));
         }
+        // Completes any replacement of segments, whose old files could otherwise come back.
         self.editor().finish_replacement()?;
         let active = self.segments.active();
         let indexes = active.finish().map_err(active.io())?;

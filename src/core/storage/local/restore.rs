@@ -14,8 +14,8 @@ use purlin_base::types::{LeaderEpoch, Offset};
 /// sent in parts.
 const SEGMENTS_PER_REQUEST: usize = 16;
 
-/// Valid batches with contiguous offsets. They are checked without the log's lock, because that
-/// decompresses them.
+/// Valid batches with contiguous offsets. They are checked without the log's lock, because the
+/// check has to decompress them.
 #[derive(Debug)]
 pub struct RestoredBatches {
     bytes: BytesMut,
@@ -66,6 +66,8 @@ impl RestoredBatches {
     }
 }
 
+/// Checks one batch from a backup. A transactional batch must have a producer id from the range
+/// that is reserved for restores, which begins at `RESTORED_PRODUCER_MIN`.
 fn check_batch(header: &BatchHeader, batch: &[u8]) -> Result<(), AppendError> {
     if header.base_offset < Offset::ZERO || header.last_offset_delta < 0 {
         return Err(invalid("the batch has a negative offset"));

@@ -30,8 +30,10 @@ pub struct OpenHints {
     pub log_start_checkpoint: Option<Offset>,
     /// Whether the node shut down cleanly, with every log closed.
     pub clean_shutdown: bool,
-    /// What the logs of a data directory share. If it is `None`, the log gets resources of its own,
-    /// with the basic layout, which writes no `durable-offsets` entry and no gap indexes.
+    /// The resources that the logs of a data directory share. If this is `None`, the log gets
+    /// resources of its own and uses the basic on-disk layout. It then writes no entry to the file
+    /// `durable-offsets`, and no gap indexes, which protect the base offsets of batches next to
+    /// removed records.
     pub shared: Option<Arc<SharedResources>>,
     /// Whether other replicas hold what recovery truncates.
     pub redundancy: Redundancy,

@@ -1,4 +1,7 @@
 //! The web console's API for nodes, the metadata quorum, and the placement of replicas.
+//!
+//! `Facts` holds what the console has gathered from the cluster: its brokers, topics and quorum,
+//! and each node's health report. A *finding* is one problem in such a report.
 
 use super::call::{Call, to_json};
 use super::topics;
@@ -67,6 +70,7 @@ pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Err
     topics::config_list(&entries)
 }
 
+/// The JSON object that describes one node in the list.
 fn node(
     facts: &Facts,
     disks: &DiskUsage,

@@ -9,10 +9,12 @@ use purlin_records::typed::{Decoded, Decoder, NumberFormats, Part};
 /// Memory that decoding one key or value may take.
 const DECODE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Creates a decoder that turns keys and values into JSON by their schemas in `registry`.
 pub(crate) fn decoder(registry: Registry) -> Decoder {
     Decoder::new(Some(registry), NumberFormats::default()).within(DECODE_BYTES_MAX)
 }
 
+/// Writes records as JSON. It has a decoder only if a schema registry was given.
 pub(crate) struct Renderer(Option<Decoder>);
 
 impl Renderer {

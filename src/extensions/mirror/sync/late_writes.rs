@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 /// overrun.
 pub(crate) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
     let image = task.node.image();
+    // A topic's *link* records its source topic and the state of its mirroring.
     let links: BTreeMap<_, _> = image
         .state()
         .mirrored(&task.name)

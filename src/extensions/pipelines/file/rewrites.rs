@@ -6,11 +6,12 @@ use std::fs::File;
 use std::io;
 use std::time::Instant;
 
-/// The pause after a comparison is this many times its duration, because a growing file is compared
-/// again and again.
+/// The pause after a comparison is this many times its duration, so that comparing a growing file
+/// again and again takes only a small share of the time.
 const PAUSE_FACTOR: u32 = 10;
 
-/// Compares all that was read of one file with its checksum, after a change.
+/// After a file has changed, compares the part that was read already with the checksum that is
+/// stored in the source's read position.
 pub(super) struct RewriteDetector {
     is_suspected: bool,
     /// The earliest time for the next comparison.
@@ -34,7 +35,7 @@ impl RewriteDetector {
 
     /// Whether the content before the position has changed. Returns false without reading unless a
     /// change is suspected and a comparison is due. A position that an earlier release (up to
-    /// 497593f) stored without a checksum gets one here.
+    /// commit 497593f) stored without a checksum gets one here.
     pub(super) fn find(&mut self, file: &File, position: &mut Position) -> io::Result<bool> {
         let began = Instant::now();
         let end = position.mark.offset;

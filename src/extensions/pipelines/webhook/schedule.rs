@@ -12,8 +12,8 @@
 //!
 //! Invariants:
 //! - Requests and pauses together take at most `concurrency` slots.
-//! - Retries and their pauses take at most half of the slots, or half the time of a single slot
-//!   that untried records wait for.
+//! - Retries and their pauses take at most half of the slots, or, if there is only one slot and
+//!   untried records wait for it, half of its time.
 //! - While nothing succeeds, a pause is at least as long as its record's wait. So using up a
 //!   record's `attempts` costs a slot the sum of those waits, however large the backlog is.
 
@@ -23,7 +23,8 @@ use purlin_base::env::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// For this long after a success, a rate limit uses up no `attempts`. Many limits are per minute.
+/// For this long after a success, a request that the receiver refuses for its rate limit does not
+/// count against `attempts`. Many rate limits are per minute.
 const THROTTLE_GRACE: Duration = Duration::from_secs(60);
 
 /// Whether a request is a record's first, or a retry.
@@ -35,11 +36,13 @@ enum Kind {
 
 /// A record whose requests have all failed.
 pub(crate) struct FailingRecord {
+    /// The number of the record's failed requests.
     pub(crate) failures: u64,
     /// The failures that count against `attempts`.
     counted: u64,
     /// The cause of the last failure.
     pub(crate) cause: String,
+    /// When the back-off ends, so that the record may be retried.
     due: Duration,
 }
 
@@ -53,6 +56,7 @@ pub(crate) struct Schedule {
     retries_in_flight: usize,
     /// The kind of request that caused each pause, and its end.
     pauses: Vec<(Kind, Duration)>,
+    /// The records that have failed and are still being retried.
     failing: BTreeMap<u64, FailingRecord>,
     /// The records that wait for a retry, ordered by the end of their back-off.
     waiting: BTreeSet<(Duration, u64)>,
@@ -67,6 +71,7 @@ pub(crate) struct Schedule {
     consecutive_first_failures: u64,
     /// With a `concurrency` of 1, untried records go before retries until this time.
     retries_yield_until: Duration,
+    /// The number of retries so far, by which `start_retry` alternates between its two orders.
     retries_begun: u64,
     /// How many untried records were picked from across the window, while the oldest kept failing.
     samples_begun: u64,
@@ -92,6 +97,7 @@ impl Schedule {
         Some(number)
     }
 
+    /// Ends the pauses and back-offs that are over at `now`.
     fn advance(&mut self, now: Duration) {
         self.pauses.retain(|(_, end)| *end > now);
         while let Some(&(due, number)) = self.waiting.first().filter(|(due, _)| *due <= now) {
@@ -109,7 +115,8 @@ impl Schedule {
         }
         let number = window.start_at(match self.samples_begun % 3 {
             0 => 100,
-            // Steps near the golden ratio spread evenly.
+            // The value is a percentage of the window. Steps of 61%, near the golden ratio, spread
+            // the samples evenly.
             1 => (self.samples_begun / 3 + 1) * 61 % 100,
             _ => 0,
         })?;

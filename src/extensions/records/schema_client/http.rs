@@ -20,10 +20,12 @@ const CONNECT_MS_MAX: u64 = 5_000;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
+/// The HTTP client of one external registry, which may have several nodes.
 pub(super) struct Http {
     agent: ureq::Agent,
     /// The nodes' URLs, without logins and trailing slashes.
     urls: Vec<String>,
+    /// The value of the `Authorization` header, if a login or a token is configured.
     authorization: Option<Secret>,
 }
 
@@ -94,6 +96,7 @@ impl Http {
     }
 }
 
+/// Classifies the error of a request to `url`, so that the caller can decide whether to retry.
 fn failure(url: &str, error: ureq::Error) -> AttemptError {
     let settings = |cause: String| AttemptError::Final(Error::Settings(format!("{url}: {cause}")));
     match error {

@@ -3,6 +3,9 @@
 //! The JSON deserializer of `prost-reflect` is used only for times and field masks. It reads
 //! numbers through a double, drops a negative zero, and writes maps in random order, which would
 //! give one record key many encodings.
+//!
+//! A `Node` is a parsed JSON value, and a `Mismatch` is an error that says where the JSON does not
+//! fit the schema.
 
 use super::payload::{RequiredFields, WellKnownType, well_known_type};
 use crate::Dialect;
@@ -82,6 +85,7 @@ fn is_null(kind: &Kind) -> bool {
     kind.as_enum().is_some_and(|values| values.full_name() == "google.protobuf.NullValue")
 }
 
+// Tells `cells`, which converts the text cells of a table to JSON, the type of each field.
 impl cells::Fields for MessageDescriptor {
     fn column(&self, name: Option<&str>) -> Option<Column> {
         let mut field = Field::named(self, name?)?;
@@ -130,6 +134,7 @@ fn members(node: &Node) -> Result<&[(String, Node)], Mismatch> {
     }
 }
 
+/// Appends the length of `bytes` as a varint, and then the bytes.
 fn delimit(out: &mut Vec<u8>, bytes: &[u8]) {
     encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
@@ -143,14 +148,18 @@ fn delimited_field(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     }
 }
 
+/// Encodes messages at one depth of nesting. In the dialect `Confluent`, map entries keep the order
+/// of the JSON text. Otherwise they are sorted by their encoded keys.
 #[derive(Clone, Copy)]
 struct Encoder<'a> {
+    /// The required fields of each message type, by the type's full name.
     required: &'a RequiredFields,
     dialect: Dialect,
     depth: usize,
 }
 
 impl Encoder<'_> {
+    /// The encoder for the next level of nesting. Fails beyond `DEPTH_MAX`.
     fn deeper(self) -> Result<Self, Mismatch> {
         if self.depth >= DEPTH_MAX {
             return Err(Mismatch::limit(format!("messages are nested more than {DEPTH_MAX} deep")));
@@ -222,6 +231,7 @@ impl Encoder<'_> {
         Ok(out)
     }
 
+    /// Encodes a `google.protobuf.Any`, whose member `@type` names the type of its content.
     fn any(self, any: &MessageDescriptor, node: &Node) -> Result<Vec<u8>, Mismatch> {
         let url = node
             .get("@type")
@@ -311,6 +321,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    /// Appends one value of `field` with its tag. For a repeated field, that is one item.
     fn single(self, out: &mut Vec<u8>, field: &Field, node: &Node) -> Result<(), Mismatch> {
         let start = out.len();
         encode_key(
@@ -367,6 +378,7 @@ pub(super) fn integer_range(kind: &Kind) -> Option<(i128, i128)> {
     })
 }
 
+/// Appends a value that is not a message, without a tag.
 fn scalar(out: &mut Vec<u8>, kind: &Kind, node: &Node) -> Result<(), Mismatch> {
     let mismatch_for = |what: String| expected(&what, node);
     match (kind, &node.value, integer_range(kind)) {

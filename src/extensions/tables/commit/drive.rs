@@ -3,6 +3,9 @@
 //!
 //! Each commit also stores the pipeline's *position*, which has its offsets and tells which writer
 //! committed. The *base* is the version of the destination that the commit builds on.
+//!
+//! An attempt is *in doubt* if it ended in an outage, so that it may have taken effect or still
+//! may.
 
 use super::rules::{Position, Proposal, Step, StopReason};
 use purlin_pipelines::{Error, Reply};
@@ -15,7 +18,8 @@ const RACES_MAX: u32 = 50;
 /// How many times one commit may fail before the pipeline reports an outage.
 const FAILURES_MAX: u32 = 3;
 
-/// How many refusals of a commit count as temporary. Some catalogs also throttle with a refusal.
+/// How many refusals of a commit count as temporary. Some catalogs refuse a valid commit in order
+/// to throttle the writer.
 const REFUSALS_MAX: u32 = 2;
 
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -70,8 +74,9 @@ pub(crate) async fn drive(
     let mut races = 0;
     let mut failures = 0;
     let mut refusals = 0;
-    // If any attempt was denied, giving up is reported as an outage, because the remaining refusals
-    // are too few to prove that the commit is invalid.
+    // `refusals` counts both `Refused` and `Denied` attempts. If any was `Denied`, giving up is
+    // reported as an outage, because the `Refused` ones alone are too few to prove that the commit
+    // is invalid.
     let mut refusal: Option<String> = None;
     let mut error: fn(String) -> Error = invalid;
     while let Step::Write(to) = proposal.step(target.stored()).map_err(stop_error)? {

@@ -1,5 +1,5 @@
-//! The footer of a Parquet file, which says where its columns are. The file may be another
-//! engine's. A *leaf* is a primitive column, at any depth of nesting.
+//! The footer of a Parquet file, which says where its columns are. Another engine than Purlin may
+//! have written the file. A *leaf* is a primitive column, at any depth of nesting.
 
 use super::column::Column;
 use super::{Error, Layout, NameMapping, SCHEMA_KEY};
@@ -12,7 +12,8 @@ use std::ops::Range;
 
 const FOOTER_BYTES_MAX: u64 = 128 << 20;
 
-/// A file's metadata. Its methods panic on a row group that it does not have.
+/// A file's metadata, and the table's name mapping, by which columns without field ids are found. A
+/// parameter `group` is the index of a row group, and a method panics if the file lacks it.
 pub(crate) struct Footer(ParquetMetaData, NameMapping);
 
 impl Footer {
@@ -156,6 +157,7 @@ impl Footer {
     }
 }
 
+/// The byte range of a column chunk in its file, including its dictionary page.
 pub(super) fn chunk_range(chunk: &ColumnChunkMetaData) -> Range<u64> {
     // Some writers store 0 for a dictionary that does not exist.
     let start = chunk.dictionary_page_offset().filter(|offset| *offset > 0);

@@ -1,7 +1,8 @@
 //! An Iceberg table's metadata, and the updates that Purlin makes to it. This module does no I/O.
 //!
 //! The top-level members of the JSON object, and the snapshots, are kept as the JSON text that was
-//! read. So unknown fields survive, and a commit only copies the history.
+//! read. So unknown fields survive, and a commit copies the earlier snapshots without serializing
+//! them again.
 
 use super::cursor::Cursor;
 use purlin_base::ordered::CollectTree as _;
@@ -11,12 +12,15 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The name of the table's main branch.
 pub(super) const MAIN: &str = "main";
 
-/// The key in a snapshot's summary that holds the writer's time, if the table's history forced a
-/// much later timestamp.
+/// The key in a snapshot's summary that holds the time on the writer's clock. It is set if the
+/// snapshot needed a much later timestamp, because timestamps in a table's history must not go
+/// back.
 pub(super) const CLOCK_KEY: &str = "purlin.clock-ms";
 
+/// The end of an error message, before which the caller puts the table's name.
 const CORRUPT: &str = "has corrupt metadata";
 
 #[derive(Debug, Deserialize)]
@@ -30,6 +34,7 @@ pub(super) struct Snapshot {
     pub(super) sequence: i64,
     pub(super) timestamp_ms: i64,
     pub(super) manifest_list: String,
+    /// The snapshot's whole JSON object, as it was read.
     #[serde(skip)]
     text: String,
 }
@@ -62,8 +67,10 @@ pub(super) enum Update {
     CurrentSchema(i32),
     /// Adds a snapshot, and moves `main` to it.
     Snapshot(Arc<Snapshot>),
+    /// Sets a table property, given as its key and its value.
     Property(String, String),
     RemoveProperty(&'static str),
+    /// Removes the branch or tag with this name.
     RemoveRef(String),
     RemoveSnapshots(BTreeSet<i64>),
 }
@@ -78,6 +85,7 @@ pub(super) struct Metadata {
     snapshots: Vec<Arc<Snapshot>>,
 }
 
+/// Parses JSON text. Returns null if the text is invalid.
 fn parsed(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
@@ -184,10 +192,12 @@ impl Metadata {
         self.members.get(key).map_or(Value::Null, |text| parsed(text))
     }
 
+    /// Returns a top-level member as an integer, or 0 if it is absent or has another type.
     pub(super) fn number(&self, key: &str) -> i64 {
         self.get(key).as_i64().unwrap_or(0)
     }
 
+    /// Returns a top-level member as a string, which is empty if it is absent or has another type.
     pub(super) fn string(&self, key: &str) -> String {
         self.get(key).as_str().unwrap_or_default().to_owned()
     }
@@ -219,6 +229,7 @@ impl Metadata {
         self.snapshots.iter().rfind(|snapshot| snapshot.id == id).map(|snapshot| &**snapshot)
     }
 
+    /// The snapshot that the branch `main` points at.
     pub(super) fn current(&self) -> Option<&Snapshot> {
         self.snapshot(self.refs[MAIN]["snapshot-id"].as_i64()?)
     }
@@ -385,6 +396,7 @@ impl Metadata {
             json!({ "type": "assert-current-schema-id", "current-schema-id": self.number("current-schema-id") }),
             json!({ "type": "assert-last-assigned-field-id", "last-assigned-field-id": self.number("last-column-id") }),
         ];
+        // A planted bug is a deliberate one, which only unit tests can enable.
         if !crate::commit::Bug::NoAssertionOfMain.is_planted() {
             requirements.push(assert_ref(MAIN));
         }

@@ -1,4 +1,5 @@
-//! Validates a position against the leader's log, with OffsetForLeaderEpoch (KIP-320). Pure.
+//! Validates a position against the leader's log, with OffsetForLeaderEpoch (KIP-320). This module
+//! does no I/O.
 //!
 //! A reader remembers the leader epoch of what it has read, and asks each new leader where that
 //! epoch ends. An end below the reader's position means that the log has other records there now.
@@ -12,7 +13,8 @@ use purlin_base::types::bounds::EPOCH_GAP;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
 /// A leader epoch that rises by more than this was not raised by elections. Such a jump comes from
-/// a cut-over, which makes a mirror's topics writable, or from a forced recovery of the cluster.
+/// a cut-over, which makes the topics that a mirror has copied from another cluster writable, or
+/// from a forced recovery of the cluster.
 pub const EPOCH_JUMP: i32 = EPOCH_GAP / 2;
 
 /// Whether a cut-over or a forced recovery led from `old` to `new`. Both may replace records.

@@ -5,12 +5,13 @@
 //! Empty, Complete* ─add→ Ongoing ─end, time-out, init→ Prepare* ─markers replicated→ Complete*
 //! ```
 //!
-//! The machine is pure. A step changes the state at once; the runtime holds back responses and
-//! markers until the step's records are committed.
+//! The machine is pure. Its state for one partition is a *shard*, and a *step* is its handling of
+//! one request or of the timers that are due. A step changes the state at once; the runtime holds
+//! back responses and markers until the step's records are committed.
 //!
 //! Invariants:
-//! - A `Prepare*` record is the decision. Nothing but its markers' completion changes that id, and
-//!   every load sends the markers again.
+//! - A `Prepare*` record is the decision. That transactional id then does not change until the
+//!   markers are written, and every load of the shard sends the markers again.
 //! - A partition is recorded before any batch of the transaction is appended to it.
 //! - No producer is given epoch 32767, so one more bump is always possible for fencing.
 //!
@@ -46,7 +47,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Time-outs and expiries handled in one step, and so written in one batch.
 const TIMERS_PER_STEP_MAX: usize = 256;
-/// Milliseconds before an id whose expiry was held back is checked again, at most.
+/// The longest time until an id is checked again, if its expiry timer fired but it could not be
+/// deleted yet.
 const EXPIRY_RECHECK_MS: i64 = 60_000;
 
 /// Kafka's name for the topic of transaction states.
@@ -59,7 +61,9 @@ pub(super) struct Config {
     pub(super) timeout_ms_max: i32,
     /// `transactional.id.expiration.ms`.
     pub(super) expiration_ms: i64,
+    /// The most partitions in one transaction.
     pub(super) partitions_max: usize,
+    /// The shard's estimated memory at which new transactional ids are rejected.
     pub(super) bytes_max: usize,
 }
 
@@ -92,8 +96,8 @@ pub(super) struct TxnShard {
     /// A lower bound for the expiration of ids: the longest that any node is set to. It is `None`
     /// while the wall clock is not trusted, and then no id expires.
     expiration_ms_min: Option<i64>,
-    /// A lower bound of the current time, from which a load computes the age of stored times. A
-    /// clock that is ahead would otherwise abort transactions early.
+    /// The earliest that the true current time can be. A load computes the ages of transactions
+    /// from this, because a wall clock that is ahead would make them time out early.
     earliest: Option<TimestampMs>,
     /// When this node began to coordinate.
     since: Moment,
@@ -101,7 +105,9 @@ pub(super) struct TxnShard {
 
 #[derive(Debug)]
 struct TxnEntry {
+    /// The state in the id's latest record.
     stored: Transaction,
+    /// When the transaction times out or the unused id expires, on the monotonic clock.
     due_ms: Option<i64>,
     /// When this shard wrote or loaded it, on the monotonic clock.
     touched_ms: i64,
@@ -109,7 +115,7 @@ struct TxnEntry {
     connections: Connections,
 }
 
-/// The time and the output of one step.
+/// The time and the output of one step. `bytes` is the size of the records in that output.
 struct Step {
     now: Now,
     output: Output<TxnShard>,
@@ -122,6 +128,7 @@ impl Step {
     }
 }
 
+/// Estimates the memory of an id and its transaction.
 fn bytes_of(id: &str, transaction: &Transaction) -> usize {
     let partitions = transaction.partitions.iter().map(|name| 48 + name.topic.as_str().len());
     288 + id.len() + partitions.sum::<usize>()
@@ -143,6 +150,7 @@ impl TxnShard {
         Self { config, ids, timers, bytes: 0, expiration_ms_min: Some(0), earliest: None, since }
     }
 
+    /// The number of transactions that are ongoing or wait for their markers.
     pub(super) fn open_count(&self) -> usize {
         let states = self.ids.values().map(|txn_entry| txn_entry.stored.state);
         states.filter(|state| *state == State::Ongoing || state.is_prepared()).count()
@@ -370,8 +378,9 @@ impl Machine for TxnShard {
             Request::List(_)
                 | Request::Id { operation: Operation::Verify { .. } | Operation::Describe, .. }
         );
-        // Every response needs proof that this node still leads. A deposed coordinator's "fenced"
-        // would make Flink drop a commit, and its "verified" would leave a transaction hanging.
+        // Every response needs proof that this node still leads. If a deposed coordinator told a
+        // producer that it is fenced, Flink would drop a commit. If it confirmed that a partition
+        // is in a transaction, that transaction could be left hanging.
         Access { is_read, must_be_current: true }
     }
 }

@@ -35,6 +35,8 @@ pub(super) fn register(
     interrupt: impl Future<Output = ()>,
 ) -> Result<Option<Provisioner>, Error> {
     let mut interrupt = std::pin::pin!(interrupt);
+    // `ownership` is this process's claim to the node id in its directory. Its `guard` watches for
+    // another process with the same id during the registration.
     let registered = startup.control.block_on(async {
         let registering = Box::pin(register_broker(startup, &parts.metadata, &parts.broker));
         tokio::select! {
@@ -77,7 +79,7 @@ async fn register_broker(
     let identity = startup.dir.identity();
     if startup.dir.is_initialising() {
         version::bootstrap(metadata).await?;
-        // The first node lets itself in.
+        // The first node of a new cluster admits itself, because no other node exists to do that.
         let admission = Admission {
             directory: identity.directory_id,
             wanted: Some(identity.node_id),
@@ -149,8 +151,9 @@ async fn await_unfenced(
     // Replicas that have lost records are reported to the controller first, or the node could be
     // elected for records that it has lost.
     parts.notices.controller_requests.all_reported().await;
-    // This node's default topic configs are published in the metadata before it accepts records,
-    // which other nodes' defaults, such as a shorter retention, might delete.
+    // This node's default topic configs are published in the metadata before it accepts records.
+    // Otherwise other nodes might delete those records by their own defaults, such as a shorter
+    // retention.
     defaults::publish(&parts.reconciler, &parts.metadata).await;
     // The clock is compared with other nodes' clocks before the node assigns any timestamp.
     clock.compared().await;
@@ -164,14 +167,16 @@ async fn await_unfenced(
     Ok(())
 }
 
-/// The state of the newest image that the reconciler has applied.
+/// The state of the newest image that the reconciler, which opens and configures this node's
+/// partitions, has applied.
 #[derive(Debug, Clone, Copy)]
 struct Reconciled {
     /// Whether this node is unfenced in that image.
     alive: bool,
 }
 
-/// Warns if the voters setting differs from the stored value. It applies only to a new cluster.
+/// Warns if this node's setting for the metadata quorum's voters differs from the value that the
+/// cluster has stored. The setting takes effect only when a cluster is created.
 fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image) {
     let key = broker::METADATA_VOTERS;
     if let Some(configured) = key.given(settings)

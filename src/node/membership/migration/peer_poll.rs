@@ -16,13 +16,15 @@ use std::time::{Duration, Instant};
 /// The pause between two rounds of questions.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long nodes of the previous release get to elect a controller, which alone tells the version.
+/// How long nodes of the previous release get to elect a controller, because only a controller can
+/// report the metadata version.
 const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 /// A node that runs, and the address at which it has responded.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) address: String,
+    /// The node's response to the probe: its identity, its release and its stage.
     pub(super) sighting: ProbedNode,
 }
 
@@ -31,6 +33,7 @@ pub(super) struct Peer {
 pub(super) struct PeerPoll {
     /// The identity of the caller. With the cluster id zero, a node of any cluster counts.
     own: LocalIdentity,
+    /// The TLS credentials for connections between nodes, if the cluster uses TLS.
     trust: Option<Arc<Trust>>,
     /// The nodes of the latest round, of whatever cluster.
     peers: Vec<Peer>,
@@ -61,6 +64,7 @@ impl PeerPoll {
         [ClusterId::ZERO, peer.sighting.identity.cluster_id].contains(&self.own.cluster_id)
     }
 
+    /// The members that run release 0.1.4 or an earlier one.
     fn older(&self) -> impl Iterator<Item = &Peer> {
         self.members().filter(|peer| peer.sighting.stage == Stage::Older)
     }
@@ -111,7 +115,8 @@ impl PeerPoll {
         }
     }
 
-    /// Whether the previous release runs, but has not told the cluster's version.
+    /// Whether nodes of the previous release are running, but none has reported the cluster's
+    /// metadata version yet.
     pub(super) fn is_awaiting_response(&self) -> bool {
         self.awaiting_since.is_some()
     }
@@ -145,8 +150,8 @@ impl PeerPoll {
         Some(Peer { address: address.to_owned(), sighting: sighting? })
     }
 
-    /// Asks a peer for the cluster's version. This uses a separate pool, because the node's own may
-    /// refuse to talk to older releases.
+    /// Asks a peer for the cluster's version. This uses a separate connection pool, because the
+    /// node's own pool may refuse to talk to older releases.
     async fn query_version(&self, peer: &Peer) -> Option<MetadataVersion> {
         let requested = &peer.sighting.identity;
         let own = LocalIdentity { cluster_id: requested.cluster_id, ..self.own.clone() };

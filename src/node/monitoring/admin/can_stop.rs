@@ -1,4 +1,4 @@
-//! `/can-stop`: whether this node, other nodes or a rack can stop now.
+//! `/can-stop`: whether this node, other nodes or a rack can stop now without causing an outage.
 
 use super::Probes;
 use axum::extract::{RawQuery, State};
@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The largest value of the `wait` parameter, for which a request waits until stopping is safe. The
-/// wait and its last check must end before a secure port closes a silent connection.
+/// wait and its last check must end before the admin port of a secure node closes the connection as
+/// idle.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
@@ -62,6 +63,7 @@ pub(super) async fn respond(
     };
     let deadline = Instant::now() + query.wait;
     let decision = loop {
+        // `sources` is unset until the node has started. `stage` then says how far it has got.
         let response = match probes.sources.get() {
             Some(sources) => {
                 let this_node = || Target::Nodes(vec![sources.broker.node_id()]);

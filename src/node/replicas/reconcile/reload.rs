@@ -10,7 +10,8 @@ impl<F: Fetchers> Reconciler<F> {
     pub(crate) fn reconfigure(&self, metadata: &purlin_metadata::Handle) {
         let _changes_guard = self.lock_changes();
         let configs = Tree::of([ConfigResource::Broker(self.node)]);
-        // The image is read under the lock, so it is no older than the last one applied.
+        // The metadata image is read under the lock, so that it cannot be older than the last image
+        // that was applied to the partitions.
         self.configure_changed(&metadata.image(), &Delta { configs, ..Delta::default() });
     }
 }

@@ -39,6 +39,7 @@ pub(crate) struct CheckArgs {
     cluster: ClusterArgs,
 }
 
+/// One row of the output: whether one operation on one resource is allowed.
 #[derive(Serialize)]
 struct AccessDecision<'a> {
     allowed: bool,
@@ -46,6 +47,7 @@ struct AccessDecision<'a> {
     resource_type: &'static str,
     name: &'a str,
     reason: String,
+    /// The ACL that decided the request, if one did.
     acl: Option<Row<'a>>,
 }
 
@@ -113,8 +115,8 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     }
 }
 
-/// Reads the ACLs, and which users belong to which user groups. The flag says whether the cluster
-/// enforces ACLs for user groups, and is false if there are none.
+/// Reads the ACLs, and which users belong to which user groups. The returned flag says whether the
+/// cluster enforces ACLs for user groups. It is false if no ACL names a user group.
 async fn rules(admin: &Admin) -> Result<(Rules, bool), Failure> {
     let mut rules = Rules::default();
     for acl in admin.acls().list(&AclFilter::default()).await? {

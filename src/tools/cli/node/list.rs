@@ -27,8 +27,11 @@ pub(crate) struct NodeRow {
     pub(crate) controller: bool,
     /// `voter` or `learner` of the metadata group.
     pub(crate) role: Option<&'static str>,
+    /// The release of Purlin that the node runs.
     pub(crate) version: Option<String>,
+    /// The number of partitions that the node leads, except read-only ones.
     pub(crate) leaders: usize,
+    /// The number of replicas that are assigned to the node.
     pub(crate) replicas: usize,
     /// The sum of the offsets by which its replicas are behind their high watermarks.
     pub(crate) lag: Option<i64>,
@@ -57,8 +60,8 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
 
 /// Builds a row for every node of the cluster, including what each reports about itself.
 pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
-    // This request comes first, because if the client has reached a node that is cut off from the
-    // quorum and read-only, the request switches it to the majority's nodes, if there are any.
+    // The client may have reached a read-only node that is cut off from the quorum. This request
+    // comes first, because it switches the client to the majority's nodes, if there are any.
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
     let quorum = tokio::time::timeout(REPORT_TIMEOUT, admin.describe_quorum());
@@ -74,6 +77,7 @@ pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
         .map(|broker| row(admin, broker, controller == Some(broker.id), quorum.as_ref(), &topics));
     let mut rows = futures::future::join_all(all).await;
     for (row, broker) in rows.iter_mut().zip(&cluster.brokers) {
+        // If a live node has taken over this one's address, the findings came from that node.
         if is_superseded(broker, &cluster.brokers) {
             row.findings.clear();
         }

@@ -1,8 +1,8 @@
 //! The throttle of `partition reassign`.
 //!
-//! Each topic lists the rates of its moving partitions in the config `purlin.move.throttles`
-//! (`LIST`), as entries of the form `PARTITION:BYTES_PER_SECOND`. The cluster deletes an entry when
-//! its move ends, so the command only has to withdraw those whose moves never began.
+//! Each topic lists the rates of its moving partitions in the config `purlin.move.throttles` (the
+//! constant `LIST`), as entries of the form `PARTITION:BYTES_PER_SECOND`. The cluster deletes an
+//! entry when its move ends, so the command only has to withdraw those whose moves never began.
 
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::{Admin, Error};

@@ -3,8 +3,10 @@
 //!
 //! No value is written twice to one register. Value A precedes value B if a write or read of A
 //! ended before a write or read of B began. The register is linearizable if this order has no
-//! cycle. A read from a node that may lag has a weaker rule: it may be stale, but must not precede
-//! that node's earlier reads.
+//! cycle. A read from a node that may lag has a weaker rule: it may be stale, but its value must
+//! not precede the values that were read from that node earlier.
+//!
+//! A history entry is identified by its index. The `Key` of a watermark identifies a partition.
 
 use super::graph::{Graph, cyclic_components};
 use super::results::{Anomaly, CheckResults};
@@ -24,7 +26,7 @@ pub(super) fn check(ops: &[Op], results: &mut CheckResults) {
     check_watermarks(ops, results);
 }
 
-/// A write: the entries where it begins and ends, and its outcome.
+/// A write: the indexes of the history entries where it begins and ends, and its outcome.
 #[derive(Clone, Copy)]
 struct Write {
     begun: u64,
@@ -49,11 +51,13 @@ fn writes(ops: &[Op]) -> BTreeMap<&str, BTreeMap<u64, Write>> {
 /// The order of one register's values, as a graph. Node 0 is the unwritten state. The written
 /// values follow it, and then nodes for points in time, called moments.
 struct ValueOrder {
+    /// The register's values in ascending order, indexed by graph node. `None` is the unwritten
+    /// state.
     values: Vec<Option<u64>>,
     /// For each value, the history entries that show it: its write, and its first and last read.
     evidence: Vec<Vec<u64>>,
     graph: Graph,
-    /// The moment at which the latest operation ended.
+    /// The graph node of the moment at which the latest operation ended.
     now: usize,
     /// For each broker, the moment at which the latest read from it ended.
     on_node: BTreeMap<i32, usize>,
@@ -206,6 +210,7 @@ fn check_registers(ops: &[Op], results: &mut CheckResults) {
 fn check_watermarks(ops: &[Op], results: &mut CheckResults) {
     // The highest reported watermark, by key and epoch.
     let mut reported: BTreeMap<Key, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
+    // For each client's open request, the watermarks that had been reported when it began.
     let mut requested: BTreeMap<Process, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
     for op in ops {
         let Action::Watermark(mark) = &op.action else { continue };

@@ -22,9 +22,12 @@ enum ChangeOutcome {
     SyncFailed,
 }
 
+/// An entry of the undo log.
 #[derive(Debug)]
 enum Change {
+    /// A write of `count` bytes, which overwrote the bytes `old`.
     Write { position: u64, count: usize, old: Vec<u8>, length_before: u64 },
+    /// A change of the file's length, with the bytes that it cut off.
     Length { length_before: u64, truncated_bytes: Vec<u8> },
 }
 
@@ -39,6 +42,7 @@ enum Redo {
 pub(super) struct Content {
     file: File,
     length: u64,
+    /// The undo log, oldest change first.
     unsynced: Vec<(Change, ChangeOutcome)>,
 }
 
@@ -250,8 +254,10 @@ impl Content {
 /// Decides which unsynced changes survive: none, all, a prefix, or a random subset.
 pub(super) struct SurvivalPicker<'a> {
     rng: Option<&'a mut Seeded>,
+    /// How many of the first changes survive, unless a random subset does.
     prefix_len: usize,
     is_random_subset: bool,
+    /// The number of calls of `next` so far.
     decided_count: usize,
 }
 

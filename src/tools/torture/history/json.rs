@@ -1,7 +1,8 @@
-//! Reads and writes histories as JSON lines.
+//! Reads and writes histories as JSON lines. A *history* records the operations and faults of one
+//! torture run.
 //!
-//! One operation a line, with Jepsen's field names: `index`, `time`, `process`, `type`, `f`, `value`,
-//! `error`. What `value` holds follows from `f`; `docs/contributing/TORTURE.md` lists it.
+//! Each line holds one entry, with Jepsen's field names: `index`, `time`, `process`, `type`, `f`,
+//! `value`, `error`. What `value` holds follows from `f`; `docs/contributing/TORTURE.md` lists it.
 
 use super::line::Line;
 use super::{Action, Kind, Op, Step};
@@ -106,7 +107,8 @@ impl Kind {
 }
 
 impl Action {
-    /// The action's name, which is Jepsen's if it has one. A fault has its own name.
+    /// The action's name, which is Jepsen's if it has one. For an injected fault, it is the fault's
+    /// name.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {

@@ -1,4 +1,7 @@
 //! Formats an entry of a history as one readable line.
+//!
+//! A history records the operations and faults of a torture run. As in Jepsen, a *key* is a
+//! partition, a *step* is one send or poll, and the *nemesis* injects the faults.
 
 use super::{Action, Key, LogOffset, Op, Process, Step, Value};
 use std::collections::BTreeMap;

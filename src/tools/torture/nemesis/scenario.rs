@@ -87,7 +87,7 @@ impl Scenario {
         }
     }
 
-    /// The single fault that has the same requirements.
+    /// The kind of single fault that requires the same of the test cluster as this scenario.
     fn equivalent_fault(self) -> FaultKind {
         match self {
             Self::DiskHang | Self::DiskCrawl => FaultKind::DiskSlow,
@@ -99,7 +99,7 @@ impl Scenario {
         }
     }
 
-    /// Whether it needs the FUSE disks.
+    /// Whether it needs the nodes' data on FUSE file systems, which inject disk faults.
     pub(crate) fn needs_disks(self) -> bool {
         self.equivalent_fault().needs_disks()
     }
@@ -109,8 +109,8 @@ impl Scenario {
         self.equivalent_fault().needs_clocks()
     }
 
-    /// Whether it writes to a topic of its own, to check that retention does not delete records
-    /// early.
+    /// Whether the scenario writes to a *canary*, a topic of its own, to check that retention does
+    /// not delete records early.
     pub(crate) fn has_canary(self) -> bool {
         matches!(self, Self::BootClock | Self::NodeRemoval)
     }
@@ -145,7 +145,8 @@ impl Scenario {
         )
     }
 
-    /// The flag that it needs, unless the run has it.
+    /// The command-line flag that the scenario needs and the run lacks, if any. `has_state` says
+    /// whether the run includes the workload `state`.
     pub fn missing_flag(self, is_tiered: bool, has_state: bool) -> Option<String> {
         if self == Self::Bucket && !is_tiered {
             return Some("--tiered".to_owned());

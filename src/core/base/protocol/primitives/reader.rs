@@ -19,6 +19,7 @@ const SMALL_ENTRY_BYTES_MAX: usize = 15;
 #[derive(Debug, Clone)]
 pub struct Reader {
     frame: Bytes,
+    /// The position of the next byte in `frame`.
     at: usize,
     /// Memory that arrays may still take; see [`Reader::charge`].
     budget: usize,
@@ -187,8 +188,9 @@ impl Reader {
         Ok(Some(count))
     }
 
-    /// Takes the memory of `count` entries from the frame's budget. Tiny entries on the wire may
-    /// be large values here, so the check against the bytes left is not enough on its own.
+    /// Takes the memory of `count` entries from the frame's budget. An entry that is tiny on the
+    /// wire may be large in memory, so the frame's size alone does not bound the allocation tightly
+    /// enough.
     fn charge(&mut self, count: usize, entry_memory: usize) -> Result<(), DecodeError> {
         let cost = count.saturating_mul(entry_memory);
         match self.budget.checked_sub(cost) {

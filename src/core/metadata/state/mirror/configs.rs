@@ -17,6 +17,8 @@ impl State {
         change: &ConfigChange,
     ) -> Option<String> {
         let ConfigResource::Topic(topic) = resource else { return None };
+        // A topic's *link* holds the state of its mirroring. In the phases `Ending` and `Open`, the
+        // copying is over.
         let link = self.mirrors.link(self.topic_by_name(topic.as_str())?.id)?;
         let mirror =
             link.mirror.as_ref().filter(|_| !matches!(link.phase, Phase::Ending | Phase::Open))?;

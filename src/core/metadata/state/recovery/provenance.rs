@@ -18,7 +18,8 @@ pub struct Provenance {
 }
 
 impl Provenance {
-    /// What the replica's reports claim.
+    /// How far the replica's log can be trusted to be complete, as it is reported to the
+    /// controller.
     pub fn trust(self) -> Trust {
         self.established_trust.unwrap_or(if self.is_suspect {
             Trust::Suspect
@@ -27,7 +28,8 @@ impl Provenance {
         })
     }
 
-    /// Whether the node has to remember a discarded tail for its next start.
+    /// Whether log recovery discarded the log's tail, and the replica has not been in sync since.
+    /// The node has to remember that for its next start.
     pub fn is_suspect(self) -> bool {
         self.is_suspect
     }
@@ -35,6 +37,7 @@ impl Provenance {
     /// Whether a clean stop would prove that the replica is complete. It does so only for a replica
     /// that is trusted already. Otherwise a restart would turn any outdated log into a trusted one.
     pub fn is_clean_stop_proof(self) -> bool {
+        // A `Mutant` is a deliberate bug, which is inactive except in tests.
         matches!(self.trust(), Trust::Continuous | Trust::Stopped)
             || Mutant::AnyStopTrusted.is_active()
     }
@@ -57,8 +60,9 @@ impl Provenance {
         }
     }
 
-    /// Records that the metadata lists the replica in the ISR. A registration removes a node from
-    /// every ISR, so this process itself has caught up or was elected.
+    /// Records that the metadata lists the replica in the ISR. A node leaves every ISR when it
+    /// registers after a start. Its presence in the ISR thus proves that the replica has caught up
+    /// or was elected since this process started.
     pub fn note_in_sync(&mut self) {
         *self = Self { established_trust: Some(Trust::Continuous), is_suspect: false };
     }

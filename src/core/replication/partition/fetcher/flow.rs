@@ -14,8 +14,8 @@ use purlin_rpc::replica::{Fetched, FetchedPartition};
 pub(super) enum Flow {
     /// The next response refers to the position that was last requested.
     Requested,
-    /// The replica is in sync and intact, and the next response must continue its log at this
-    /// offset.
+    /// The replica is in sync and has no corrupt records, and the next response must continue its
+    /// log at this offset.
     Streaming(Offset),
     /// Responses are ignored until the partition is requested again from its log end.
     Interrupted,

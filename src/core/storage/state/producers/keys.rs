@@ -2,10 +2,12 @@
 //! looks like a producer that sends one batch, with a digest of the request as its epoch and
 //! sequence.
 //!
-//! They are many and short-lived, so they have a table, a lifetime and a budget of their own.
+//! Keys are many and short-lived, so their table, lifetime and memory limit are separate from those
+//! of real producers.
 //!
 //! Invariant: keys leave in the order of the log, and a leader refuses a key rather than forget one
-//! early. So a follower's newest `KEYS_PER_LOG_MAX` include all that its leader knows.
+//! early. A leader thus never has more than the newest `KEYS_PER_LOG_MAX` keys, and a follower that
+//! keeps that many has all of the leader's.
 
 use super::key_index::{KeyIndex, KeyIndexLink};
 use super::key_queue::{Entry, KeyQueue};
@@ -38,6 +40,7 @@ pub struct Keys {
     entries: KeyQueue,
     /// How many of the newest entries have no usable timestamp.
     undated_count: usize,
+    /// Reports these keys to the node's `KeyIndex`, which says which partitions know a key.
     index_link: KeyIndexLink,
 }
 
@@ -91,9 +94,10 @@ impl Keys {
 
     /// When the lifetime of the `index`th entry began, once those before it are gone.
     ///
-    /// After a restart or on a new replica, old keys have a recent `last_seen`, and must not crowd
-    /// out new ones. So while the table is more than half full, a key that this replica did not
-    /// append as leader is dated by its batch's timestamp, if that is earlier.
+    /// After a restart or on a new replica, old keys have a recent `last_seen` (the time at which
+    /// this replica added them), and must not crowd out new ones. So while the table is more than
+    /// half full, a key that this replica did not append as leader is dated by its batch's
+    /// timestamp, if that is earlier.
     fn created_at(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
         let remaining = self.count() - index;
         let is_half_full = remaining > count_max.min(KEYS_PER_LOG_MAX) / 2;
@@ -183,7 +187,7 @@ impl Keys {
             .is_some()
     }
 
-    /// The keys as files and compaction see them, oldest first.
+    /// The keys in the form of producers, as snapshot files and compaction need them, oldest first.
     pub(super) fn as_producers(&self) -> impl Iterator<Item = (ProducerId, Producer)> {
         self.entries.iter_from(0).map(|entry| {
             let timestamp = entry.timestamp;

@@ -18,6 +18,7 @@ use std::time::Duration;
 const BODY_BYTES_MAX: usize = 256 * 1024;
 const NAME_BYTES_MAX: usize = 1024;
 const METADATA_BYTES_MAX: usize = 4096;
+/// The longest time that a poll waits for records.
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 type Object = Map<String, Value>;
@@ -31,6 +32,7 @@ pub(super) async fn body(call: &Call) -> Result<Bytes, Error> {
     })
 }
 
+/// Parses a body as a JSON object, and drops its null members. An empty body gives an empty object.
 pub(super) fn object(body: &[u8]) -> Result<Object, Error> {
     let body = purlin_base::encoding::without_bom(body).trim_ascii();
     if matches!(body, b"" | b"null") {
@@ -62,11 +64,15 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_ascii_lowercase())
 }
 
+/// The settings with which a client creates a consumer instance.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Settings {
     pub(super) format: Format,
+    /// Where to start in a partition without a valid offset (`auto.offset.reset`). `None` stands
+    /// for the value `none`.
     pub(super) reset: Option<StartAt>,
     pub(super) auto_commit: bool,
+    /// How long a poll waits for records, unless it gives its own timeout.
     pub(super) timeout: Duration,
 }
 
@@ -137,6 +143,7 @@ pub(super) struct Poll {
     pub(super) accepted: Vec<Format>,
 }
 
+/// An offset to commit for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Commit {
     /// The topic's id. For an offset that a client has posted, it is zero until the instance has
@@ -148,7 +155,9 @@ pub(super) struct Commit {
     pub(super) metadata: String,
 }
 
+/// A request to an existing consumer instance.
 pub(super) enum Command {
+    /// Deletes the instance.
     Delete,
     Subscribe(Subscription),
     /// Asks for the subscribed topics.

@@ -11,7 +11,7 @@ use crate::record::Record;
 use futures::future::join_all;
 use tokio_postgres::Client;
 
-/// The bad records, by index and cause.
+/// The records that the sink could not write, each as its index in `sample` and the cause.
 pub(super) async fn bad_records(
     client: &Client,
     decoder: &Decoder,
@@ -19,6 +19,7 @@ pub(super) async fn bad_records(
 ) -> Result<Vec<(usize, String)>, Error> {
     let mut changes = Vec::new();
     let mut bad = Vec::new();
+    // For each of the sink's tables, the name of the source table whose changes it receives.
     let mut sources = vec![None; decoder.tables.len()];
     decoder.prefer_same_name(sample, &mut sources);
     for (index, record) in sample.iter().enumerate() {
@@ -29,6 +30,7 @@ pub(super) async fn bad_records(
     }
     keys::compare(client, decoder, &mut changes, sample).await?;
     for (index, table) in decoder.tables.iter().enumerate() {
+        // `admit` tracks the table's truncations in `marks`, and says whether a change is applied.
         let mut marks = Truncations::default();
         let mut admitted = Vec::new();
         for change in changes.iter().filter(|change| change.table == index) {

@@ -81,11 +81,13 @@ fn indent(text: &str) -> String {
     text.lines().flat_map(|line| [if line.is_empty() { "" } else { "  " }, line, "\n"]).collect()
 }
 
+/// Prints `head`, and then the indented `parts` in braces.
 fn block(head: &str, parts: impl IntoIterator<Item = String>) -> String {
     format!("{head} {{{}}}\n", indent(&sections(parts)))
 }
 
 struct Printer<'a> {
+    /// Lists the map entry messages that precede another nested message, and so affect its index.
     layout: &'a Layout,
     normalize: bool,
     proto3: bool,
@@ -113,6 +115,7 @@ struct Scope<'a> {
     /// The messages in the order of their indexes. `None` stands for one that a map or a group
     /// declares.
     slots: VecDeque<Option<(MessageDescriptor, &'a DescriptorProto)>>,
+    /// The written descriptors of the hidden messages, by full name.
     hidden: BTreeMap<String, &'a DescriptorProto>,
 }
 
@@ -314,6 +317,7 @@ impl Printer<'_> {
         members
     }
 
+    /// Prints the `extend` blocks for the extensions in `members`.
     fn extends(&self, members: &[Member<'_>], scope: &mut Scope<'_>) -> Extends {
         let mut extends = Extends::default();
         let early = members.iter().any(|member| member.hidden().is_some());

@@ -1,4 +1,9 @@
-//! Merges the small data files of an Iceberg table, and rewrites those that have lost many rows.
+//! Merges the small data files of an Iceberg table, and rewrites those in which many rows have been
+//! deleted.
+//!
+//! A *pipeline* writes a topic's records to the table. A *conflict* is a commit that fails because
+//! another writer has changed the table. A *label* is the part of a file's name that stands for its
+//! schema.
 
 mod plan;
 
@@ -22,11 +27,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// wait for its merges.
 const CONFLICTS_MAX: u32 = 3;
 
+/// Plans and commits the merges of one pipeline's table.
 pub(super) struct Merger {
+    /// The pipeline's status, which shows the last error.
     report: Arc<Report>,
     /// When the merge of each file last failed, by its URL. Such a file is skipped for a while, so
     /// that it stops neither new rows nor other merges.
     failed: BTreeMap<String, Instant>,
+    /// The number of conflicts since the last successful commit.
     conflicts: u32,
 }
 
@@ -111,6 +119,8 @@ impl Merger {
         jobs.map(|inputs| inputs.into_iter().map(|index| items[index]).collect()).collect()
     }
 
+    /// Copies the remaining rows of `inputs` into one new file. If an input cannot be copied, that
+    /// input is postponed and the result is `None`.
     async fn merge(&mut self, table: &Table, inputs: &[&InventoryEntry]) -> Option<OpenFile> {
         let mut output = None;
         for item in inputs {

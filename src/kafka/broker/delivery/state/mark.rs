@@ -6,8 +6,9 @@
 //! for a record in Archiving thus lies at or above the mark. The dead-letter partition's leader
 //! searches from there, and appends only the missing letters.
 //!
-//! To change the destination, the mark is stored as sealed, which stops all calls that are still on
-//! their way. A last search then finds every letter that the old destination will ever have.
+//! To change the destination, the mark is stored as *sealed*, which stops all calls to write
+//! letters that are still on their way. A last search then finds every letter that the old
+//! destination will ever have.
 
 use super::runs::Durability;
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
@@ -18,6 +19,7 @@ pub(crate) struct Mark {
     pub(crate) topic: TopicId,
     pub(crate) partition: PartitionIndex,
     pub(crate) offset: Offset,
+    /// Whether this destination is being left, so that no more letters may be written to it.
     pub(crate) is_sealed: bool,
 }
 
@@ -35,15 +37,15 @@ pub(crate) enum Route {
     Leave(Mark),
 }
 
-/// A share-partition's mark, and how much of it the store has.
+/// A share-partition's mark, and whether its latest changes have been written to the store.
 #[derive(Debug)]
 pub(crate) struct MarkState {
     mark: Option<Mark>,
     /// Whether the mark's destination is stored. Its stored offset may lag, which only lengthens a
     /// search.
     durability: Durability,
-    /// Whether the mark's offset has advanced since the last write. That needs a write too, because
-    /// the letters from the stored offset on cannot be deleted.
+    /// Whether the mark's offset has advanced since the last write. The new offset must be written
+    /// too, because the letters from the stored offset on cannot be deleted until then.
     has_moved: bool,
 }
 

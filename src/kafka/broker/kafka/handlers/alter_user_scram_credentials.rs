@@ -1,5 +1,5 @@
-//! AlterUserScramCredentials: sets and removes passwords (KIP-554). A user's changes apply all or
-//! none.
+//! AlterUserScramCredentials: sets and removes passwords (KIP-554). Either all of a user's changes
+//! are applied, or none.
 //!
 //! As KIP-554 specifies, a request may change several mechanisms of a user, but may not both set
 //! and remove them. As an extension of Purlin's, an item with the tagged field `MEMBERSHIP_TAG`
@@ -27,6 +27,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
+    // The rules are the ACLs, users and quotas. `applied` returns this node's copy, which may lag.
+    // A removal needs `latest`, which includes every acknowledged change.
     let rules = match check_count(request.deletions.len() + request.upsertions.len()) {
         Err(refused) => Err(refused),
         Ok(()) if request.deletions.is_empty() => Ok(applied(broker)),
@@ -80,6 +82,7 @@ fn add(mut changes: Vec<Change>, change: Change) -> Result<Vec<Change>, Resource
     Ok(changes)
 }
 
+/// Checks the user's name, and returns the SCRAM mechanism with this code.
 fn mechanism(user: &str, code: i8) -> Result<ScramMechanism, ResourceError> {
     check_user_name(user).map_err(unacceptable)?;
     ScramMechanism::from_wire(code).ok_or_else(|| {
@@ -87,6 +90,7 @@ fn mechanism(user: &str, code: i8) -> Result<ScramMechanism, ResourceError> {
     })
 }
 
+/// Parses and checks the membership of `user` in the group of users that the tagged field names.
 fn membership(user: &str, group: &[u8]) -> Result<Membership, ResourceError> {
     let group = str::from_utf8(group).map_err(|_| "the group's name is not UTF-8".to_owned());
     let group = group.map_err(ResourceError::invalid_request)?;
@@ -113,6 +117,7 @@ fn update(item: &ScramCredentialUpsertion) -> Result<Change, ResourceError> {
     }
     let mechanism = mechanism(&item.name, item.mechanism)?;
     let iterations = u32::try_from(item.iterations).unwrap_or(0);
+    // This tagged field of Purlin's carries an exported credential in place of a salted password.
     let credential = match item.unknown_tagged_fields.get(CREDENTIAL_TAG) {
         Some(exported) => ScramCredential::import(mechanism, iterations, exported),
         None => (item.salted_password.len() == mechanism.key_bytes()).then(|| {

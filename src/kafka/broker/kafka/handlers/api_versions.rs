@@ -1,4 +1,5 @@
-//! ApiVersions: what is served, in which versions (KIP-35, KIP-511, KIP-584, KIP-1242).
+//! ApiVersions: lists the APIs that this broker serves, with their versions (KIP-35, KIP-511,
+//! KIP-584, KIP-1242).
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -15,7 +16,8 @@ use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 /// clients fail on it and lose the connection (KAFKA-17011).
 const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 
-/// The feature from which clients learn that they may use KIP-890, which is always served.
+/// The feature from which clients learn that they may use the transaction protocol of KIP-890,
+/// which is always served.
 const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
 /// The feature that stands for KIP-848 groups, which are always served.
@@ -31,7 +33,7 @@ const STREAMS_VERSION: (&str, i16) = ("streams.version", 1);
 pub(super) const FIXED_FEATURES: [(&str, i16); 4] =
     [TRANSACTION_VERSION, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION];
 
-/// Characters of a client's software name or version that may stand at neither end.
+/// The characters that a client's software name or version may contain, but not begin or end with.
 const INNER_CHARACTERS: [char; 2] = ['-', '.'];
 
 /// Responds to an ApiVersions request whose version is too new, without reading its body. The

@@ -13,8 +13,10 @@ pub struct GroupOffsets {
     pub(super) group: String,
     /// The metadata string that is committed with each offset.
     pub(crate) metadata: String,
-    /// Member id and epoch.
+    /// The id and the epoch of the group member, or `None` if the consumer assigns its own
+    /// partitions.
     pub(crate) member: Option<(String, i32)>,
+    /// By topic and partition, the next offset to read and its leader epoch.
     pub(super) topics: BTreeMap<String, BTreeMap<i32, (Offset, LeaderEpoch)>>,
 }
 

@@ -1,4 +1,7 @@
 //! SyncGroup: the leader sends the assignments, and each member fetches its own.
+//!
+//! A `Step` collects the records and responses that handling one event produces. A `Ticket`
+//! identifies a request whose response is sent later.
 
 use super::{ClassicGroup, ClassicGroups, State, classic_group};
 use crate::group::api::Response;
@@ -25,8 +28,9 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        // The protocol is not checked, because a new one is about to be chosen. The member may date
-        // from when this was a consumer group, where each member has its own protocol.
+        // During a rebalance the protocol is not checked, because a new one is about to be chosen.
+        // The member may have joined while this was a KIP-848 consumer group, where each member has
+        // its own protocol.
         if self.state == State::PreparingRebalance {
             return Ok(());
         }
@@ -56,6 +60,8 @@ impl ClassicGroup {
 }
 
 impl ClassicGroups<'_> {
+    /// Handles a SyncGroup request. Returns `None` if the response is sent through `ticket`
+    /// instead, once the leader's assignment has arrived.
     pub(in crate::group) fn sync_classic_group(
         &mut self,
         step: &mut Step<'_>,

@@ -1,5 +1,9 @@
 //! Handles OffsetCommit and TxnOffsetCommit: checks the sender against its group, and writes a
 //! record for each partition's offset.
+//!
+//! A `Step` collects the records that are appended to the offsets topic together. A *source member*
+//! joined its group in a cluster that this one mirrored, and has since been switched to this
+//! cluster.
 
 use super::mirrored::capped_source_offset;
 use super::recreated::Committer;
@@ -61,6 +65,8 @@ impl Groups {
             -1 => TimestampMs::NONE,
             retention_ms => TimestampMs(step.now.time.0.saturating_add(retention_ms)),
         };
+        // A group is *handed over* while it has no members here and still accepts the commits of
+        // source members.
         let is_from_source_member = group_error == Some(ErrorCode::UnknownMemberId)
             && transaction.is_none()
             && request.generation_id_or_member_epoch > 0
@@ -112,7 +118,8 @@ impl Groups {
 
     /// Checks that the caller may commit to this group. If so, it refreshes a classic member's
     /// session, or, in a consumer or streams group, records which offsets the commit moves back, so
-    /// that delayed commits of older epochs cannot undo that.
+    /// that delayed commits of older epochs cannot undo that. A `claim` lists the partitions that
+    /// the commit names, and which of their offsets it moves back.
     fn check_commit(
         &mut self,
         step: &mut Step<'_>,
@@ -196,6 +203,7 @@ impl Groups {
         }
     }
 
+    /// Writes the offset of one partition, and returns that partition's error code.
     fn commit_offset(
         &mut self,
         step: &mut Step<'_>,
@@ -251,6 +259,7 @@ impl Groups {
         if let Some(old) = self.table.offsets.store.get(&key.group, &key.topic, partition)
             && may_be_same_topic(old.topic_id(), topic.id)
         {
+            // This carries on the count of offsets that were deleted before the group read them.
             old.unread().accumulate(
                 old.offset,
                 step.topics.log_start(topic.id, partition),
@@ -276,6 +285,7 @@ impl Groups {
 /// What all offsets of a request have in common.
 struct Commit {
     group: Str,
+    /// Whether the sender is a member of the group, a non-member or a transaction.
     committer: Committer,
     expire_time: TimestampMs,
     transaction: Option<ProducerId>,

@@ -1,13 +1,17 @@
 //! Streams groups (KIP-1071): the broker assigns the tasks of a Kafka Streams application to its
 //! threads.
 //!
-//! A change of members, topics or configs raises the group's epoch. The next heartbeat computes the
-//! targets, and each member then gives up tasks, and takes those that others have given up.
+//! A change of members, topics or configs raises the group's epoch. The next heartbeat computes
+//! each member's target assignment, and each member then gives up tasks, and takes those that
+//! others have given up.
 //!
 //! Invariants:
 //! - A task is active on at most one member, and held at most once in a process.
 //! - A member commits only in its epoch, or for tasks that it has run since an older one.
 //! - No task is assigned until all topics exist, with the right partition counts.
+//!
+//! A *shard* is the coordinator of one partition of `__consumer_offsets`. A *step* is its handling
+//! of one event, and collects the resulting records and responses (`Effects`).
 
 mod apportion;
 mod assignor;
@@ -61,6 +65,7 @@ pub enum StreamsRequest {
 pub enum StreamsResponse {
     /// The response to a heartbeat, and the internal topics that must be created.
     Heartbeat(StreamsGroupHeartbeatResponse, Vec<InternalTopic>),
+    /// The response to `Describe`.
     Described(DescribedStreamsGroup),
     /// A `SetGraph` succeeded.
     Done,
@@ -86,6 +91,8 @@ impl<'a> StreamsGroups<'a> {
         });
     }
 
+    /// Runs `edit` on a group, and updates the shard's count of member memory. Returns `None` if no
+    /// streams group has this name.
     fn edit_streams<T>(
         &mut self,
         step: &mut Step<'_>,
@@ -129,7 +136,7 @@ impl<'a> StreamsGroups<'a> {
         self.table.drop_group(name);
     }
 
-    /// Gives every member a whole session after a failover.
+    /// Starts every member's timers afresh, after this node has become the coordinator.
     pub(super) fn start_streams_groups(&mut self, step: &mut Step<'_>) {
         for (name, group) in &mut self.table.groups {
             let Group::Streams(group) = group else { continue };
@@ -209,6 +216,8 @@ impl Groups {
             }
         });
         let response = response.unwrap_or_else(|| {
+            // The member may have joined in a cluster that this one mirrored. This error makes it
+            // rejoin.
             if is_heartbeat && self.table.may_have_mirrored_members(topics, name) {
                 return Err(ErrorCode::UnknownMemberId.into());
             }

@@ -1,7 +1,8 @@
 //! Takes backups under load, restores each snapshot into a new node, and reads it there.
 //!
 //! This belongs to the torture workload `state`. What is read goes into the run's history, where
-//! the reference model checks it.
+//! the reference model checks it. A *snapshot* is the result of one backup. `record_reached` counts
+//! a rare state for the coverage report, and a `CAVEAT` makes the run inconclusive.
 
 use super::context::Context;
 use super::expiry::{self, ExpiryCheck};
@@ -33,6 +34,7 @@ pub(super) struct Manifest {
     pub(super) topics: Vec<SavedTopic>,
 }
 
+/// A topic as the snapshot's manifest lists it.
 #[derive(Deserialize)]
 pub(super) struct SavedTopic {
     pub(super) name: String,
@@ -42,12 +44,14 @@ pub(super) struct SavedTopic {
 
 #[derive(Deserialize)]
 pub(super) struct SavedPartition {
+    /// The offset up to which the snapshot holds the partition.
     pub(super) end: i64,
 }
 
 /// Takes backups, restores them and reads the result.
 pub(super) struct Backups {
     context: Context,
+    /// Watches retention on the node that a backup was restored into.
     expiry: ExpiryCheck,
     reader: ReplicaReader,
 }
@@ -79,6 +83,7 @@ impl Backups {
         }
     }
 
+    /// Takes the last backup, after all faults have ended. Its failure is recorded as a bug.
     pub(super) async fn back_up_finally(&self) {
         if let Err(output_text) = self.back_up(&[], None).await {
             let what = format!("a backup fails after all faults: {output_text}");
@@ -174,6 +179,8 @@ impl Backups {
         taken: &Range<i64>,
     ) -> Result<(), Failure> {
         let mut readings = Vec::new();
+        // `later` collects the restored records that lie beyond the end of their partition's
+        // reading.
         let mut later = Vec::new();
         let mut roles: Vec<Role> =
             self.context.permanent_topics().iter().map(|topic| topic.role).collect();

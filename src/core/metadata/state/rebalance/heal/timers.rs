@@ -17,7 +17,8 @@ use purlin_settings::SingleLayer;
 use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Shorter node timeouts count as this one, so that nodes that fail together are seen together.
+/// Shorter node timeouts count as this one, so that all nodes of one outage are noticed as down
+/// before the first of them is dead.
 const NODE_TIMEOUT_MS_MIN: u64 = 1_000;
 /// The time that a node has been down is committed this often per timeout, and at most once per
 /// [`NODE_TIMEOUT_MS_MIN`]. A change of controller loses no more than that.
@@ -29,6 +30,7 @@ pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i6
     let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.given(&SingleLayer(configs));
     let own = node.and_then(|id| stored(state.configs(&ConfigResource::Broker(id))));
     let cluster = state.configs(&ConfigResource::BrokerDefault);
+    // A config that an upgrade stored for the cluster yields to the process's own setting.
     let overriding = setting.filter(|_| migration::yields(cluster, REBALANCE_NODE_TIMEOUT_MS.name));
     let by_default = state.healing.on_by_default.then(|| REBALANCE_NODE_TIMEOUT_MS.default());
     let ms = own.or(overriding).or(stored(cluster)).or(setting).or(by_default)?;
@@ -38,6 +40,7 @@ pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i6
 /// The timers of the nodes that are down, not in maintenance, and not yet dead.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
+    /// The timer of each such node, including timers that a mass outage has stopped.
     running: BTreeMap<NodeId, Timer>,
     /// When `tick` was last called.
     ticked_ms: u64,
@@ -46,6 +49,7 @@ pub(super) struct Timers {
     first_paused_ms: Option<u64>,
 }
 
+/// How long one node has been down, and the timeout after which it is dead.
 #[derive(Debug, Clone, Copy)]
 struct Timer {
     down_ms: u64,
@@ -140,7 +144,9 @@ impl Timers {
         overdue.map(|(id, _)| *id).collect_tree()
     }
 
-    /// The stage of a missing node that is not dead, and the time that it has left.
+    /// The stage of a node that is down but not dead: `Kept` if it has no timer, `Paused` if a mass
+    /// outage stops its timer or is predicted to, and otherwise `Waiting`, with the milliseconds
+    /// until it is dead.
     pub(super) fn stage(&self, id: NodeId) -> (DownState, Option<u64>) {
         match self.running.get(&id).map(Timer::remaining_ms) {
             None => (DownState::Kept, None),
