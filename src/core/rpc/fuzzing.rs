@@ -15,7 +15,7 @@ static CLUSTER: LazyLock<(Keyring, JoinCredential)> = LazyLock::new(|| {
     (keyring, JoinCredential::Token(token))
 });
 
-/// A valid input of each parser.
+/// A valid input for each parser that `trust` calls, as the fuzzer's starting points.
 #[must_use]
 pub fn trust_samples() -> Vec<Vec<u8>> {
     let (keyring, pass) = &*CLUSTER;

@@ -21,9 +21,9 @@ pub const RPC_HELLO_BYTES_MAX: usize = 1024;
 pub const RPC_ADDRESS_BYTES_MAX: usize = 300;
 /// Bytes of the reason of a refusal between nodes.
 pub const RPC_REASON_BYTES_MAX: usize = 500;
-/// A replica fetch response with at most this many record bytes counts as a small group of records
-/// to commit, whose cost is mostly that of waking threads. A larger response is bulk traffic, whose
-/// transfers, flushes and reads should overlap.
+/// A replica fetch response with at most this many record bytes counts as small: the time to commit
+/// its records is mostly spent on waking threads. A larger response counts as bulk traffic, for
+/// which transfers, flushes and reads should run in parallel.
 pub const SMALL_GROUP_BYTES_MAX: usize = 64 * 1024;
 /// The most connections from one address. It is generous, because all nodes of a local cluster
 /// share an address.
@@ -40,7 +40,7 @@ pub const RPC_CALLS_PER_CONNECTION_MAX: usize = 256;
 pub const RPC_BULK_CALLS_PER_CONNECTION_MAX: usize = 16;
 /// How long connecting to a node may take, handshake included.
 pub const RPC_CONNECT_MS_MAX: u64 = 2_000;
-/// How long a probe waits to learn whether a process is there.
+/// How long a probe of a node's address waits to learn whether a process listens there.
 pub const RPC_PROBE_MS: u64 = 250;
 /// The longest deadline that a call may have, in milliseconds.
 pub const RPC_DEADLINE_MS_MAX: u64 = 600_000;

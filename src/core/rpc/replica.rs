@@ -226,7 +226,8 @@ pub enum ReplicaError {
 }
 
 impl Report {
-    /// Decodes a report. It is never inlined, so that it is optimised for speed with this crate.
+    /// Decodes a report. It is never inlined, so that it is compiled with this crate, which is
+    /// optimised for speed.
     #[inline(never)]
     pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
         payload.decode()
@@ -234,8 +235,9 @@ impl Report {
 }
 
 impl FetchRequest {
-    /// Decodes a request. It is never inlined, so that it is optimised for speed with this crate.
-    /// The generic server that calls it is compiled in a crate that is optimised for size.
+    /// Decodes a request. It is never inlined, so that it is compiled with this crate, which is
+    /// optimised for speed. The generic server that calls it is compiled in a crate that is
+    /// optimised for size.
     #[inline(never)]
     pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
         payload.decode()
@@ -315,8 +317,8 @@ impl FetchResponse {
             })?;
             let should_copy =
                 bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
-            // A small frame is not copied from, because its batches are evicted from the cache of
-            // recent batches together.
+            // Nothing is copied out of a small frame. Its batches leave the cache of recent batches
+            // together, so none of them keeps the frame in memory for long.
             let should_copy = should_copy && frame_bytes > SMALL_GROUP_BYTES_MAX;
             let should_copy = should_copy || (has_large && bytes.len() * 2 <= frame_bytes);
             partitions.push((
@@ -329,7 +331,7 @@ impl FetchResponse {
 }
 
 /// A topic id as one little-endian number. In a [`Payload`] that gives the same bytes as the array,
-/// which serde handles byte by byte.
+/// but faster, because serde handles an array byte by byte.
 mod whole_id {
     use purlin_base::types::TopicId;
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};

@@ -16,8 +16,8 @@ pub fn check_rejections(
     summarize_bad(sample.len(), bad.len(), &sample[*first], cause, has_no_good_row).map(Some)
 }
 
-/// Counts the records with a value. Tombstones pass nearly every step, so they do not show that a
-/// pipeline works.
+/// Counts the records with a value. Tombstones pass nearly every stage of a pipeline, so they do
+/// not show that it works.
 pub(super) fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
     records.into_iter().filter(|record| record.value.is_some()).count()
 }

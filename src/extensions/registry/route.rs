@@ -1,4 +1,8 @@
 //! Parses the method and path of a request to the schema registry's REST API into an operation.
+//!
+//! A *context* is a namespace of subjects. The *leader* is the node that leads `__purlin_schemas`
+//! and has the registry's state. A `Name` is a subject or a context, and a `Selector` is a version
+//! number or "latest".
 
 use crate::state::subject::{self, Name};
 use crate::state::{Error, Selector, code};
@@ -29,6 +33,7 @@ pub(super) enum Op {
         version: Selector,
         is_text_only: bool,
     },
+    /// Registers the schema in the request's body under a subject.
     Register(Name),
     /// Finds the version of a subject that has the schema in the request's body.
     LookUp(Name),
@@ -36,7 +41,10 @@ pub(super) enum Op {
     Check(Name, Option<Selector>),
     DeleteSubject(Name),
     DeleteVersion(Name, Selector),
+    /// Reads, sets or deletes the settings, such as the compatibility level, of a subject or
+    /// context.
     Config(Name, Verb),
+    /// Reads, sets or deletes the mode, such as read-only, of a subject or context.
     Mode(Name, Verb),
     /// Lists one page of all schemas, versions and settings, for a backup.
     Export,
@@ -47,10 +55,14 @@ pub(super) enum Op {
 /// A request that a node answers without the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probe {
+    /// The path `/`.
     Root,
+    /// Lists the supported schema types.
     Types,
     ClusterId,
+    /// Asks for the server's version.
     Version,
+    /// Asks for the URL at which clients reach the registry.
     Url,
 }
 
@@ -61,12 +73,15 @@ pub(super) enum Listing {
     Subjects,
     Schemas,
     Versions(Name),
+    /// The schemas that refer to this version of a subject.
     ReferencedBy(Name, Selector),
+    /// The subjects and versions that have the schema with this id.
     VersionsOfId(i32),
     SubjectsOfId(i32),
     IdsOfGuid(Guid),
 }
 
+/// The HTTP method of a request for settings or a mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
     Get,
@@ -81,7 +96,7 @@ pub(super) enum CallKind {
     /// A read for the validation of a produced batch, which must not queue behind clients'
     /// requests.
     Lookup,
-    /// A write, which creates the topic if needed and may be retried.
+    /// A write, which creates `__purlin_schemas` if needed and may be retried.
     Write,
     /// A deletion, which is retried only if it surely did nothing, because a repetition would give
     /// another response.

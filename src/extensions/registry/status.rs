@@ -1,5 +1,8 @@
 //! Counts the outcomes of schema registry requests and of validated batches, for metrics and health
 //! findings.
+//!
+//! The *leader* is the node that leads `__purlin_schemas`. Other nodes forward registry requests to
+//! it.
 
 use crate::state::{Error, code};
 use purlin_base::env::sync::Mutex;
@@ -11,6 +14,8 @@ use std::time::{Duration, Instant};
 const FAILURE_SHOWN_MS: u64 = 30_000;
 
 const REQUEST_OUTCOMES: [&str; 3] = ["ok", "client_error", "server_error"];
+/// The results of checking a produced batch against its schemas. A batch is postponed if its
+/// producer is told to retry.
 const BATCH_OUTCOMES: [&str; 3] = ["accepted", "rejected", "postponed"];
 
 /// What this node has seen of the registry.
@@ -20,7 +25,7 @@ pub(super) struct Status {
     requests: [AtomicU64; 3],
     /// The count of validated batches for each of [`BATCH_OUTCOMES`].
     pub(super) batches: [AtomicU64; 3],
-    /// The last call to the leader, if it failed.
+    /// The time and the error message of the last call to the leader, if it failed.
     failure: Mutex<Option<(Instant, String)>>,
 }
 

@@ -1,7 +1,8 @@
 //! A node's evidence that the bucket is not ahead of its metadata, and the uses that need it.
 //!
 //! The bucket is *ahead* if another copy of the cluster has written to it. To detect that, a node
-//! commits a random number, the *claim*, writes it to the bucket, and reads it back before it acts.
+//! commits a random number, the *claim*, to the metadata, writes it to the bucket, and reads it
+//! back before it acts.
 
 use purlin_base::types::TopicId;
 use purlin_metadata::Image;
@@ -15,7 +16,8 @@ pub(crate) struct ClaimProof {
     /// The metadata as it was before the claim of `claimed_at`.
     pub(crate) image: Arc<Image>,
     pub(crate) checked_at: Instant,
-    /// The last failed request. Callers that waited for it get the same error.
+    /// The time and the error of the last request to the bucket that failed. Callers that waited
+    /// for it get the same error.
     pub(crate) failure: Option<(Instant, purlin_remote::Error)>,
 }
 
@@ -23,11 +25,12 @@ pub(crate) struct ClaimProof {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AccessIntent {
     Read,
-    /// Records are waiting for their upload. An old claim is renewed, so that a copy of the cluster
-    /// made meanwhile cannot upload first.
+    /// Records are waiting for their upload. An old claim is replaced by a new one. A copy of the
+    /// cluster that was made meanwhile knows only the old claim, and so cannot upload first.
     Wait,
-    /// Local records will be evicted. The claim is always read anew, because the last uploads may
-    /// have gone to an empty mount point.
+    /// Local copies of uploaded records will be deleted. The claim is always read anew, because a
+    /// bucket that is a directory may have been unmounted, so that the last uploads went to the
+    /// empty mount point.
     Evict,
     /// Objects will be written or deleted. The topic is `None` if they belong to no topic.
     Write(Option<TopicId>),

@@ -3,6 +3,10 @@
 //!
 //! A *manifest* lists the partition's objects, and each committed one has the next *generation*
 //! number. A *sweep* periodically deletes the objects that no committed manifest lists.
+//!
+//! *Failback* returns a mirrored topic to its original cluster. A manifest's entries may point to
+//! *pages*, which list older objects. The *claim* is a number in the bucket that shows whether
+//! another copy of the cluster has written there.
 
 use super::proof::AccessIntent;
 use super::{Error, Tiering};
@@ -12,8 +16,9 @@ use purlin_remote::heads::{self, RetiredHead};
 use purlin_remote::{Entry, Home};
 
 impl Tiering {
-    /// Writes a manifest of the next generation that ends at `end`. Unless the caller commits it
-    /// before the leader commits another, it is an orphan, which a sweep removes.
+    /// Writes a manifest of the next generation that ends at `end`. The caller must commit the
+    /// returned pointer in the metadata. If the leader commits another manifest first, this one
+    /// stays unused, and a sweep removes it.
     pub async fn write_truncated(
         &self,
         PartitionId { topic_id: id, partition: index }: PartitionId,
@@ -36,6 +41,9 @@ impl Tiering {
             manifest.unfold(page_index, &page);
         }
         self.check_claim(home.cluster, AccessIntent::Write(Some(id))).await?;
+        // `grace_ms` is how long unneeded objects are kept. A head is an object that lets the topic
+        // be restored without the metadata, and the retired one points to the manifest from before
+        // the truncation.
         if self.settings(&image).grace_ms > 0
             && let Some(head) = heads::newest(&store, &home, index).await?
         {

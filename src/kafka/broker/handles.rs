@@ -17,6 +17,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Core {
     pub node: NodeId,
+    /// The partitions that have a replica on this node.
     pub table: Arc<Table>,
     pub clock: Arc<dyn Clock>,
     pub config: Arc<BrokerConfig>,
@@ -25,7 +26,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// The access rules of `image`, as this node enforces them.
+    /// The access rules in the metadata `image`, as this node enforces them.
     pub fn enforced<'a>(&self, image: &'a purlin_metadata::Image) -> EnforcedRules<'a> {
         image.enforced(self.node, &self.config)
     }
@@ -43,6 +44,7 @@ pub struct Handles {
     pub core: Arc<Core>,
     pub metadata: purlin_metadata::Handle,
     pub coordinators: Arc<Coordinators>,
+    /// The connections to the other nodes.
     pub peers: Peers,
     /// Ends the background work.
     pub stop: Shutdown,

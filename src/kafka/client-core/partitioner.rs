@@ -1,4 +1,4 @@
-//! Which partition a record goes to.
+//! Chooses the partition to which a producer sends a record.
 
 use purlin_base::types::PartitionIndex;
 

@@ -2,8 +2,8 @@
 //! which the node last registered, and `barred` bans the directory from starting.
 //!
 //! A barred directory may be a copy of another node's, and must not start. Older releases ignore
-//! both files. Only the existence of `barred` counts, so corruption cannot lift the ban, and a full
-//! disk can still store it.
+//! both files. The ban depends only on the existence of `barred`, not on its contents, so
+//! corruption cannot lift the ban, and a full disk can still store it.
 
 use super::reserve;
 use purlin_base::env::disk::{Disk, OpenMode};
@@ -14,6 +14,7 @@ use std::path::Path;
 
 const ADDRESS: &str = "address";
 const BARRED: &str = "barred";
+/// What precedes the address in the file `address`.
 const ADDRESS_PREFIX: &str = "version=1\nrpc=";
 
 /// The stored address. `None` if the file is missing or corrupt; the metadata then has the address.
@@ -47,7 +48,8 @@ pub(crate) fn save(
         let path = root.join(BARRED);
         replace_small(disk, &path, format!("{evidence}\n").as_bytes())
             .or_else(|_| write_empty(disk, root, BARRED))
-            // Some file systems need space even for an empty file, but not to rename one.
+            // Some file systems need space even for an empty file, but not to rename one. So the
+            // reserve, a file that holds spare disk space, is emptied and renamed.
             .or_else(|_| reserve::give_up(disk, root, &path))?;
     } else {
         remove_start_ban(disk, root)?;

@@ -1,7 +1,8 @@
 //! Limits for comparing the nodes' clocks, and for audits. An audit compares the replicas of a
 //! partition in steps, each of which is a call that makes a replica read part of its log.
 
-/// Milliseconds that reading another node's clock may take. Half of it is the error of the reading.
+/// Milliseconds that reading another node's clock may take. The reading may be wrong by half of the
+/// time that it took.
 pub(crate) const CLOCK_CALL_MS: u64 = 2_000;
 
 /// Bytes that a replica reads for one call of an audit.

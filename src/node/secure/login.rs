@@ -1,8 +1,8 @@
-//! Passes the administrator's login to a node that has none that works, such as a pod that has a
-//! new volume and an outdated Kubernetes Secret.
+//! Passes the administrator's login to a node whose stored login is missing or outdated, such as a
+//! pod that has a new volume and an outdated Kubernetes Secret.
 //!
-//! Sharing the password grants nothing new, because every member can already set it. The node that
-//! asks stores a password only if it still works.
+//! Sharing the password grants nothing new, because every node of the cluster can already change
+//! it. The node that asks stores a password only if it still works.
 
 use purlin_base::types::NodeId;
 use purlin_metadata::Image;
@@ -11,8 +11,8 @@ use purlin_security::tls::Secret;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// After this many nodes were asked in vain, [`PasswordFetcher::query`] asks only once in this many
-/// calls.
+/// The number of requests that are sent without a back-off. After that, [`PasswordFetcher::query`]
+/// sends a request only once in this many calls.
 const EAGER_REQUESTS: usize = 16;
 
 #[derive(Serialize, Deserialize)]
@@ -31,7 +31,9 @@ impl Message for Call {
 /// Asks the other nodes in turn for the administrator's password.
 pub(super) struct PasswordFetcher {
     peers: Peers,
+    /// The requests that were sent since the last reset. It also selects the next node to ask.
     request_count: usize,
+    /// The calls of `query`, including those that sent no request.
     calls: usize,
 }
 
@@ -58,6 +60,7 @@ impl PasswordFetcher {
     }
 }
 
+/// Answers another node's request with the password that this node has stored, if any.
 pub(super) fn respond(request: &Payload, password: Option<&Secret>) -> Result<Payload, Declined> {
     let Call::Password(reply) = request.decode()?;
     Ok(reply.with(&password.map(|password| password.expose().to_owned())))

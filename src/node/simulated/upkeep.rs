@@ -32,8 +32,10 @@ pub struct HealthFinding {
 /// metadata from when it was created, while the host may apply newer metadata.
 #[derive(Debug)]
 pub struct Upkeep {
+    /// Keeps the node's partitions in line with the metadata.
     reconciler: Arc<Reconciler<Outbox>>,
     image: Arc<Image>,
+    /// The node's clock, with the results of comparing it with other nodes' clocks.
     clock: Arc<CheckedClock>,
 }
 
@@ -79,7 +81,7 @@ impl Upkeep {
     }
 
     /// The high watermarks to propose to the controller. A leader that has committed records of
-    /// older epochs waits for the metadata to record that, before it shows the high watermark.
+    /// older epochs shows its new high watermark to clients only once the metadata has recorded it.
     pub fn commits(&self) -> Vec<AdvanceBounds> {
         commits::withheld(self.reconciler.table.active(), &self.image)
     }

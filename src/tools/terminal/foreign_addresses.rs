@@ -1,7 +1,8 @@
 //! Finds bootstrap addresses that lead to another cluster than the one that was reached.
 //!
-//! A client uses the first address that responds, so such a list works until that node is down.
-//! Addresses that the cluster advertises are not probed, and one that does not respond is ignored.
+//! A client uses the first address that responds, so such a list works until that node is down, and
+//! then silently leads to the other cluster. Addresses that the cluster advertises are not probed,
+//! and one that does not respond is ignored.
 
 use futures::future::join_all;
 use purlin_base::protocol::ErrorCode;
@@ -17,7 +18,7 @@ pub const ADVICE: &str = "list the nodes of one cluster only; to make one cluste
 
 /// The addresses that do not belong to the cluster.
 pub struct ForeignAddresses {
-    /// Names each address and its cluster.
+    /// The message for the user, which names each address and its cluster.
     pub cause: String,
     /// Whether an address reported another cluster id. If it only rejected this client's CA or
     /// login, the conflict is merely suspected.
@@ -54,7 +55,8 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
                 others.push(format!("{address} is in cluster {id}"));
             }
             // A rejection is reported only if the list has more addresses than the cluster has
-            // nodes. Otherwise the address may be a member whose certificate lacks this name.
+            // nodes. With a shorter list, the address may be another name for one of the cluster's
+            // nodes, which that node's certificate does not list.
             Some(Err(error)) if is_rejection(&error) && known.brokers.len() < listed.len() => {
                 others.push(format!("{address} does not share its CA or login ({error})"));
             }

@@ -119,7 +119,7 @@ pub struct Options {
     pub security: purlin_client_core::Security,
     /// Whether the run's own cluster is secure.
     pub is_secure: bool,
-    /// Whether the run's own cluster has a bucket, and tiers its topics.
+    /// Whether the run's own cluster has a bucket, and uploads its topics' segments there.
     pub is_tiered: bool,
     /// Whether a second cluster mirrors the topics of the workload `state`.
     pub is_mirrored: bool,
@@ -144,11 +144,12 @@ pub struct Options {
     /// Composed faults, each of which is several faults in a fixed order. They are injected in
     /// addition to `faults`.
     pub scenarios: Vec<Scenario>,
-    /// Planned work with its own applications, instead of faults and workloads.
+    /// Planned maintenance, whose tasks are called chores. It runs with its own client
+    /// applications, instead of faults and workloads.
     pub routine: Option<Routine>,
     /// How long the load runs, not counting the final recovery and read.
     pub time: Duration,
-    /// How long a fault lasts, about.
+    /// The approximate duration of a fault.
     pub interval: Duration,
     /// The write rate, in records per second.
     pub rate: u64,
@@ -213,6 +214,7 @@ async fn run_unboxed(
         Target::External(addresses) => addresses.clone(),
     };
     let state = test_cluster.as_ref().filter(|_| options.has_state).map(|test_cluster| {
+        // The swarm is the seed's random choice of settings for the workload `state`.
         let swarm = Swarm::draw(options.seed);
         progress(&swarm.describe());
         State::new(swarm, tools(options, test_cluster, options.is_mirrored))
@@ -250,6 +252,7 @@ async fn run_unboxed(
     };
     let world =
         World::prepare(bootstrap, security, load, options.seed, Arc::clone(&recorder)).await?;
+    // A standing cluster is an external one, which the run has not started.
     let is_standing = test_cluster.is_none();
     if is_standing {
         progress(&format!("topics and groups of this run are called {}-…", world.name()));
@@ -288,7 +291,8 @@ async fn run_unboxed(
     }
     match run_load_and_faults(options, &world, &mut nemesis, stop, &mut progress).await {
         Ok(()) => note(check::RUN, false),
-        // The history up to the error is still checked.
+        // The history up to the error is still checked. A caveat is a note in the results that says
+        // why the run is inconclusive.
         Err(error) => recorder.fault(check::CAVEAT, format!("the run broke off: {error}"), true),
     }
 
@@ -321,6 +325,7 @@ async fn run_unboxed(
     Ok((results, check::rare_states(&ops)))
 }
 
+/// Whether the run's node settings include the default replication factor.
 fn sets_default_factor(target: &Target) -> bool {
     let sets = |setting: &String| setting.starts_with(DEFAULT_REPLICATION_FACTOR.name);
     matches!(target, Target::LocalCluster(local_cluster) if local_cluster.settings.iter().any(sets))
@@ -411,11 +416,12 @@ fn cluster_plan(
     let settings = base_settings
         .chain(state_settings.into_iter().flatten())
         .chain(local_cluster.settings.iter().cloned());
+    // A mutant is a deliberately planted bug, which the run is expected to find.
     let mutant =
         local_cluster.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
     // With odd seeds, nodes are told to alternate between flushing to the write-ahead log and to
-    // segments, because the workloads are too light to cause the latter. That is skipped with
-    // another binary, which may not know the variable, and with a planted bug.
+    // segments, because the workloads write too little to make a node flush to segments by itself.
+    // That is skipped with another binary, which may not know the variable, and with a planted bug.
     let alternates =
         options.seed % 2 == 1 && local_cluster.mutant.is_none() && options.binary.is_none();
     let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;

@@ -1,5 +1,6 @@
-//! A pool of large buffers. Fresh memory costs several times as much as the copy into it, because
-//! the kernel clears each page when it is first touched (docs/decisions/011).
+//! A pool of large buffers. Filling newly allocated memory takes several times as long as filling a
+//! reused buffer, because the kernel clears each page when it is first touched
+//! (docs/decisions/011).
 //!
 //! Invariant: the pooled bytes never exceed the pool's bound.
 
@@ -34,7 +35,8 @@ impl Buffers {
         Some(pooled.swap_remove(at))
     }
 
-    /// Shares a buffer's contents. It returns to the pool when their last slice is dropped.
+    /// Turns a buffer into shared `Bytes`. The buffer returns to the pool when the last slice of
+    /// them is dropped.
     #[must_use]
     pub fn lend(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
         Bytes::from_owner(SharedBuffer { buffer, pool: Arc::downgrade(self) })

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
 struct Mount {
+    /// The path at which the file system is mounted.
     point: PathBuf,
     /// The directory within the mounted file system that appears at `point`.
     root: PathBuf,

@@ -21,7 +21,8 @@ impl RetentionTime {
         (0..now.0.saturating_sub(self.ms)).contains(&timestamp.0)
     }
 
-    /// Whether a record that is written now may be deleted before its delivery delay is over.
+    /// Whether a record that is written now may be deleted before it is delivered, if its delivery
+    /// to share groups is delayed by `delay_ms`.
     pub fn ends_within(self, delay_ms: i64) -> bool {
         delay_ms > 0 && delay_ms >= self.ms
     }

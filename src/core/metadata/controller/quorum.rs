@@ -1,11 +1,13 @@
-//! Describes the Raft group from its leader's metrics, for `DescribeQuorum` and `purlin quorum`.
+//! Describes the metadata's Raft group from its leader's metrics, for `DescribeQuorum` and `purlin
+//! quorum`.
 
 use super::super::controller::proposer::Proposer;
 use super::super::raft::{Contacts, raft_id};
 use crate::messages::control::{Quorum, Replica};
 use purlin_base::types::TimestampMs;
 
-/// The progress of every member, or `None` if this node does not lead.
+/// The progress of every member, or `None` if this node does not lead. `contacts` says when each
+/// follower last responded, and when it was last caught up.
 pub(super) fn describe(
     proposer: &Proposer,
     contacts: &Contacts,

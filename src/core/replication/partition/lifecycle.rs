@@ -44,7 +44,7 @@ pub struct OpenOptions {
     pub high_watermark: Offset,
     /// Wall-clock time.
     pub clock: Arc<dyn Clock>,
-    /// The node's flusher.
+    /// Syncs the node's logs to disk in the background.
     pub flusher: Flusher,
     /// Receives the partition's events for the node.
     pub notices: Arc<dyn Notices>,
@@ -71,8 +71,8 @@ pub struct Assignment {
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Partition {
-    /// Opens the partition's log, recovering what a crash left. The replica is idle until
-    /// [`Self::assign`].
+    /// Opens the partition's log, recovering what a crash left. The replica neither leads nor
+    /// follows until [`Self::assign`].
     ///
     /// # Errors
     /// Those of the disk, and a directory of another topic id.
@@ -156,6 +156,7 @@ impl Partition {
         }
         let is_current = epoch >= inner.replica.leader_epoch();
         if let Some(log) = inner.log.as_ref().filter(|_| leads && is_current) {
+            // The barrier is the range of offsets within which this leader withholds commits.
             let barrier = inner.log_trust.barrier(log, epoch, inner.history.bounds().commit);
             inner.replica.set_barrier(barrier);
         }
@@ -172,6 +173,7 @@ impl Partition {
             }
             inner.replicas = assigned_replicas;
         }
+        // A leader whose log has lost its end continues after the missing offsets.
         inner.skip_missing_tail();
         // The followers' progress may have been reset, so their fetch sessions must look again.
         inner.deferred.followers = true;
@@ -184,8 +186,9 @@ impl Partition {
         if let Some(log) = inner.log.as_mut() {
             log.set_config(config);
         }
-        // A failed log stops the replica before the new settings apply. Otherwise turning on
-        // `write.caching` would acknowledge batches that were not written.
+        // If the log has failed, the replica must stop before the new settings apply. With
+        // `write.caching` turned on, it would no longer wait for flushes, and so would acknowledge
+        // batches that were never written.
         inner.fail_if_log_did();
         inner.step(Input::Configured(settings));
         self.release(inner);
@@ -271,12 +274,15 @@ impl Partition {
     /// with `NotLeader`. The node decides what becomes of the directory.
     pub fn retire(&self) {
         if let Some(log) = self.take_log() {
+            // Acknowledged records that a shutdown could not hand over to another replica are kept
+            // in the quarantine directory.
             self.handover().quarantine_stranded(&log);
         }
     }
 
-    /// Takes the log once no flush of it is under way, or after `FLUSH_TIMEOUT`. An unfinished
-    /// flush could consume an error that a later sync of the same file would not report again, or
+    /// Takes the log out of the partition once no flush of it is under way, or after
+    /// `FLUSH_TIMEOUT`. It waits because the system reports a write error to only one sync of a
+    /// file, so a running flush could hide the error from the closing sync. Such a flush could also
     /// write into the directory of a new partition with this name.
     fn take_log(&self) -> Option<Log> {
         let started_at = Instant::now();

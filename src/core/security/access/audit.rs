@@ -15,6 +15,7 @@ const AUDIT_LINES_PER_SECOND_MAX: u32 = 100;
 /// The most characters in one field of an audit line.
 const AUDIT_TEXT_CHARS_MAX: usize = 4096;
 
+/// The `tracing` target of all audit lines.
 const TARGET: &str = "purlin::audit";
 
 static LOGINS: Mutex<LineLimiter> = Mutex::new(LineLimiter::NEW);
@@ -23,7 +24,9 @@ static DENIALS: Mutex<LineLimiter> = Mutex::new(LineLimiter::NEW);
 /// Counts the lines of one kind in the current second.
 struct LineLimiter {
     window_start: Option<Instant>,
+    /// The lines that were logged in this second.
     written: u32,
+    /// The lines that were dropped in this second, because the limit was reached.
     suppressed: u64,
 }
 
@@ -53,6 +56,7 @@ fn excerpt(text: &str) -> &str {
     text.char_indices().nth(AUDIT_TEXT_CHARS_MAX).map_or(text, |(end, _)| &text[..end])
 }
 
+/// Logs a failed login, unless the rate limit is reached.
 pub fn login_failed(
     address: IpAddr,
     listener: &str,
@@ -69,7 +73,8 @@ pub fn login_failed(
 }
 
 /// Counts and logs a denied request. `omits_groups` says that the caller's login token lists only
-/// some of its user groups, so that the Deny ACLs of every group were applied.
+/// some of its user groups, and that it was therefore treated as a member of every group when Deny
+/// ACLs were applied.
 pub(super) fn denied(
     session: &Session,
     operation: Operation,

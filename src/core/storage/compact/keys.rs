@@ -45,8 +45,10 @@ const SLOT_BYTES: usize = 38;
 /// The newest offset of every key that was noted.
 #[derive(Debug)]
 pub(super) struct KeyMap {
+    /// Computes the digests, with this map's random hash key.
     hasher: RandomState,
     newest: HashMap<Digest, Offset, BuildHasherDefault<IdentityHasher>>,
+    /// The number of keys at which the map is full.
     keys_max: usize,
 }
 

@@ -1,8 +1,8 @@
 //! Frees the disk space of removed segments, piece by piece.
 //!
-//! A file system frees a removed file as a whole when it is closed for the last time, and lets no
-//! sync end meanwhile: freeing 1 GB delays every produce acknowledgement of the node by a tenth of
-//! a second (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and
+//! A file system frees a removed file as a whole when it is closed for the last time, and blocks
+//! every sync meanwhile: freeing 1 GB delays every produce acknowledgement of the node by a tenth
+//! of a second (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and
 //! truncates it step by step in the background.
 //!
 //! Invariant: a file that is truncated here has no readers left.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 pub(super) struct Batches {
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,
+    /// The file position of the next batch.
     position: u64,
     /// The lowest offset at which the next batch may begin.
     next_offset: Offset,
@@ -27,6 +28,8 @@ pub(super) struct Batches {
     records: Option<(BatchHeader, u64, Records)>,
     /// An entry to yield before the next batch is read.
     pending_entry: Option<Entry>,
+    /// Whether no further batch is read, because of an error, an invalid header or preallocated
+    /// space.
     ended: bool,
 }
 

@@ -25,7 +25,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-/// An empty file: the log's contents are wrong, although their checksums may be right.
+/// The name of an empty file whose presence says that the replica must copy the whole log again.
+/// The log's contents are then wrong, although their checksums may be right.
 const FRESH_COPY_MARKER: &str = "copy-afresh";
 
 /// The ledger's ranges, limited to the offsets that the log has now.
@@ -103,7 +104,8 @@ impl CorruptRanges<'_> {
         self.first_offset().is_none() && self.missing_tail().is_none()
     }
 
-    /// Whether a repair has something to do: a corrupt range, or a file that a read found wrong.
+    /// Whether a repair has something to do: a corrupt range, or a file in which a read has found a
+    /// fault.
     pub fn needs_repair(self) -> bool {
         let is_suspect = |segment: &Segment| {
             segment.files.is_txn_index_suspect()
@@ -119,6 +121,7 @@ impl CorruptRanges<'_> {
             && self.dir.disk.exists(&self.dir.join(FRESH_COPY_MARKER)).unwrap_or(false)
     }
 
+    /// The offsets from the log end offset on that the log should have, if there are any.
     pub(crate) fn missing_tail(self) -> Option<CorruptRange> {
         let missing = self.ledger.missing().filter(|missing| missing.upto > self.segments.end())?;
         Some(CorruptRange { from: self.segments.end(), ..missing })
@@ -146,6 +149,7 @@ impl Log {
         let Some(CorruptRange { from, upto, kind }) = self.corrupt_ranges().missing_tail() else {
             return Ok(());
         };
+        // A suspect tail may be only unacknowledged writes that a power loss has torn.
         if kind == CorruptionKind::Suspect {
             return self.corruption_marks().forget_missing_tail();
         }

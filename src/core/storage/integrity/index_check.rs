@@ -1,8 +1,9 @@
 //! Compares a segment's offset and time index with its batches during a scrub, which is the scan
 //! that checks a log for corruption.
 //!
-//! A lookup checks only the entry that it uses, and cannot tell whether a time entry is the largest
-//! so far. Missing entries are no fault: they only make a lookup slower.
+//! A lookup checks only the entry that it uses, and cannot tell whether a time entry really has the
+//! largest timestamp up to its offset. Only a scan of all batches can check that. Missing entries
+//! are no fault: they only make a lookup slower.
 
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{End, Extent, Item};
@@ -13,15 +14,18 @@ use purlin_base::types::{Offset, TimestampMs};
 use std::collections::VecDeque;
 use std::io;
 
+/// The progress of comparing one segment's indexes with its batches.
 pub(crate) struct IndexCheck {
-    /// The entries that no batch has matched yet.
+    /// The entries of the offset index that no batch has matched yet.
     positions: VecDeque<PositionEntry>,
+    /// The entries of the time index that no batch has matched yet.
     times: VecDeque<TimeEntry>,
     /// The largest timestamp of the batches so far.
     max: TimestampMs,
     /// Entries at or above this offset are not checked, because they may have been appended since
     /// the scrub began.
     end: Offset,
+    /// Whether reading an index failed, other than for lack of file descriptors or memory.
     is_unreadable: bool,
     /// Whether the scrub has met a corrupt range in the segment.
     has_holes: bool,
@@ -29,13 +33,14 @@ pub(crate) struct IndexCheck {
 
 fn read<E: Entry>(files: &SegmentFiles, kind: FileKind, size: u64) -> io::Result<VecDeque<E>> {
     let file = files.index(kind)?;
-    // An index is smaller than its segment.
+    // A valid index is smaller than its segment, so the segment's `size` bounds the allocation.
     let mut bytes = vec![0; file.len()?.min(size) as usize];
     let count = file.read_at(&mut bytes, 0)?;
     Ok(decode_all(&bytes[..count], files.base).into())
 }
 
 impl IndexCheck {
+    /// Reads both indexes. `extent` gives the segment's size and end.
     pub(crate) fn load(files: &SegmentFiles, extent: Extent) -> Self {
         let positions = read(files, FileKind::Index, extent.size);
         let times = read(files, FileKind::TimeIndex, extent.size);

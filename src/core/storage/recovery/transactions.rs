@@ -1,5 +1,8 @@
 //! Checks the transaction indexes against their checksums when a log opens, to find those that must
 //! be rebuilt.
+//!
+//! The checksums are in one file. Each *row* of it has a segment's base offset, its size, and the
+//! checksum of its transaction index.
 
 use super::open::Recovery;
 use crate::checkpoint::encode_rows;
@@ -18,8 +21,8 @@ impl Recovery {
         self.log.txn_provenance.note_checksums(bytes.as_deref());
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
             // The checksums are unreadable, so a row is written that marks all indexes for a
-            // rebuild. The file is replaced and not overwritten, because a bad disk block may not
-            // be writable either.
+            // rebuild. The file is replaced by a new one, because the old one may lie on a bad disk
+            // block that cannot be overwritten.
             let path = self.log.dir.join(CHECKSUMS_FILE);
             let pending_row = encode_rows(
                 [format!("{} {REBUILD_PENDING_SIZE} 0", self.log.segments[0].base())].into_iter(),
@@ -28,6 +31,7 @@ impl Recovery {
             ignore_disk_full(written.map_err(Error::io(&path)))?;
             return Ok(Some(0));
         };
+        // A log with the full layout writes Purlin's own files, so each index must have a row.
         let needs_rows = self.log.dir.has_full_layout();
         for (segment_index, segment) in self.log.segments.iter_mut().enumerate() {
             let Some(entries) = stored(segment).map_err(segment.io())? else {
@@ -50,9 +54,9 @@ impl Recovery {
         dir.disk.exists(&dir.join(CHECKSUMS_FILE)).map_err(Error::io(dir))
     }
 
-    /// Rebuilds the transaction indexes of a log that has markers but was opened without checksums,
-    /// because its indexes may have been deleted too. Earlier releases wrote no checksums for a log
-    /// without aborts.
+    /// Rebuilds the transaction indexes of a log that has transaction markers but no checksum file,
+    /// because its indexes may have been deleted along with that file. Earlier releases wrote no
+    /// checksums for a log without aborts.
     pub(crate) fn rebuild_unverified(&mut self) -> Result<(), Error> {
         if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
             return Ok(());

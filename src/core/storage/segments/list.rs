@@ -58,8 +58,8 @@ impl Segments {
         self.iter().map(|segment| segment.size).sum()
     }
 
-    /// An estimate of the bytes from the log start on. The first segment counts by its share of
-    /// offsets.
+    /// An estimate of the bytes from the log start on. The segment that holds the log start counts
+    /// in proportion to its offsets from there on.
     pub fn live_bytes(&self) -> u64 {
         let segment_index = self.index_of(self.start());
         let first = &self[segment_index];
@@ -78,6 +78,7 @@ impl Segments {
         self.list.iter_mut()
     }
 
+    /// The last segment, to which batches are appended.
     pub(crate) fn active(&mut self) -> &mut Segment {
         self.list.back_mut().expect("invariant: a log has a segment to write to")
     }
@@ -92,13 +93,15 @@ impl Segments {
         self.get(segment_index + 1).map_or(self.end, Segment::base)
     }
 
+    /// The size and the end offset of the segment at this index, and whether it is still active.
     pub(crate) fn extent(&self, segment_index: usize) -> Extent {
         let next = self.get(segment_index + 1).map(Segment::base);
         self[segment_index].extent(next.map_or(End::Active(self.end), End::Sealed))
     }
 
-    /// The leader epochs that the batches must have, for `Walker::with_required_epochs`. It is
-    /// empty without peers, because a sole replica's batches cannot come from a diverged history.
+    /// The leader epochs that the batches must have, for `Walker::with_required_epochs`. A scan of
+    /// the segments checks each batch's epoch against them. The list is empty if the partition has
+    /// no other replicas, because a sole replica's batches cannot come from a diverged history.
     pub(crate) fn required_epochs(
         &self,
         epochs: &Epochs,
@@ -108,7 +111,7 @@ impl Segments {
     }
 
     /// Checks that a segment at `base` fits at this index. Call it before creating the segment,
-    /// which would empty the files of an existing one with the same base offset.
+    /// because creating it would empty the files of an existing segment with the same base offset.
     pub(crate) fn check_order_at(
         &self,
         segment_index: usize,
@@ -237,7 +240,7 @@ impl Segments {
         (self.end, self.flushed) = (end, self.flushed.min(end));
     }
 
-    /// The log starts and ends at `offset`, where its only segment must begin.
+    /// Makes the log start and end at `offset`, where its only segment must begin.
     pub(crate) fn restart(&mut self, offset: Offset) -> Result<(), OrderViolation> {
         (self.start, self.end, self.flushed) = (offset, offset, offset);
         let bases = || self.iter().map(Segment::base);

@@ -1,5 +1,9 @@
 //! `POST /v1/queues/GROUP/receive`, which locks jobs and returns them. A job is a record of a share
 //! group, and comes with a receipt by which the client later acknowledges it.
+//!
+//! `wait` is the request's parameter that says how long to wait for jobs. A *target* is a leader
+//! with the partitions of the topic that it leads. An *acquisition* is the jobs that one leader has
+//! locked. The *wait queue* is shared by the requests that wait for jobs of one group and topic.
 
 use super::acquisition::{AcquireLimits, Acquisition, Locks};
 use super::named_consumers::{self, LatestReceive};
@@ -38,12 +42,15 @@ const EXTRA_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a request that has already locked jobs waits for more from another leader.
 const FURTHER_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// One receive request, with its parsed parameters.
 struct Receiver<'a> {
     call: &'a Call,
     session: &'a Session,
     group: &'a str,
     topic: &'a str,
+    /// The most jobs to return.
     limit: usize,
+    /// The permissions that the caller needs, which are checked again while it waits.
     rights: [(Operation, Resource<'a>); 2],
 }
 
@@ -77,6 +84,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     }
     let session = call.session().await?;
     let receiver = Receiver { call: &call, session: &session, group, topic, limit, rights };
+    // The requests of a named consumer all run on the group's coordinator, so that a newer one can
+    // end the one before it.
     let Some(name) = consumer else { return receiver.serve(wait, decodes).await };
     let node = coordinator(&session, group, COORDINATOR_WAIT).await?;
     if node != call.host().node_id() {
@@ -101,6 +110,7 @@ impl Receiver<'_> {
         }
     }
 
+    /// Acquires jobs, and waits and retries as needed. Returns `None` if none came within `wait`.
     async fn find(&self, wait: Duration) -> Result<Option<AcquiredJobs>, Error> {
         let began = Instant::now();
         let mut backoff = self.session.cluster.backoff();
@@ -139,12 +149,13 @@ impl Receiver<'_> {
         }
     }
 
+    /// Waits until a leader has jobs, and returns that leader. Returns `None` after an error.
     async fn wait(&self) -> Option<LeaderPartitions> {
         let (wait_queue, _) = self.wait_queue().await.ok()?;
         wait_queue.wait(self.call.host()).await.ok()?
     }
 
-    /// The wait queue of the topic's current incarnation, and all its leaders.
+    /// The wait queue for the topic that has this name now, and all of that topic's leaders.
     async fn wait_queue(&self) -> Result<(Arc<WaitQueue>, Vec<LeaderPartitions>), ClientError> {
         let host = self.call.host();
         let topic = describe(host, &self.session.cluster, self.topic).await?;
@@ -235,6 +246,7 @@ impl Receiver<'_> {
     }
 }
 
+/// Renders the jobs with their receipts. Those that do not fit in the response are left out.
 async fn respond(
     call: &Call,
     renderer: &Renderer,

@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+/// One comparison, which runs in the background while the command polls for its result.
 #[derive(Debug)]
 pub(crate) struct VerificationJob {
     /// When the command last polled this job.
     pub(crate) requested_at: Instant,
+    /// The comparison's latest state.
     pub(crate) outcome: watch::Receiver<Verification>,
 }
 
+/// This node's comparisons.
 #[derive(Debug, Default)]
 pub(crate) struct VerificationJobs(Mutex<BTreeMap<i32, VerificationJob>>);
 

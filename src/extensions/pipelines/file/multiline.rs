@@ -1,7 +1,8 @@
 //! Lets a pipeline's file source join several lines, such as a stack trace, into one record.
 //!
 //! A record ends before the next line that starts one, or when its file has been quiet for a while.
-//! Until then the position stays before it, so a restart reads it again from its first line.
+//! Until then the source's stored position stays before the record, so a restart reads the record
+//! again from its first line. A `Tail` is the read state of one file.
 
 use super::position::FileId;
 use super::tail::Tail;
@@ -79,6 +80,8 @@ impl Multiline {
         let mut parts = Vec::new();
         for (index, &(tail, is_complete)) in files.iter().enumerate() {
             let Some(buffer) = tail.fetch(2 * (bytes_max + 1))? else { return Ok(None) };
+            // The buffer begins with bytes that were read before, which the position's checksum
+            // covers.
             let new = &buffer[tail.position.mark.window()..];
             let is_last = is_complete && new.len() as u64 == tail.unread_bytes();
             let mut count = 0;

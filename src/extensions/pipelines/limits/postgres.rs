@@ -1,4 +1,5 @@
-//! Limits of the PostgreSQL connectors.
+//! Limits of the PostgreSQL connectors. The *source* reads a database's changes through logical
+//! replication, and its *position* says how far it has read. The *sink* writes records to tables.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use std::time::Duration;
 /// all its tables.
 pub(crate) const TABLES_MAX: usize = 1_000;
 
-/// The number of known tables above which a source forgets those that it no longer captures.
+/// The number of remembered tables above which a source forgets those whose changes it no longer
+/// reads.
 pub(crate) const KNOWN_TABLES_MAX: usize = 2 * TABLES_MAX;
 
 /// How long the source waits before it reads the system catalog again, if a transaction that the
@@ -40,7 +42,8 @@ pub(crate) const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
 /// After a timeout, it tries again later.
 pub(crate) const PROBE_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Time after which the server ends the open transaction of a frozen sink, and frees its locks.
+/// Time after which the server ends the open transaction of a sink that has stopped sending
+/// statements, and frees its locks.
 pub(crate) const SINK_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time between status messages on a replication connection. `wal_sender_timeout` must be longer.
@@ -49,7 +52,8 @@ pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between commits of a position that advanced without records.
 pub(crate) const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time between measurements of lag and retained WAL, and between checks for lost tables.
+/// Time between measurements of lag and retained WAL, and between checks for tables that were
+/// dropped, renamed or unpublished.
 pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time to wait for another session to release the replication slot.

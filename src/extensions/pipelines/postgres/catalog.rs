@@ -30,6 +30,7 @@ pub(super) struct Column {
     pub(super) type_oid: u32,
     /// `atttypmod`, which holds a declared precision or scale.
     pub(super) modifier: Option<i32>,
+    /// How the column's values appear in JSON.
     pub(super) format: Format,
     /// The base type as SQL, without a length: an explicit cast to `varchar(n)` would truncate.
     pub(super) type_sql: String,
@@ -128,7 +129,7 @@ impl Table {
         Ok(tables)
     }
 
-    /// `None` if the table does not exist.
+    /// Reads the table with this oid from the catalog. Returns `None` if it does not exist.
     pub(super) async fn load(client: &Client, oid: u32) -> Result<Option<Self>, Error> {
         const TABLE: &str = "
             SELECT n.nspname::text, c.relname::text, c.relkind = 'p',

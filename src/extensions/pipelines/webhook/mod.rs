@@ -1,7 +1,8 @@
-//! The webhook sink: one signed POST for each value.
+//! The webhook sink: it sends each record's value in one signed POST request.
 //!
 //! `endpoint` makes a request and classifies its response. `window` decides which records may be
-//! sent, and how far offsets may be committed. `schedule` decides when. `run::post` drives them.
+//! sent, and how far offsets may be committed. `schedule` decides when they are sent. `run::post`
+//! drives them.
 
 mod endpoint;
 mod schedule;
@@ -38,10 +39,12 @@ const RESERVED_HEADERS: [&str; 5] =
 #[derive(Clone)]
 pub(super) struct Webhook {
     url: Url,
+    /// Signs each request with the configured `secret`.
     signer: Signer,
     headers: HeaderMap,
     ca_file: Option<PathBuf>,
     timeout: Duration,
+    /// The configured meanings of the endpoint's HTTP status codes.
     statuses: Statuses,
     /// The most requests in flight.
     pub(super) concurrency: usize,

@@ -12,6 +12,7 @@ pub(super) enum Meaning {
     Done,
     /// The receiver refuses the record, which becomes a dead letter or stops the pipeline.
     Bad,
+    /// The record is sent again later.
     Retry,
     /// The pipeline stops before the record.
     Stop,
@@ -20,6 +21,7 @@ pub(super) enum Meaning {
 /// The setting `statuses`. A status outranks its class, and both outrank the defaults.
 #[derive(Clone, Default)]
 pub(super) struct Statuses {
+    /// The meanings of individual statuses, such as 409.
     single: BTreeMap<u16, Meaning>,
     /// The meanings of classes such as `5xx`, by their first digit.
     classes: BTreeMap<u16, Meaning>,

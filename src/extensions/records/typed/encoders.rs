@@ -21,10 +21,12 @@ pub struct Encoders {
 }
 
 impl Encoders {
+    /// Whether values have an encoder.
     pub fn has_value(&self) -> bool {
         self.value.is_some()
     }
 
+    /// Whether keys or values have an encoder.
     pub fn has_any(&self) -> bool {
         self.key.is_some() || self.has_value()
     }
@@ -45,7 +47,9 @@ impl Encoders {
         if matches!(values.next(), Some(Ok(_))) { values.byte_offset() } else { 0 }
     }
 
-    /// Encodes the key and the value, unless they are null. Returns a warning about them.
+    /// Encodes the key and the value, unless they are null. Returns the first warning of their
+    /// encoders. `csv` is given if the record came from a CSV row, and `budget` limits the work of
+    /// encoding.
     pub fn apply(
         &self,
         record: &mut ProducerRecord,
@@ -69,8 +73,8 @@ impl Encoders {
                 };
                 let encoded = encode(encoder, part, input, budget)?;
                 (*json, warning) = (encoded.bytes.into(), warning.or(encoded.warning));
-                // An old schema header is removed, because readers would prefer it to the new
-                // prefix.
+                // A header that names the part's former schema is removed, because readers would
+                // prefer it to the schema id that now precedes the encoded bytes.
                 record.headers.retain(|header| !part.is_named_by(header));
             }
         }

@@ -1,4 +1,7 @@
 //! Turns Protobuf text or a descriptor, and its imports, into a linked file.
+//!
+//! A *descriptor* is the parsed form of a `.proto` file. *Linking* resolves the type names in it
+//! against the file and its imports.
 
 use super::layout::Layout;
 use super::{built_in, checks};
@@ -39,13 +42,17 @@ pub(super) enum Checks {
     AnyOptions,
 }
 
+/// A schema's file in its linked and its unlinked form.
 pub(super) struct CompiledFile {
     pub(super) file: FileDescriptor,
     /// The unlinked descriptor, which keeps relative names and the order of options.
     pub(super) written: FileDescriptorProto,
+    /// Where map entry messages stand among the nested messages.
     pub(super) layout: Layout,
 }
 
+/// Parses and links a schema. `text` is Protobuf source or a descriptor in base64, and
+/// `dependencies` are the schemas that it may import.
 pub(super) fn compile(
     text: &str,
     dependencies: &[Dependency],
@@ -135,7 +142,8 @@ impl UnlinkedFile {
         Some(UnlinkedFile { descriptor, encoded: Some(encoded), ..UnlinkedFile::default() })
     }
 
-    /// An error at the innermost known location on the way to `path`.
+    /// An error at the innermost known location on the way to `path`, which names an element of the
+    /// descriptor by field numbers and indexes.
     fn error(&self, path: &[i32], cause: &str) -> Error {
         let enclosing = self.locations.location.iter().filter(|at| path.starts_with(&at.path));
         let closest = enclosing.filter(|at| !at.path.is_empty()).max_by_key(|at| at.path.len());
@@ -158,7 +166,7 @@ fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Error {
     let mut number = || numbers.next()?.parse::<usize>().ok();
     let offset = number().zip(number()).map_or(text.len(), |(line, at)| offset_of(text, line, at));
     let cause = match (cause(error), text.as_bytes().get(offset)) {
-        // The parser words this error like that of a group.
+        // The parser reports an invalid import path with its message for an invalid group name.
         (cause, Some(b'"' | b'\'')) if cause == "invalid group name" => {
             "an import path must be relative, without \".\", \"..\" or a backslash".to_owned()
         }
@@ -167,6 +175,7 @@ fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Error {
     Error::Invalid(format!("{}: {cause}{}", position(text, offset), lookalike_hint(text, offset)))
 }
 
+/// Adds files to a descriptor pool, each after its imports.
 struct Linker<'a> {
     pool: DescriptorPool,
     dependencies: &'a [Dependency],
@@ -218,6 +227,7 @@ impl Linker<'_> {
     }
 }
 
+/// The error message for a file that uses Protobuf editions.
 const EDITIONS: &str = "Protobuf editions are not supported; use the syntax proto2 or proto3";
 
 /// The uninterpreted options of a descriptor.
@@ -248,6 +258,7 @@ fn check_file(file: &FileDescriptorProto) -> Result<(), String> {
     check_scope(scope, &file.message_type, &file.enum_type, &file.extension)
 }
 
+/// Checks the elements of one package or message, at any depth. `scope` is as in `check`.
 fn check_scope(
     scope: usize,
     messages: &[DescriptorProto],
@@ -288,6 +299,7 @@ fn check(scope: usize, name: &str, options: &[UninterpretedOption]) -> Result<us
     Ok(scope + name.len() + 1)
 }
 
+/// Refuses an option that is nested deeper than `OPTION_DEPTH_MAX`.
 fn check_options(options: &[UninterpretedOption]) -> Result<(), String> {
     for option in options {
         let mut depth = option.name.len();

@@ -66,8 +66,8 @@ impl Cells {
         self.0.extend_from_slice(&[low, high, levels.definition, levels.repetition]);
     }
 
-    /// Appends the cells of whole rows. The buffer grows by only a quarter, since many files may be
-    /// open.
+    /// Appends the cells of whole rows. The buffer grows by only a quarter, rather than doubling,
+    /// because each of many open files has such a buffer.
     pub(super) fn extend(&mut self, rows: &[u8]) {
         if self.0.capacity() - self.0.len() < rows.len() {
             self.0.reserve_exact(rows.len() + self.0.len() / 4);
@@ -129,10 +129,16 @@ fn append_prefix(buffer: &mut Vec<u8>, bytes: &[u8], length: usize) {
 
 /// The cells of one leaf column.
 pub(super) struct Column {
+    /// The physical type in which the values are stored.
     storage: Storage,
+    /// The definition level of a cell that has a value. Cells with a lower level have none.
     max_definition: i16,
+    /// Each cell's definition level, as in `Levels`.
     definitions: Vec<i16>,
+    /// Each cell's repetition level, as in `Levels`.
     repetitions: Vec<i16>,
+    /// The values of the cells that have one, back to back. Those of variable size have a length
+    /// prefix.
     values: Vec<u8>,
 }
 
@@ -202,7 +208,7 @@ impl Column {
         let mut rest = &values[..];
         let mut start = 0;
         while start < definitions.len() {
-            // A batch must end with a row.
+            // A batch must not end in the middle of a row.
             let mut end = definitions.len().min(start + BATCH);
             end += repetitions[end..].iter().take_while(|level| **level != 0).count();
             let count =

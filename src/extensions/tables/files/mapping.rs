@@ -1,4 +1,5 @@
-//! Finds a table's columns in files that were imported, and so have no field ids.
+//! Finds an Iceberg table's columns by name, in Parquet files that were imported and therefore lack
+//! Iceberg's field ids.
 
 use crate::types::Field;
 use parquet::schema::types::Type as Node;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct NameMapping(Option<Arc<BTreeMap<i32, Vec<String>>>>);
 
+/// One field in the mapping's JSON, with its names and its nested fields.
 #[derive(Deserialize)]
 struct Entry {
     #[serde(rename = "field-id")]
@@ -20,6 +22,7 @@ struct Entry {
 }
 
 impl NameMapping {
+    /// The table property that holds the mapping.
     pub(crate) const PROPERTY: &str = "schema.name-mapping.default";
 
     pub(crate) fn parse(json: &str) -> Result<Self, serde_json::Error> {
@@ -32,7 +35,7 @@ impl NameMapping {
         Ok(Self(Some(Arc::new(by_id))))
     }
 
-    /// Whether a node of a file holds a field, given that their parents match.
+    /// Whether a node of a file's Parquet schema holds a field, given that their parents match.
     pub(super) fn stores(&self, node: &Node, field: &Field) -> bool {
         let info = node.get_basic_info();
         match &self.0 {

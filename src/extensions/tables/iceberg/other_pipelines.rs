@@ -12,6 +12,7 @@ pub(crate) struct OtherPipeline {
     pub(crate) position: Position,
     /// Whether the position could be parsed. It cannot if a newer release has stored it.
     is_readable: bool,
+    /// Recognises the files that the pipeline has written, by their names.
     names: FileNames,
 }
 
@@ -28,6 +29,7 @@ impl OtherPipeline {
         !self.is_readable || stored_topics.any(|topic| !topics.contains(&topic))
     }
 
+    /// Whether the file at `url` has a name that this pipeline gives to its files.
     pub(crate) fn has_written(&self, url: &str) -> bool {
         self.names.label(url).is_some()
     }

@@ -1,13 +1,16 @@
-//! Keeps a dead letter in its topic until its record is stored as finished (decision 070).
+//! Keeps a dead letter in its topic until the original record is stored as finished (decision 070).
+//! A *dead letter* is the copy, in a dead-letter topic, of a record that a share group has given up
+//! on.
 //!
 //! Until then, the writer of the letter may search the topic for it, to avoid writing it twice.
 //! Each writer keeps a *mark*, the offset at which that search starts, in the *store* (the share
 //! coordinator). A *hold* keeps the records from the lowest mark on from deletion and compaction.
 //!
 //! A replica notes its high watermark, and then asks every shard of the store for its marks. A
-//! letter below that watermark was written under a stored mark, so it is *settled* (free to be
-//! deleted) unless a mark is still at or below its offset. A settled letter stays settled, which
-//! makes a late response of the store as safe as a fresh one.
+//! writer stores its mark before it writes a letter, so the response covers every letter below that
+//! watermark. Such a letter is *settled* (free to be deleted) unless a mark is still at or below
+//! its offset. A settled letter stays settled, which makes a late response of the store as safe as
+//! a fresh one.
 
 use super::{Delivery, Error};
 use crate::limits::delivery::RETRY_MS;
@@ -126,6 +129,7 @@ impl Delivery {
     /// The metadata, with all that was committed before this call.
     pub(super) async fn current_image(&self) -> Result<Arc<Image>, Error> {
         let deadline = Instant::now() + Duration::from_millis(HOLDS_CALL_MS);
+        // An empty proposal changes nothing, and serves only to wait for all earlier entries.
         let barrier =
             self.handles.metadata.advance_bounds(vec![AdvanceBounds::from_iter([])], deadline);
         barrier.await.map_err(|_| Error::Unavailable)?;

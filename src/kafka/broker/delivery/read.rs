@@ -5,6 +5,10 @@
 //! share coordinator. A *scan* reads records' keys and delivery times ahead of their delivery. A
 //! *turn* is a bounded number of scans and reads. A *receipt* stands for the lock of an HTTP
 //! caller.
+//!
+//! An *acquisition* collects the records that one fetch locks for its *owner*, a member or an HTTP
+//! caller. A job is *delayed* if a header gives it a later delivery time. *Remote* records are only
+//! in the bucket of tiered storage.
 
 use super::batches::{ParsedBatches, Read};
 use super::queue::{Inner, Queue};
@@ -33,7 +37,7 @@ pub(crate) struct Limits<'a> {
     /// Keeps a read from loading a batch for which the fetch has no memory.
     pub(crate) batch: &'a Arc<BatchLimit>,
     pub(crate) records_max: i64,
-    /// Whether `records_max` holds within a batch too.
+    /// Whether `records_max` is kept even if that splits a batch.
     pub(crate) is_exact: bool,
     pub(crate) bytes_max: usize,
     /// Whether the response is still empty. Its first batch may exceed `bytes_max`.
@@ -45,9 +49,12 @@ pub(crate) struct Limits<'a> {
 pub(crate) struct FetchedRecords {
     /// The batches that hold the acquired records.
     pub(crate) batches: Bytes,
+    /// The acquired offset ranges, with their delivery counts.
     pub(crate) acquired: Vec<Acquired>,
+    /// The number of acquired records.
     pub(crate) records: i64,
-    /// Whether the response must have no other records, because this is a record's last attempt.
+    /// Whether the response must have no other records, because this is the last delivery that its
+    /// record is allowed.
     pub(crate) is_alone: bool,
     /// Whether the fetch used up its reads while deliverable records were left.
     pub(crate) has_more: bool,
@@ -67,7 +74,7 @@ pub(super) struct Reader {
     pub(super) ahead: ReadAhead,
 }
 
-/// The state of one fetch while it has the exclusive turn to read the queue's log.
+/// The state of one fetch while it holds the lock on the queue's `Reader`.
 struct Fetch<'a> {
     acquisition: Acquisition,
     limits: Limits<'a>,
@@ -79,11 +86,14 @@ struct Fetch<'a> {
 /// The sizes in the last read, so that the next one is not much larger than needed.
 #[derive(Debug, Default)]
 pub(super) struct SizeEstimates {
+    /// The average bytes per offset.
     per_offset: usize,
+    /// The average bytes per batch, or 0 before the first read.
     per_batch: usize,
 }
 
 impl SizeEstimates {
+    /// How many bytes to read in order to cover `offsets`.
     fn bytes_for(&self, offsets: &Range<Offset>) -> usize {
         if self.per_batch == 0 {
             return FIRST_READ_BYTES;
@@ -195,6 +205,8 @@ impl Queue {
         reader.ahead = ReadAhead::default();
         let mut acquisition =
             Acquisition::new(owner, limits.records_max, limits.is_exact, limits.is_first);
+        // This notes whether scans already read delivery times, to detect below that they have just
+        // begun to.
         let read_times = {
             let mut inner = self.lock_refreshed()?;
             inner.state.begin(&mut acquisition);
@@ -222,8 +234,8 @@ impl Queue {
         let Fetch { acquisition, mut chunks, .. } = fetch;
         let locks_stored = {
             let mut inner = self.lock();
-            // The store's task wakes at least every `CHECK_MS`, so only an earlier deadline must
-            // wake it.
+            // The task that calls the store wakes by itself at least every `CHECK_MS`. It is woken
+            // here only if it has a write to make, or a deadline before then.
             let soon_ms = self.clock.monotonic_ms() + CHECK_MS.cast_signed();
             let must_wait = inner.state.end(&acquisition);
             if must_wait
@@ -374,7 +386,7 @@ impl Queue {
             return Err(Error::Unavailable);
         }
         // The end of a download wakes the fetch. A failed download is returned as an error, because
-        // a member would take an empty response for a recovery.
+        // an empty response would suggest to the member that the bucket works again.
         Ok(self.partition.tiers.check_download(offset)?)
     }
 
@@ -472,15 +484,15 @@ impl Queue {
             return Ok(false);
         }
         self.lock().delay_watch.record_delay();
-        // This applies the new policy.
+        // Refreshing the state makes it respect delivery times from now on.
         drop(self.lock_refreshed()?);
         self.waiters.wake_one();
         Ok(true)
     }
 
     /// Finishes the records that compaction has removed from these batches since a fetch passed
-    /// them. librdkafka does not acknowledge a delivery without any record, so its key would stay
-    /// locked.
+    /// them. librdkafka does not acknowledge a delivery without any record, so the removed record's
+    /// key would stay locked.
     async fn drop_compacted(&self, read: &Read, from: Offset) -> Result<(), Error> {
         if !self.lock().state.is_below_tracked_end(from) || !read.has_holes() {
             return Ok(());

@@ -7,7 +7,8 @@
 //!
 //! The response of an `estimated` row reserves its memory before it is built, and that of a
 //! `measured` row afterwards. The flag `audited` writes the request to the audit log. The flag
-//! `carrier` means that the request can carry one of Purlin's own commands in a tagged field.
+//! `carrier` means that the request can carry one of Purlin's own commands in a tagged field. The
+//! flag `no_throttle_field` marks a response that cannot report a throttle time.
 
 use std::sync::Arc;
 
@@ -40,8 +41,10 @@ macro_rules! commands {
     };
 }
 
-/// Purlin's own commands. Their carriers have the flag `carrier` in the table of APIs. A reply is
-/// charged for its memory as a part of its carrier's response.
+/// Purlin's own commands. A row gives the *carrier* (the Kafka request that transports the
+/// command), the tag, who may send it, whether the response has only the command's reply or the
+/// carrier's own result too, and the handler. Carriers have the flag `carrier` in the table of
+/// APIs. A reply is charged for its memory as a part of its carrier's response.
 static COMMANDS: &[Command] = commands! {
     DescribeCluster, tags::VERIFY_TAG, Administrator, CommandOnly => commands::verify;
     DescribeCluster, tags::STOP_TAG, Observer, CommandOnly => commands::stop_check;
@@ -158,7 +161,8 @@ pub(super) fn is_estimated(api: ApiKey) -> bool {
 }
 
 /// Decodes the body and returns its handler, or the reason to close the connection. Handlers are
-/// boxed, so that an idle connection is not as large as the largest of them.
+/// boxed, so that the future of an idle connection does not take as much memory as the largest
+/// handler's.
 pub(super) fn route<'a>(
     api: ApiKey,
     broker: &'a Arc<Broker>,
@@ -254,6 +258,7 @@ fn decode<R: Request>(broker: &Broker, call: &Call, mut reader: Reader) -> Resul
         .map_err(|error| format!("{} version {} does not decode: {error}", R::KEY, call.version))
 }
 
+/// Applies the API's rule, unless the caller may do everything.
 fn authorize<R: Request>(call: &Call, request: &mut R, rule: Rule<R>) -> AuthDecision<R::Response> {
     if call.access.is_restricted() { rule(call, request) } else { AuthDecision::Allow }
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 /// budgets.
 #[derive(Debug, Clone)]
 pub(super) struct RequestAdmission {
+    /// The bytes that all incomplete requests may take together.
     share: Budget,
     /// A single permit, whose holder may exceed the share, so that one request can always finish.
     overdraft: Budget,
@@ -35,7 +36,9 @@ pub(super) struct RequestAdmission {
 /// One request's part of the admission budget, until it is complete.
 #[derive(Debug, Default)]
 pub(super) struct PartialRequest {
+    /// The leases on the incomplete requests' `share`, one for each step.
     steps: Vec<Lease>,
+    /// The permit to exceed that share, if this request holds it.
     overdraft: Option<Lease>,
     /// The bytes that the request has been allowed to grow to so far.
     admitted: usize,
@@ -56,8 +59,8 @@ impl RequestAdmission {
         }
     }
 
-    /// Sizes the admission budget so that `budget` keeps enough for the overdraft and for complete
-    /// requests.
+    /// Sizes the share so that the node's request `budget` keeps enough for the one request that
+    /// may exceed the share, and for complete requests.
     pub(super) fn within(budget: usize) -> Self {
         let largest = budget / 64 * 25;
         Self::new(budget - largest - budget / 32, largest)

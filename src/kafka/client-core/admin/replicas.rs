@@ -1,5 +1,5 @@
-//! Administration of nodes and replicas: the metadata's Raft group, partition reassignments
-//! (*moves*), leader elections, and the removal of nodes.
+//! Administration of nodes and replicas: the metadata's Raft group (the *metadata group*),
+//! partition reassignments (*moves*), leader elections, and the removal of nodes.
 
 mod moves;
 mod rebalance;
@@ -181,7 +181,7 @@ impl Admin {
         Ok(usage)
     }
 
-    /// The partitions of a topic with ELR and offline replicas.
+    /// All partitions of a topic, including their eligible leader replicas and offline replicas.
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, or an error in reaching it.
@@ -214,6 +214,7 @@ impl Admin {
         self.send_moves(moves, None).await
     }
 
+    /// Sends the reassignments, with an empty tagged field `tag` if one is given.
     async fn send_moves(
         &self,
         moves: &[Move],
@@ -326,6 +327,7 @@ impl Admin {
         check(what, response.error_code, response.error_message.as_deref())
     }
 
+    /// Whether the node disappears from the cluster's description within `REMOVAL_WAIT`.
     async fn wait_for_removal(&self, node: NodeId) -> bool {
         let removed = async {
             let mut backoff = self.cluster.backoff();
@@ -352,9 +354,9 @@ impl<'a> Replicas<'a> {
         Self { admin }
     }
 
-    /// All topics, and the moves that explain replicas which are out of sync. If the broker does
-    /// not list its moves in time, none are returned, so every such replica looks as if it fell
-    /// behind.
+    /// All topics, and the running moves, whose new replicas are expected to be out of sync. If the
+    /// broker does not list its moves in time, none are returned, so every such replica looks as if
+    /// it fell behind.
     pub async fn topics_and_moves(self) -> Result<(Snapshot, Moves), Error> {
         let mut topics = self.admin.all_topics().await?;
         let mut moves = Moves::default();

@@ -22,7 +22,8 @@ const COMMIT_BY_NAME_MAX: i16 = 9;
 /// A member as a request names it: id and epoch.
 pub(super) type Identity = (Str, i32);
 
-/// One partition of a topic, and perhaps of one incarnation of it.
+/// One partition of a topic. The topic id, if it is set, tells the topic apart from earlier and
+/// later ones with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TopicIdPartition {
     pub(crate) topic: Arc<str>,
@@ -117,7 +118,8 @@ pub(crate) async fn fetch_as(
     Ok(fetched)
 }
 
-/// Every committed offset of the group, with what its coordinator adds about the position.
+/// Every committed offset of the group, with the lag details that a Purlin coordinator adds, such
+/// as how many records were deleted unread.
 pub(crate) async fn fetch_details(
     coordinator: &Coordinator,
 ) -> Result<Vec<requests::CommittedPosition>, Error> {
@@ -142,6 +144,7 @@ fn fetch_error_code(response: &OffsetFetchResponse) -> ErrorCode {
     }
 }
 
+/// Whether a response's topic, which has either a name or only an id, is the partition's topic.
 fn is_topic(topic_partition: &TopicIdPartition, name: &str, id: TopicId) -> bool {
     if name.is_empty() { topic_partition.topic_id == id } else { *topic_partition.topic == *name }
 }

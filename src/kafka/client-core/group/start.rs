@@ -1,4 +1,4 @@
-//! Finds the offsets at which a member starts in newly assigned partitions.
+//! Finds the offsets at which a consumer group member starts in newly assigned partitions.
 
 use super::member::Assignment;
 use super::offsets::{self, Identity, TopicIdPartition};
@@ -17,18 +17,20 @@ use std::sync::Arc;
 pub(super) struct StartOffset {
     pub(super) topic_partition: TopicIdPartition,
     pub(super) offset: Offset,
-    /// Whether the group had committed it.
+    /// Whether `offset` is the group's committed offset, rather than one from the reset policy.
     pub(super) committed: bool,
 }
 
 /// How to begin where nothing was committed, and what may be read.
 #[derive(Debug, Clone)]
 pub(super) struct StartPolicy {
+    /// Where to begin without a committed offset, as with `auto.offset.reset`. With `None`, a
+    /// missing offset is an error.
     pub(super) reset: Option<StartAt>,
     /// The partition counts when the member joined.
     pub(super) partition_counts: PartitionCounts,
     pub(super) isolation: Isolation,
-    /// The topics that the member knows by name; none when it has a pattern.
+    /// The names of the subscribed topics, or `None` if the member subscribes by pattern.
     pub(super) topics: Option<Vec<String>>,
 }
 

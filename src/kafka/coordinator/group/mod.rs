@@ -131,8 +131,8 @@ impl Groups {
     }
 
     /// Estimates the memory that a request would add to the shard, for the decision whether to
-    /// admit the request. Returns `None` if the group exists and the addition is too small to
-    /// count.
+    /// admit the request. `shortage` says how scarce memory is, and `name_of` finds a topic's name
+    /// by its id. Returns `None` if the group exists and the addition is too small to count.
     pub(super) fn growth(
         &self,
         group: &str,
@@ -140,9 +140,11 @@ impl Groups {
         shortage: Shortage,
         name_of: impl Fn(purlin_base::types::TopicId) -> Option<Str>,
     ) -> Option<usize> {
-        /// Members are transient, so new ones count only once the shard's members exceed this.
+        /// New members count only once all of the shard's members take more bytes than this,
+        /// because their memory is freed when their sessions end.
         const UNCOUNTED_MEMBERS_BYTES: usize = 256 * 1024;
-        /// An update of a classic group counts only beyond twice the group's size plus this much.
+        /// An update of a classic group's member metadata or assignments counts only beyond twice
+        /// the group's size plus this much.
         const UNCOUNTED_UPDATE_BYTES: usize = 16 * 1024;
         let has_members =
             self.table.groups.get(group).is_some_and(|group| !group.is_empty_and_convertible());

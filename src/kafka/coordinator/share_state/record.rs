@@ -2,10 +2,11 @@
 //!
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
 //!
-//! A share-partition is stored as a snapshot and later updates, whose keys are numbered by slot.
-//! Its owner is the partition leader that holds the latest fencing token. Its job index has the key
-//! hashes and delivery times of waiting records. Dead letters are the records that the group has
-//! given up on, and a receipt is the token with which an HTTP caller acknowledges a record.
+//! A share-partition is stored as a snapshot and later updates, whose keys are numbered by *slot*,
+//! the update's position after the snapshot. Its owner is the partition leader that holds the
+//! latest fencing token. Its job index has the key hashes and delivery times of waiting records.
+//! Dead letters are the records that the group has given up on, and a receipt is the token with
+//! which an HTTP caller acknowledges a record.
 
 use super::api::{DeadLetterMark, Key, Range, RecordState};
 use crate::machine::{EncodedRecord, versioned};
@@ -14,10 +15,15 @@ use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
+/// The kind of the record with the last fencing token that was issued.
 pub(crate) const TOKENS: i16 = 100;
+/// The kind of the record with a topic's partition count when the group first read it.
 pub(crate) const TOPIC: i16 = 101;
+/// The kind of the record with a share-partition's whole state.
 pub(crate) const SNAPSHOT: i16 = 102;
+/// The kind of the record with changes since the snapshot.
 pub(crate) const UPDATE: i16 = 103;
+/// The kind of the record with one page of a job index.
 pub(crate) const PAGE: i16 = 104;
 
 request!(@message KeyLayout, i16::MAX);
@@ -111,11 +117,13 @@ schema! {
 pub enum Malformed {
     #[error(transparent)]
     Decode(#[from] DecodeError),
+    /// A stored range has impossible offsets, or an unknown record state.
     #[error("an offset range or a record state is invalid")]
     Range,
 }
 
 impl KeyLayout {
+    /// The record key of a share-partition. Only an update's key includes `slot`.
     pub(crate) fn of(key: &Key, slot: i16) -> Self {
         let group = Str::from(&*key.group);
         let topic = key.topic;

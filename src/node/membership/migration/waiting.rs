@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
-/// How often a node that waits for the same nodes says so in its log.
+/// How often the node repeats in its log which nodes it waits for, if those have not changed.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The parts of a node that already exist while it waits for the migration.
@@ -37,9 +37,12 @@ pub(crate) struct Migration<'a> {
     pub(crate) dir: &'a DataDir,
     pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) clock: &'a Arc<dyn Clock>,
+    /// The certificates with which nodes authenticate each other, in a secure cluster.
     pub(crate) trust: Option<Arc<Trust>>,
     pub(crate) metadata: &'a purlin_metadata::Handle,
+    /// The connections to other nodes. `speak` sets the protocol that they announce.
     pub(crate) pool: &'a Pool,
+    /// Makes calls to other nodes through `pool`.
     pub(crate) peers: &'a PoolPeers,
 }
 
@@ -76,8 +79,8 @@ impl Migration<'_> {
         self.metadata.image().state().metadata_version()
     }
 
-    /// Waits until the migration is applied. It ends the wait at once, even if `drive` is waiting
-    /// for a silent node.
+    /// Waits until the migration is applied. It runs beside `drive`, so that the wait ends at once
+    /// even if `drive` is waiting for a node that does not respond.
     async fn await_entry(&self) -> Result<(), Error> {
         let mut changes = self.metadata.subscribe();
         while self.applied().needs_migration() {
@@ -86,8 +89,11 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Polls the cluster and acts on each decision, until that is to serve or to refuse.
+    /// Polls the cluster and acts on each decision, until the decision is to serve, or to refuse to
+    /// start.
     async fn drive(&self) -> Result<(), Error> {
+        // `recorded` is the version that the data directory states, and `logged` the one in the
+        // stored metadata log.
         let recorded = self.dir.version_gate().version();
         purlin_base::info!(
             version = %self.applied(),
@@ -131,6 +137,7 @@ impl Migration<'_> {
         }
     }
 
+    /// Reads this node's stored metadata log, for the metadata version and the addresses in it.
     async fn read_log(&self) -> Option<Survivor> {
         let disk = Arc::clone(self.disk);
         let root = self.dir.root().to_owned();
@@ -151,8 +158,9 @@ impl Migration<'_> {
         }
     }
 
-    /// Lets members find each other at new addresses, which no registration can announce yet. A Raft
-    /// call tells its receiver where the caller is, and a learner makes none by itself.
+    /// Lets members find each other at new addresses, which no registration can announce yet. It
+    /// calls each member, because a Raft call tells its receiver the caller's address, and a
+    /// learner would otherwise make no call.
     async fn exchange_addresses(&self, poll: &PeerPoll, log: Option<&Survivor>) {
         let mut calls = Vec::new();
         for peer in poll.members() {
@@ -163,7 +171,8 @@ impl Migration<'_> {
         join_all(calls).await;
     }
 
-    /// Fails if no wait can help: this node was removed, left behind by a recovery, or has diverged.
+    /// Fails if no wait can help: this node was removed, left out when the cluster was recovered
+    /// under a new id, or has diverged.
     fn check_can_rejoin(&self, poll: &PeerPoll) -> Result<(), Error> {
         let ours = self.dir.identity().cluster_id;
         let recovered = poll.foreign_nodes().find_map(|peer| {

@@ -3,6 +3,7 @@
 
 use clap::{Arg, Command};
 
+/// What an argument names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NameKind {
     Topic,
@@ -10,6 +11,7 @@ pub(super) enum NameKind {
 }
 
 impl NameKind {
+    /// Whether the argument takes a topic or a group, judged by its placeholder or its long flag.
     fn of(argument: &Arg) -> Option<Self> {
         let value = argument.get_value_names().and_then(|names| names.first());
         let value = value.and_then(|name| name.split('[').next());
@@ -95,6 +97,7 @@ pub(super) struct PartialName {
     pub(super) start: String,
     /// The flags and values on the line that say which cluster to connect to.
     pub(super) connection: Vec<String>,
+    /// The whole word at the cursor.
     word: Word,
 }
 
@@ -112,6 +115,7 @@ impl PartialName {
         let mut connection = Vec::new();
         let mut operands = 0;
         let mut has_options = true;
+        // This is the option whose value is the next word.
         let mut pending = None;
         // A `PURLIN_` variable before the program's name may choose another cluster, so no names
         // are offered.

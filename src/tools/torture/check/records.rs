@@ -11,11 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A record that was sent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SentRecord {
-    /// The index of the entry that invoked the send. `ended` is the operation's last entry.
+    /// The index of the entry that invoked the send.
     pub(super) invoked: u64,
+    /// The index of the operation's last entry.
     pub(super) ended: u64,
     /// The outcome of the operation, or [`Kind::Info`] if it never ended.
     pub(super) outcome: Kind,
+    /// The offset that the sender was told, if any.
     pub(super) offset: Option<LogOffset>,
     /// Whether the operation took effect as a whole or not at all.
     pub(super) is_atomic: bool,
@@ -50,6 +52,7 @@ pub(super) struct KeyLog {
 /// All records of a history.
 #[derive(Debug, Default)]
 pub(super) struct Records {
+    /// Every record that a client tried to send.
     pub(super) sent: BTreeMap<(Key, Value), SentRecord>,
     /// Every read of a record, in the order of the history.
     pub(super) seen: Vec<ReadRecord>,
@@ -120,6 +123,7 @@ impl Records {
         }
     }
 
+    /// Counts the operations, the sends by outcome, the reads and the faults, for the report.
     pub(super) fn totals(&self, ops: &[Op]) -> Totals {
         let count = |kind| self.sent.values().filter(|sent| sent.outcome == kind).count() as u64;
         let is_invoked = |op: &&Op| op.kind == Kind::Invoke;

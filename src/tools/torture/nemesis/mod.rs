@@ -16,6 +16,10 @@
 //! - After [`Nemesis::end_faults`] nothing is broken any more.
 //!
 //! The nemesis never breaks what is not part of the run.
+//!
+//! A *scenario* is a fixed sequence of several faults that takes a whole round. A *routine* is
+//! planned maintenance that runs instead of faults. The *history* is the run's record of events,
+//! which the checkers read.
 
 mod absence;
 mod bucket;
@@ -57,6 +61,7 @@ use testbed::{SYNC_MAX, Testbed};
 pub(super) struct Nemesis {
     pub(super) testbed: Testbed,
     seed: u64,
+    /// The state of the faults that are drawn one by one, outside scenarios.
     single_faults: SingleFaults,
     scenarios: Scenarios,
 }
@@ -71,6 +76,7 @@ impl Nemesis {
         }
     }
 
+    /// Whether the plan has any fault, scenario or routine to run.
     pub(super) fn has_faults(&self) -> bool {
         !self.testbed.plan.kinds.is_empty()
             || !self.testbed.plan.scenarios.is_empty()
@@ -95,9 +101,11 @@ impl Nemesis {
         }
         if self.testbed.plan.kinds.contains(&FaultKind::Membership) {
             // The membership fault adds a temporary node and later wipes it, even if removing it
-            // failed, so the rebalancer must not give it replicas.
+            // from the cluster failed. Replicas on that node would be lost, so the rebalancer must
+            // not move any there.
             self.testbed.run_command(&["cluster", "rebalance", "--auto", "off"]).await?;
         }
+        // These are the scenarios that have not run since the list was last refilled.
         let mut undrawn = Vec::new();
         for round in 0_u64.. {
             if Instant::now() >= until || self.testbed.is_over() {
@@ -105,11 +113,13 @@ impl Nemesis {
             }
             self.testbed.rng = self.generator_for(round, 0);
             let count = if self.testbed.rng.chance(35) { 2 } else { 1 };
+            // The number of a pause is a percentage of the configured interval between faults.
             self.testbed.pause(until, 30).await;
             if let Some(scenario) = self.pick_scenario(&mut undrawn) {
                 self.scenarios.run_scenario(&mut self.testbed, scenario, until, progress).await?;
                 continue;
             }
+            // This may start a fault of the object store, which lasts for the whole round.
             self.testbed.overlap_bucket_fault(progress);
             let mut active = Vec::new();
             for index in 0..count {

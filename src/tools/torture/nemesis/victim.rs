@@ -2,6 +2,10 @@
 //! That node is the victim, and it is the same for the whole run.
 //!
 //! Invariant: only the victim's storage, clock and settings go wrong. Other nodes only crash or lag.
+//!
+//! Most methods return a description of the fault for the run's history. Those that return an
+//! `Option` give `None` if the cluster was not in sync in time. The `expiry` of the workload
+//! `state` is the time in which its tombstones expire.
 
 use super::health::DETECTION_MAX;
 use super::testbed::{FAULT_DURATION_MIN, IO_ERROR, SYNC_MAX, Testbed};
@@ -27,7 +31,7 @@ const WRONG_SETTINGS: [&str; 3] =
 /// largest lag of any node applies on every node.
 const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 
-/// The index of the node whose storage, clock and settings go wrong in composed faults.
+/// The index of the node whose storage, clock and settings go wrong in scenarios.
 pub(crate) fn victim_index(seed: u64, nodes: usize) -> usize {
     usize::try_from(seed % nodes as u64).unwrap_or_default()
 }
@@ -44,7 +48,7 @@ impl Victim {
         Self { seed }
     }
 
-    /// The node with faulty storage, and its data directory.
+    /// The victim's node number and data directory.
     pub(super) fn locate(&self, testbed: &Testbed) -> (usize, PathBuf) {
         let node =
             &testbed.test_cluster.nodes[victim_index(self.seed, testbed.test_cluster.nodes.len())];
@@ -171,6 +175,7 @@ impl Victim {
         Ok(format!("node {victim} first, then all"))
     }
 
+    /// Sets the victim's clock ahead or back by between ten minutes and about a day.
     pub(super) fn skew_clock(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, _) = self.locate(testbed);
         let sign = if testbed.rng.chance(70) { 1 } else { -1 };
@@ -179,6 +184,7 @@ impl Victim {
         Ok(format!("node {victim}: {seconds:+} s"))
     }
 
+    /// Restarts the victim with one of `WRONG_SETTINGS`.
     pub(super) async fn misconfigure(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, _) = self.locate(testbed);
         let setting = remove_random(&mut WRONG_SETTINGS.to_vec(), &mut testbed.rng);
@@ -296,6 +302,7 @@ impl Victim {
         Ok(())
     }
 
+    /// The numbers of all nodes but the victim.
     pub(super) fn peers(&self, testbed: &Testbed) -> Vec<usize> {
         testbed.nodes_except(self.locate(testbed).0)
     }

@@ -1,6 +1,9 @@
 //! The chores of a routine torture run: maintenance tasks that a simulated operator performs as the
 //! manual describes them, while client applications keep running. To deploy the applications is to
 //! restart them one by one.
+//!
+//! A node's *number* is its place in the test cluster, which decides its address, and its *id* is
+//! its node id. `expect_service` declares whether clients may see an outage from then on.
 
 use super::{Operator, Service, StopReason};
 use crate::random_choice::remove_random;
@@ -97,8 +100,8 @@ impl Operator<'_> {
             }
         };
         // The chores that return here skip the concurrent deployment. In particular, nothing may
-        // deploy while no majority runs: a member could not leave its group, which would then wait
-        // for its session to end.
+        // deploy while no majority runs: a consumer could not leave its group, and the group would
+        // then wait for that consumer's session to end.
         let work = match chore {
             Chore::StopInTurn | Chore::StopAtOnce | Chore::StopIdle => {
                 return self.stop_cluster(chore, applications).await;
@@ -280,13 +283,15 @@ impl Operator<'_> {
 
     async fn move_replicas(&mut self) -> Result<(), StopReason> {
         for topic in self.world.topics() {
-            // The step to two replicas makes replicas move even in a cluster of three nodes.
+            // The topic is first reduced to two replicas, so that replicas move even in a cluster
+            // of three nodes.
             for count in [2, 3] {
                 self.reassign(&topic, count).await?;
             }
             self.command("partition elect --all").await?;
             self.command(&format!("topic alter {topic} --unpin")).await?;
         }
+        // Each of these topics tests one pair of replication settings, whose factor must be kept.
         for (topic, pair) in self.world.pair_topics() {
             self.reassign(&topic, pair.factor).await?;
             self.command(&format!("topic alter {topic} --unpin")).await?;

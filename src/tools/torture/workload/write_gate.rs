@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// Lets `check_settings_propagated` pause the writer.
 #[derive(Debug, Default)]
 pub(crate) struct WriteGate {
+    /// Set by the check, to keep the writer from beginning another write.
     pub(super) is_paused: AtomicBool,
+    /// Set by the writer between `begin` and `end`.
     pub(super) is_writing: AtomicBool,
     /// The last value that was acknowledged.
     pub(super) acknowledged: AtomicU64,

@@ -2,6 +2,9 @@
 //!
 //! The holder is the process that is currently registered under the requested node id. It serves on
 //! a lease, which its heartbeats renew.
+//!
+//! A *probe* asks the holder's address which process answers there. A *job* is a proposal, probe or
+//! pause that runs in the background, and whose result returns to the controller's event loop.
 
 use super::{JobResult, Registered, Reply, TermState};
 use crate::Error;
@@ -17,8 +20,9 @@ use std::time::Duration;
 /// The pause before a registration that has to wait is decided again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the controller waits for a registration's commit. The entry may commit after its caller
-/// has given up, and until then the id's holder must get no new lease.
+/// How long the controller waits for a registration's commit. It is long because the entry may
+/// still commit after its caller has given up, and the id's holder must get no new lease while that
+/// is possible.
 const COMMIT_MAX: Duration = Duration::from_secs(600);
 
 /// A request to register that has no response yet.
@@ -28,7 +32,7 @@ pub(super) struct PendingRegistration {
 }
 
 impl TermState {
-    /// Registers a broker, unless another process with its id lives.
+    /// Registers a broker, unless another process with its id is still running.
     pub(super) fn register(&mut self, command: RegisterBroker, reply: Reply<Registered>) {
         if self.jobs.len() >= CONTROLLER_QUEUE_MAX {
             drop(reply.send(Err(Error::Overloaded)));

@@ -1,4 +1,5 @@
-//! `GET /v3/clusters`, where clients learn the id for the path of their writes.
+//! Serves `GET /v3/clusters` of Confluent's REST API. Clients learn the cluster id there, which is
+//! part of the URL to which they produce.
 
 use crate::{Call, Error, Response, json};
 use serde_json::{Value, json as value};

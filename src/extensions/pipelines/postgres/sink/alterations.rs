@@ -37,8 +37,10 @@ struct Repair {
 
 /// A record that reports an alteration which has not been made to its target table.
 pub(super) struct SchemaMismatch<'a> {
+    /// The record's index among those that were checked.
     pub(super) index: usize,
     pub(super) table: &'a Table,
+    /// Whether the record is the truncate event, rather than a row.
     is_truncation: bool,
     repair: Repair,
 }
@@ -120,8 +122,9 @@ impl Repair {
         }
     }
 
-    /// Adds the clauses for columns that still have a former type of the source, which might round
-    /// values. A type that the source's column has never had is the user's choice, and stays.
+    /// Adds the clauses for columns that still have a type which the source's column used to have,
+    /// because that type might round the new values. A type that the source's column has never had
+    /// is the user's choice, and stays.
     fn add_type_changes(&mut self, alteration: &Alteration, targets: &[Target]) {
         let is_unbounded = |kind: &str| kind == "text" || kind == "character varying";
         let is_text = |kind: &str| kind == "text" || kind.starts_with("character varying");
@@ -140,6 +143,8 @@ impl Repair {
         }
     }
 
+    /// Adds the clauses that give the target the source's primary key. `key` has the target's key
+    /// columns, and `constraint` names its primary key constraint.
     fn add_key_change(
         &mut self,
         alteration: &Alteration,

@@ -16,7 +16,7 @@ use tokio_postgres::Client;
 /// mismatch proves that the Kafka keys are not the primary keys.
 const COMPARED_MAX: usize = 100;
 
-/// A change's index, and a row with a key.
+/// The index of a change, and the cells of a row, of which only the key columns are compared.
 type IndexedRow<'a> = (usize, &'a [Cell<'a>]);
 
 /// Sets [`Change::has_other_key`] on each table's first row whose Kafka key is not its primary key.
@@ -44,6 +44,7 @@ pub(super) async fn compare<'a>(
         };
         let differing =
             Vec::from_iter(of(Action::Upsert).filter_map(with_other_key).take(COMPARED_MAX));
+        // A key is mapped if the transform's `tombstone_key` program has produced it.
         let is_mapped = |(_, change): (usize, &Change<'a>)| {
             records[change.record].key_history == KeyHistory::Mapped
         };
@@ -60,8 +61,8 @@ pub(super) async fn compare<'a>(
         let [deletions, rows] = [Action::Delete, Action::Upsert].map(|action| {
             Vec::from_iter(of(action).map(|(index, change)| (index, &change.cells[..])))
         });
-        // Without a deletion, no join is needed: the server refuses two spellings of a key in one
-        // statement, and they are then sent separately.
+        // Without a deletion, the spellings need not be unified. The server refuses a statement
+        // that writes one key in two spellings, and the sink then sends those rows separately.
         let all =
             if deletions.is_empty() { deletions } else { [&deletions[..], &rows[..]].concat() };
         let equal = join(client, table, [&all, &rows], "a.key = b.key").await?;

@@ -27,11 +27,12 @@ pub(super) struct State {
     update_offset: Statement,
     /// Takes the pipeline's advisory lock on its marks in shared mode.
     share_truncations: Statement,
+    /// Reads all marks of a pipeline.
     read_truncations: Statement,
 }
 
 /// The JSON in the column `basis`. It repeats the offset that it belongs to, and is ignored if an
-/// earlier release or an operator has since moved the offset without it.
+/// older Purlin version or an operator has since moved the offset without it.
 #[derive(Serialize, Deserialize)]
 struct StoredBasis {
     offset: i64,
@@ -39,8 +40,8 @@ struct StoredBasis {
     basis: Basis,
 }
 
-/// Whether the table is from a release without the column `basis`. Fails if the role cannot add
-/// that.
+/// Whether the table `purlin_offsets` was created by an older Purlin version, without the column
+/// `basis`. Fails if it was, and the database role cannot add the column.
 async fn lacks_basis(client: &Client) -> Result<bool, Error> {
     const QUERY: &str = "
         SELECT pg_has_role(relowner, 'USAGE'), relowner::regrole::text FROM pg_class
@@ -116,7 +117,7 @@ impl State {
                 commit_lsn pg_lsn NOT NULL, change bigint NOT NULL,
                 PRIMARY KEY (pipeline, target, generation))";
         // These statements run as one transaction. The timeout is short, because all other sinks
-        // wait while it waits for its lock.
+        // are blocked while `ALTER TABLE` waits for its lock on the table.
         const ADD_BASIS: &str = "
             SELECT set_config('lock_timeout', '2s', true);
             ALTER TABLE purlin_offsets ADD COLUMN IF NOT EXISTS basis text";
@@ -157,6 +158,7 @@ impl State {
         Ok(rows.iter().filter_map(|row| Some((TopicId::parse(row.get(0))?, row.get(1)))).collect())
     }
 
+    /// Reads the partition's stored offset and its basis.
     pub(super) async fn bookmark(
         &self,
         client: &Client,
@@ -305,7 +307,7 @@ impl State {
         Ok(())
     }
 
-    /// What a pipeline has stored about each of the tables.
+    /// Reads the marks that a pipeline has stored for each of the tables.
     async fn marks(
         &self,
         client: &Client,
@@ -340,6 +342,9 @@ impl State {
             ON CONFLICT (pipeline, target, generation)
             DO UPDATE SET commit_lsn = excluded.commit_lsn, change = excluded.change";
         let mut rejected = Vec::new();
+        // `sequenced` has what orders a record relative to truncations. `has_other_key` says that
+        // its Kafka key is not the row's primary key. `scales` has the decimal places of the key's
+        // numbers, for columns that store 1.0 and 1.00 alike.
         let needs_marks = |change: &Change<'_>| {
             change.sequenced.needs_order()
                 || change.has_other_key

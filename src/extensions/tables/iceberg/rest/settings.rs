@@ -12,16 +12,20 @@ pub(super) const DELEGATION_HEADER: &str = "x-iceberg-access-delegation";
 /// The headers that the setting `headers` must not contain.
 const RESERVED_HEADERS: [&str; 4] = ["content-length", "content-type", "host", "transfer-encoding"];
 
+/// The parsed settings of a table in an Iceberg REST catalog.
 pub(in crate::iceberg) struct RestSettings {
     /// The catalog's URL, without `/v1` or a final slash.
     pub(in crate::iceberg) url: String,
+    /// The levels of the table's namespace, outermost first.
     pub(in crate::iceberg) namespace: Vec<String>,
     pub(in crate::iceberg) table: String,
+    /// The warehouse to ask the catalog for, if it serves several.
     pub(in crate::iceberg) warehouse: Option<String>,
+    /// The path segment that follows `/v1` in the catalog's URLs.
     pub(super) prefix: Option<String>,
     pub(super) ca_file: Option<PathBuf>,
     pub(in crate::iceberg) login: Login,
-    /// Where a new table goes.
+    /// The URL of the directory for the table's files, if the sink has to create the table.
     pub(in crate::iceberg) location: Option<String>,
     pub(super) headers: Headers,
     /// The setting `vended_credentials`: whether to ask the catalog for credentials to the files.
@@ -29,8 +33,10 @@ pub(in crate::iceberg) struct RestSettings {
     pub(super) requests_credentials: Option<bool>,
 }
 
+/// How the sink authenticates to the catalog.
 pub(in crate::iceberg) enum Login {
     None,
+    /// A bearer token.
     Token(LiveSecret),
     /// The client credentials grant of OAuth 2.
     Client {
@@ -38,6 +44,7 @@ pub(in crate::iceberg) enum Login {
         token_url: String,
         scope: String,
     },
+    /// Requests are signed with AWS Signature Version 4.
     Sigv4 {
         service: String,
         region: Option<String>,
@@ -73,7 +80,7 @@ fn table_location(text: &str) -> Result<String, &'static str> {
     )
 }
 
-/// Fails on a header that another setting decides.
+/// Fails if `headers` contains a header whose value comes from another setting.
 fn check_headers(settings: &Settings<'_>, headers: &Headers, login: &Login) -> Result<(), Error> {
     let headers = headers.current();
     if headers.contains_key(DELEGATION_HEADER) {

@@ -5,6 +5,11 @@
 //! A *deposit* is a call that appends dead *letters*. It first searches for earlier copies from the
 //! *mark*, a stored position in the dead-letter topic. A *redrive* writes letters back to the log,
 //! and first stores the batch as its *intent*. A *receipt* is a lock of a worker without a session.
+//!
+//! A *job* is a record of the log, and the *job index* has the key hashes and delivery times of
+//! waiting jobs. A *letter* is the copy of a job that the group has given up on. It is *due* while
+//! the store says that it still has to be written. A *ticket* is a member's request that waits for
+//! the store.
 
 mod receipts;
 
@@ -34,7 +39,9 @@ const DEAD_LETTERS: [TopicId; 2] = [TopicId([2; 16]), TopicId([3; 16])];
 const STAMP: pages::PageMetadata =
     pages::PageMetadata { leader_epoch: LeaderEpoch(0), seed: [0; 16], longest_delay: None };
 const MEMBERS: usize = 3;
+/// The number of steps at the start of a run in which records are produced and faults occur.
 const STEPS_WITH_FAULTS: u64 = 1_500;
+/// The number of steps after which a run fails if records are still unfinished.
 const STEPS_MAX: u64 = 100_000;
 
 /// States that the runs must reach.
@@ -75,7 +82,8 @@ pub(super) enum Safeguard {
     /// Before a leader searches a former dead-letter topic for the last time, it stores the mark as
     /// sealed, which refuses further letters there.
     Seal,
-    /// A redrive's intent keeps the letters of its longer batches.
+    /// A redrive's intent remembers the letters that earlier attempts at its batch included, and
+    /// that were then left out as invalid.
     OmittedLetters,
     /// Only the latest redrive can clear the intent.
     FencedClose,
@@ -85,15 +93,19 @@ pub(super) enum Safeguard {
     StoredLocks,
 }
 
+/// The only partition of one dead-letter topic.
 #[derive(Default)]
 struct DeadLetterLog {
-    /// `None` is a deleted letter, or a record of another source.
+    /// For each position, the offset of the letter's job in the log. `None` is a deleted letter, or
+    /// a record of another source.
     letters: Vec<Option<Offset>>,
     /// The letters below this position may be deleted.
     settled: usize,
+    /// The simulated redrives of this topic's letters.
     redrives: Redrives,
 }
 
+/// Stands in for the metadata, in which every topic id exists and has one partition.
 struct OneTopic;
 
 impl Topics for OneTopic {
@@ -122,23 +134,32 @@ fn owner(member: usize) -> Owner {
 
 /// A request that waits for a call to the store.
 enum Ticket {
+    /// An acknowledgement by receipt.
     Receipt(PendingReceiptAck),
+    /// A fetch that has acquired records, whose locks end at `until_ms` and must be stored first.
     Locks { member: usize, requested_in: u64, until_ms: i64, acquisition: Acquisition },
+    /// A fetch, sent in the step `requested_in`, that waits for the store to confirm the leader.
     Fetch { member: usize, requested_in: u64 },
+    /// A member's acknowledgements, by offset, which must be stored before the response.
     Acks { member: usize, acks: Vec<(i64, AckKind)>, now_ms: i64 },
 }
 
+/// A leader's call to the store, with the requests that wait for its result.
 struct Call {
     id: u64,
     is_write: bool,
     tickets: Vec<Ticket>,
 }
 
+/// One leader of the share-partition. It may go on running after it was deposed.
 struct Leader {
     state: SharePartition,
+    /// The fencing token that the store issued when this leader loaded the share-partition.
     token: Token,
+    /// The number of its latest write to the store.
     sequence: u64,
     tickets: Vec<Ticket>,
+    /// Its call to the store that is in flight.
     call: Option<Call>,
     /// The dead-letter topic in its metadata, which may be stale.
     destination: TopicId,
@@ -152,23 +173,33 @@ struct Leader {
     held: [BTreeSet<i64>; MEMBERS],
 }
 
+/// A call or a response on the simulated network.
 #[derive(Clone)]
 enum Message {
+    /// A leader's call to the store.
     Store(Operation),
+    /// The store's response.
     Stored(Result<(), StateError>),
+    /// A call that appends the letters of the jobs at these offsets.
     Deposit {
         token: Token,
         mark: Mark,
         letters: Vec<Offset>,
     },
+    /// The response to a deposit.
     Deposited {
+        /// The jobs whose letters were found or appended.
         written: BTreeSet<Offset>,
+        /// The jobs whose letters were refused, because they are no longer due.
         finished: BTreeSet<Offset>,
+        /// The position in the dead-letter topic up to which the deposit has searched.
         searched_to: Offset,
+        /// Whether this was the last search of a former topic, after which the mark is cleared.
         has_left: bool,
     },
 }
 
+/// The whole state of one simulated run.
 pub(super) struct World {
     random: Seeded,
     pub(super) policy: Policy,
@@ -180,6 +211,7 @@ pub(super) struct World {
     log_start: i64,
     log_end: i64,
     store: Store,
+    /// The keys and values that the store has written, from which it recovers after a crash.
     store_log: Vec<(Bytes, Option<Bytes>)>,
     dead_letters: BTreeMap<TopicId, DeadLetterLog>,
     destination: TopicId,
@@ -187,11 +219,13 @@ pub(super) struct World {
     /// The running leaders, keyed by the step that started them. The last one is current, unless it
     /// has crashed.
     leaders: BTreeMap<usize, Leader>,
+    /// The key of the newest leader in `leaders`.
     current: usize,
     /// The messages in flight, each with the id of its leader and the id of its call.
     network: Vec<(usize, u64, Message)>,
     /// Deposits that arrive long after their calls have timed out.
     delayed: Vec<(usize, u64, Message)>,
+    /// The safeguard that this run leaves out.
     pub(super) omitted: Option<Safeguard>,
     /// Whether member 0 stands for workers with receipts.
     has_receipts: bool,
@@ -199,6 +233,7 @@ pub(super) struct World {
     /// The checker's verdicts on the responses to receipt acknowledgements in this step.
     outcomes: Vec<CheckResult>,
     checker: DeliveryChecker,
+    /// How often each of the `RARE` states has occurred.
     pub(super) reached: BTreeMap<&'static str, u64>,
 }
 
@@ -267,10 +302,12 @@ impl World {
         self.checker.finish()
     }
 
+    /// Whether the current leader has finished every record of the log.
     fn is_drained(&self) -> bool {
         self.leaders.get(&self.current).is_some_and(|leader| leader.state.start().0 == self.log_end)
     }
 
+    /// Draws a random number below `bound`.
     fn below(&mut self, bound: usize) -> usize {
         self.random.below(bound as u64) as usize
     }
@@ -433,6 +470,7 @@ impl World {
         Ok(())
     }
 
+    /// Injects one random fault, which may concern leader `id` or `member`.
     fn fault(&mut self, id: usize, member: usize) {
         match self.below(100) {
             0..6 => drop(self.leaders.remove(&id)),
@@ -512,6 +550,7 @@ impl World {
         self.log.iter().filter(|(offsets, _)| offsets.end > from.0).take(count).map(batch).collect()
     }
 
+    /// Reads the keys and delivery times of a few batches, for the job index.
     fn scan(&mut self, from: Offset) -> Option<Scan> {
         let end = self.read(from).last()?.offsets.end;
         let DeliveryChecker { records, removed, delays, .. } = &self.checker;
@@ -734,6 +773,8 @@ impl World {
         self.dead_letters.get_mut(&topic).unwrap()
     }
 
+    /// Changes the dead-letter topic, updates its settled position, deletes settled letters, or
+    /// lets a delayed deposit arrive.
     fn disturb_dead_letters(&mut self, id: usize) {
         let topic = DEAD_LETTERS[self.below(2)];
         match self.below(10) {
@@ -762,6 +803,7 @@ impl World {
         }
     }
 
+    /// Lets leader `id` choose a mark, or send a deposit with some of its due letters.
     fn send_letters(&mut self, id: usize) {
         let call = self.step;
         let count = 1 + self.below(4);
@@ -796,6 +838,7 @@ impl World {
         }
     }
 
+    /// Carries out a deposit at the dead-letter topic, and returns its response.
     fn deposit(&mut self, token: Token, mark: Mark, letters: &[Offset]) -> Result<Message, String> {
         let topic = mark.topic;
         let from = mark.offset.0 as usize;

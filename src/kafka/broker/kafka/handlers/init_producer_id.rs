@@ -35,6 +35,7 @@ pub(in crate::kafka) async fn handle(
     }
 }
 
+/// Returns the producer id and epoch that the client is to use.
 async fn allocate(
     broker: &Broker,
     call: &Call,
@@ -61,6 +62,7 @@ async fn allocate(
             Err(ErrorCode::PolicyViolation)
         }
         Some(id) => {
+            // This is the id and epoch that the producer has used so far (KIP-360).
             let held = Producer { id: request.producer_id, epoch: request.producer_epoch };
             let timeout_ms = request.transaction_timeout_ms;
             let held = knows_id.then_some(held);

@@ -66,8 +66,8 @@ pub(super) fn refusal(version: i16, id: &str) -> Option<(ErrorCode, String)> {
     if id.len() <= ID_BYTES_MAX {
         return None;
     }
-    // The versions that librdkafka sends get an authorisation error, with which it prints the
-    // message. It retries every other code until it times out.
+    // The versions that librdkafka sends get an authorisation error, because librdkafka then stops
+    // and prints the message. It retries every other code until it times out.
     let code = if version < FIND_BATCHED_SINCE {
         ErrorCode::TransactionalIdAuthorizationFailed
     } else {

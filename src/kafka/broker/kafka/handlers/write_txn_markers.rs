@@ -1,5 +1,5 @@
-//! WriteTxnMarkers: lets an operator end a hanging transaction (KIP-664). Coordinators send their
-//! markers over the RPC port.
+//! WriteTxnMarkers: lets an operator end a hanging transaction (KIP-664). Transaction coordinators
+//! do not use this API, but send their markers over the port for calls between nodes.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -43,6 +43,7 @@ pub(in crate::kafka) async fn handle(
     response
 }
 
+/// Writes the requested marker to one partition, and returns that partition's error code.
 async fn write(
     broker: &Broker,
     requested: &WritableTxnMarker,

@@ -115,6 +115,7 @@ fn take_topics(
     }))
 }
 
+/// The rule for the OffsetFetch versions that name a single group.
 fn fetch_one_group(
     call: &Call,
     request: &mut OffsetFetchRequest,
@@ -148,6 +149,7 @@ fn fetch_one_group(
     })
 }
 
+/// Builds a result with the error for each partition.
 fn failed(indexes: &[PartitionIndex], error_code: ErrorCode) -> Vec<OffsetFetchPartitionResult> {
     let row = |index: &PartitionIndex| OffsetFetchPartitionResult {
         partition_index: *index,

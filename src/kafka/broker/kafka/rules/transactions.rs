@@ -77,6 +77,7 @@ pub(in crate::kafka) fn add_partitions(
     call: &Call,
     request: &mut AddPartitionsToTxnRequest,
 ) -> AuthDecision<AddPartitionsToTxnResponse> {
+    // `require!` builds its refusal for the request type `R`.
     type R = AddPartitionsToTxnRequest;
     if call.version >= BATCHED_SINCE {
         let is_broker = call.access.may(Operation::ClusterAction, Resource::CLUSTER);

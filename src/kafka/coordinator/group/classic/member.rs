@@ -1,4 +1,5 @@
-//! One member of a classic group.
+//! One member of a classic group, which is a group that uses JoinGroup and SyncGroup. A *ticket* is
+//! the handle through which a waiting request gets its response.
 
 use crate::group::api::Caller;
 use crate::group::record::{ClassicMemberValue, ClassicProtocol};

@@ -4,6 +4,9 @@
 //! - Only replayed records change what is stored.
 //! - Records of one group may come in any order that compaction leaves: each record is stored
 //!   independently of the others, and updates the derived indexes as it is applied.
+//!
+//! A member's *target* is the partitions that it should end up with, and its *current* assignment
+//! is those that it owns or is still revoking (KIP-848).
 
 use super::member::{CurrentAssignment, Member, State, metadata_bytes};
 use super::partitions::Partitions;
@@ -37,8 +40,8 @@ pub(in crate::group) struct ConsumerGroup {
     // The following fields are derived from those above.
     /// The member id for each instance id.
     pub(super) static_members: BTreeMap<Str, Str>,
-    /// How many members may own each partition. It exceeds one only for partitions that members
-    /// brought from a classic group.
+    /// For each partition, how many members have it assigned or are still revoking it. It exceeds
+    /// one only for partitions that members brought from a classic group.
     holders: BTreeMap<PartitionId, u32>,
     /// How many members subscribe to each topic by name.
     topics: BTreeMap<Str, u32>,
@@ -52,7 +55,8 @@ pub(in crate::group) struct ConsumerGroup {
     pub(super) scan: Option<Scan>,
     /// For each pattern that ACLs limit: the member whose rights apply, and those rights.
     pub(super) viewers: BTreeMap<Str, (Str, super::Viewer)>,
-    /// Tracks which members have yet to report their assignments, so that those are sent again.
+    /// Tracks which members have not yet confirmed their assignments, so that the assignments are
+    /// sent again.
     pub(super) resends: AssignmentResends,
 }
 
@@ -167,7 +171,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether any member may have this partition.
+    /// Whether any member has this partition assigned, or is still revoking it.
     pub(super) fn is_held(&self, partition: &PartitionId) -> bool {
         self.holders.contains_key(partition)
     }
@@ -188,6 +192,7 @@ impl ConsumerGroup {
         self.topics.keys()
     }
 
+    /// Applies the record with a member's subscription and client details. `None` is a tombstone.
     pub(super) fn set_metadata(&mut self, id: &Str, metadata: Option<MemberValue>) {
         let member = self.members.entry(id.clone()).or_default();
         let is_known = metadata.is_some();
@@ -212,11 +217,13 @@ impl ConsumerGroup {
         self.drop_if_gone(id);
     }
 
+    /// Applies the record with a member's target assignment. `None` is a tombstone.
     pub(super) fn set_target(&mut self, id: &Str, target: Option<Partitions>) {
         self.members.entry(id.clone()).or_default().target = target;
         self.drop_if_gone(id);
     }
 
+    /// Applies the record with a member's current assignment. `None` is a tombstone.
     pub(super) fn set_current(&mut self, id: &Str, current: Option<CurrentAssignment>) {
         let member = self.members.entry(id.clone()).or_default();
         let old = std::mem::replace(&mut member.current, current);

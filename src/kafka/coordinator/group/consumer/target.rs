@@ -1,5 +1,8 @@
 //! Computes a consumer group's target assignment (KIP-848): the partitions that each member should
 //! end up with. It is computed again whenever the group epoch is ahead of the target's epoch.
+//!
+//! A *step* is one operation of the coordinator, whose records are appended together. A group is
+//! *stale* if its subscribed topics may have changed since their hash was stored.
 
 use super::ConsumerGroups;
 use super::assignor::{AssignmentInput, AssignorMember, range, uniform};
@@ -29,7 +32,7 @@ impl ConsumerGroup {
     /// A hash that changes when a subscribed topic is created, deleted or expanded.
     pub(super) fn hash_topics(&self, topics: &dyn Topics) -> i64 {
         // The hash is FNV-1a, because it is stored and must be the same in every release. A change
-        // that is missed through a collision is noticed with the next one.
+        // that is missed through a collision is noticed when the topics change again.
         let topics = self.topics(topics);
         if topics.is_empty() {
             return 0;
@@ -112,6 +115,7 @@ impl ConsumerGroups<'_> {
         self.write_epoch(step, name, epoch, metadata_hash);
     }
 
+    /// Writes the record with the group's epoch and the hash of its topics.
     pub(super) fn write_epoch(&mut self, step: &mut Step<'_>, name: &Str, epoch: i32, hash: i64) {
         let value = ConsumerGroupValue { epoch, metadata_hash: hash, ..Default::default() };
         self.table.write(step, &Record::ConsumerGroup { group: name.clone(), value: Some(value) });
@@ -155,11 +159,13 @@ impl ConsumerGroups<'_> {
         self.write_target_epoch(step, name, epoch);
     }
 
+    /// Writes the record that says for which group epoch the target was computed.
     pub(super) fn write_target_epoch(&mut self, step: &mut Step<'_>, name: &Str, epoch: i32) {
         let value = TargetValue { epoch, time: step.now.time, ..Default::default() };
         self.table.write(step, &Record::Target { group: name.clone(), value: Some(value) });
     }
 
+    /// Writes the record with one member's target assignment.
     pub(super) fn write_target(
         &mut self,
         step: &mut Step<'_>,

@@ -1,4 +1,7 @@
-//! OffsetDelete, and the offsets of a group that is deleted.
+//! Deletes committed offsets, for an OffsetDelete request or because their group is deleted.
+//!
+//! A *step* is one operation of the coordinator, whose records are appended together. An offset is
+//! *pending* while the transaction that commits it is open.
 
 use super::{OffsetKey, Offsets, unknown_topic_error};
 use crate::group::api::{Response, unknown_group_error};

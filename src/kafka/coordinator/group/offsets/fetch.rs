@@ -1,7 +1,11 @@
 //! Reads committed offsets. OffsetFetch reads those of one group. Reports, and the export to the
-//! catalog of tiered storage, read those of a whole shard (partition of `__consumer_offsets`).
+//! catalog (the backup of the cluster's state in object storage), read those of a whole shard
+//! (partition of `__consumer_offsets`).
 //!
 //! An offset that was never committed is no error: it is -1.
+//!
+//! A *step* is one operation on a shard, whose records are appended together. `Step` also gives it
+//! the current topics.
 
 use super::store::{Author, OFFSET_BYTES, StoredOffset, may_be_same_topic};
 use super::unread::UnreadCount;
@@ -28,7 +32,7 @@ const GROUP_FETCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of offsets that an export reads under a shard's lock at a time.
 const CATALOG_PAGE_BYTES: usize = 256 * 1024;
 
-/// The first version whose topics are named by id.
+/// The first OffsetFetch version that names topics by id.
 const BY_ID_FROM: i16 = 10;
 
 /// The offsets of one group in one topic.
@@ -36,13 +40,14 @@ const BY_ID_FROM: i16 = 10;
 pub struct TopicOffsets {
     pub group: Str,
     pub topic: Str,
-    /// [`TopicId::ZERO`] if the records do not say.
+    /// [`TopicId::ZERO`] if the commit's record has no topic id.
     pub topic_id: TopicId,
     /// Whether the group has members that subscribe to this topic.
     pub has_members: bool,
     /// The time of the latest commit, not counting offsets that a mirror copied.
     pub committed_at: TimestampMs,
-    /// Each partition, its committed offset, and how many offsets were deleted unread.
+    /// Each partition, its committed offset, and how many offsets were deleted before the group
+    /// read them.
     pub partitions: Vec<(PartitionIndex, Offset, UnreadCount)>,
 }
 
@@ -155,6 +160,7 @@ impl GroupTable {
             Ok(topics) => (topics, ErrorCode::None),
             Err(error) => (Vec::new(), error),
         };
+        // A client asks for lag details with this tagged field, which is Purlin's own.
         if group.unknown_tagged_fields.get(POSITION_TAG).is_some() {
             topics
                 .iter_mut()
@@ -201,6 +207,7 @@ impl Offsets {
         }
     }
 
+    /// Reads the group's offsets of the `requested` partitions.
     fn fetch_some(
         &self,
         step: &Step<'_>,
@@ -253,6 +260,7 @@ impl Offsets {
         Ok(results)
     }
 
+    /// Reads all offsets of the group, for a request that lists no topics.
     fn fetch_all(
         &self,
         step: &Step<'_>,
@@ -277,7 +285,8 @@ impl Offsets {
                 topic.partitions.push(budget.row(partition, committed)?);
             }
         }
-        // A response by topic id cannot name a topic that no longer has one.
+        // A response by topic id cannot name a topic that has been deleted, because its id is no
+        // longer known.
         let is_identifiable =
             |topic: &OffsetFetchGroupTopicResult| !is_by_id || !topic.topic_id.is_zero();
         results.retain(|topic| is_identifiable(topic) && !topic.partitions.is_empty());

@@ -15,6 +15,7 @@ use purlin_metadata::state::stop_cost::{
 use purlin_metadata::state::{LeaderRecoveryState, Partition};
 use purlin_metadata::stop_check::{Description, LivenessCheck};
 
+/// Computes the response that a newer cluster would give to `request`.
 pub(super) async fn response(
     admin: &Admin,
     request: &StopCheckRequest,
@@ -70,6 +71,8 @@ pub(super) async fn response(
     Ok(StopCheckResponse::Known { nodes, cost })
 }
 
+/// Converts the result of DescribeQuorum for the check of which nodes are alive. Returns `None` if
+/// the quorum has no leader.
 fn description(quorum: &QuorumInfo) -> Option<Description> {
     let members = quorum.voters.iter().chain(&quorum.learners);
     Some(Description {
@@ -83,6 +86,7 @@ fn description(quorum: &QuorumInfo) -> Option<Description> {
     })
 }
 
+/// Rebuilds a partition's metadata from its description and its running reassignment, if any.
 fn partition(info: &PartitionInfo, moving: Option<&Moving>) -> Partition {
     Partition {
         replicas: info.replicas.clone(),

@@ -2,8 +2,9 @@
 //! commits. An instance is that API's server-side consumer. This client also makes the writes to
 //! its topic, so that it controls when records arrive.
 //!
-//! A node counts a response as delivered once it has written it, which a proxy or a socket's buffer
-//! allows without the client. So the consumer does only what must be safe:
+//! A node counts a response as delivered once it has written it, but the response may then be in a
+//! proxy or a socket's buffer and never reach the client. Its records would be committed unread. So
+//! this client keeps to uses in which no record may be lost:
 //! - After a poll without a response, it never uses that instance again. The instance keeps its
 //!   partitions for minutes, so the successor gets a new group, with the commits of the old one.
 //! - It abandons a poll and keeps the instance only while there is nothing to read. The next
@@ -26,8 +27,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
+/// This client's name in reports of failures and stalls.
 const ROLE: &str = "v2 consumer";
 
+/// How long an ordinary poll waits for records.
 const POLL_MS: u64 = 300;
 
 /// An abandoned poll would wait this long, unless a newer one ends it.
@@ -36,7 +39,7 @@ const ABANDONED_POLL_MS: u64 = 4_000;
 /// How long a poll may take to reach its instance.
 const ARRIVAL_MAX: Duration = Duration::from_millis(1_500);
 
-/// How long the writes wait for the consumer before a poll that is to be abandoned.
+/// How long the client tries to read all written records, before a poll that it will abandon.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Consumer {
@@ -44,6 +47,7 @@ pub(super) struct Consumer {
     run: Arc<GrowingTopic>,
     admin: Option<Admin>,
     rng: Seeded,
+    /// The number of completed calls of `step`, which decides when a request is abandoned.
     steps: u64,
     /// The number in the current group's name. It rises with each change of group.
     group: u32,
@@ -56,6 +60,7 @@ pub(super) struct Consumer {
     received: Offsets,
     /// The group's committed offsets, as last read.
     committed: Offsets,
+    /// Detects that the consumer has received nothing for too long after the run has ended.
     progress: Progress,
 }
 
@@ -106,6 +111,7 @@ impl Consumer {
         self.run.is_read(&next)
     }
 
+    /// Polls once while it writes records, and at times abandons a request afterwards.
     async fn step(&mut self) -> Result<(), Failure> {
         if self.may_have_lost_response {
             self.change_group().await?;
@@ -165,6 +171,7 @@ impl Consumer {
         match failure {
             Failure::Refused(404, text) if text.contains("40403") => {
                 (self.instance, self.is_subscribed) = (None, false);
+                // `reached` records that the run has exercised this case.
                 self.run.reached("v2 instance gone");
                 Failure::Retriable(text)
             }
@@ -172,6 +179,7 @@ impl Consumer {
         }
     }
 
+    /// Sends a poll, and returns once the head of its response has arrived.
     async fn open_poll(&self, wait_ms: u64) -> Result<Response, Failure> {
         let instance = self.instance.as_deref().unwrap_or_default();
         let path = format!("{instance}/records?timeout={wait_ms}");
@@ -240,6 +248,7 @@ impl Consumer {
         Ok(())
     }
 
+    /// Polls until all acknowledged records are received, or `CATCH_UP_MAX` has passed.
     async fn catch_up(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + CATCH_UP_MAX;
         while !self.run.is_read(&self.received) && Instant::now() < deadline {

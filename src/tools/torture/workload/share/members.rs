@@ -14,15 +14,18 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// How long one poll waits for records.
 const POLL: Duration = Duration::from_millis(250);
 
 /// One member, from its join until it closes or crashes.
 struct Member<'a> {
     run: &'a QueueWorkload,
+    /// The member's client number in the run's history.
     process: u32,
     rng: Seeded,
     consumer: ShareConsumer,
-    /// Whether the member never misbehaves, as while the queue is drained.
+    /// Whether the member never misbehaves, as is needed while the remaining jobs are worked off at
+    /// the end of the run.
     is_well_behaved: bool,
 }
 
@@ -42,7 +45,7 @@ impl QueueWorkload {
         }
     }
 
-    /// A member that works until it is dropped.
+    /// Runs well-behaved members, one after another, until the future is dropped.
     pub(super) async fn work_without_faults(&self) {
         loop {
             if let Some(mut member) = self.join(true).await {
@@ -70,6 +73,7 @@ impl Member<'_> {
         !self.is_well_behaved && self.rng.below(1_000) < per_thousand
     }
 
+    /// Identifies the share session in which this member acquired the record.
     fn session(&self, record: &ShareRecord) -> Session {
         (self.process, record.lock.session)
     }
@@ -123,6 +127,8 @@ impl Member<'_> {
 
     /// Chooses a record's acknowledgement, or none. Some jobs always fail, and others at random.
     fn decide(&mut self, record: &ShareRecord) -> Option<Ack> {
+        // A job's first header has the timestamp with which it was first written. A copy that was
+        // written back from the dead-letter topic has another timestamp.
         let written =
             record.headers.first().and_then(|header| super::number(header.value.as_deref()));
         let is_original = written == Some(record.timestamp.0);

@@ -1,4 +1,5 @@
-//! Reads one replica as a `read_committed` consumer would, if that replica were the leader.
+//! For the torture workload `state`, reads one replica as a `read_committed` consumer would, if
+//! that replica were the leader.
 
 use super::shared::Topic;
 use crate::check::Row;
@@ -19,7 +20,7 @@ use std::ops::Range;
 
 const FETCH_BYTES: usize = 1 << 20;
 
-/// How often a compacted log is read again, for two reads that agree.
+/// The most times that a compacted log is read again, until two consecutive reads agree.
 const ATTEMPTS: usize = 4;
 
 /// Fetches in a row that may be empty while remote records are downloaded.
@@ -64,7 +65,8 @@ impl<'a> Replica<'a> {
         Self { isolation: Isolation::ReadUncommitted, ..self }
     }
 
-    /// Reads up to the replica's last stable offset. `bounds` are those of the leader.
+    /// Reads up to the replica's last stable offset. `bounds` are the start and end offsets that
+    /// the leader reported.
     pub(super) async fn scan(&self, bounds: &Range<i64>) -> Result<Scan, Error> {
         let mut scan = self.scan_once(bounds).await?;
         if !self.topic.role.is_compacted() {
@@ -118,6 +120,7 @@ impl<'a> Replica<'a> {
         Ok(scan)
     }
 
+    /// Names this read in error messages.
     fn what(&self) -> String {
         format!("reading {}-{}", self.topic.name, self.index)
     }

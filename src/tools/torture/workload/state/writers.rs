@@ -1,5 +1,8 @@
 //! The writers of the torture workload `state`. They write keyed records and tombstones, with and
 //! without transactions, and commit offsets.
+//!
+//! A *burst* is a few records that are sent together. A topic's `Role` says what the workload uses
+//! it for. The *history* is the run's record of events, which the checker reads.
 
 use super::context::Context;
 use super::operator::TopicOperator;
@@ -23,16 +26,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The number of transactional ids.
+/// The number of transactional ids. A slot is the number of one of them.
 pub(super) const SLOTS: u32 = 2;
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Most writes go to a small range of hot keys, which moves on this often. Earlier keys mostly keep
-/// their last state, so that a value that was lost or has returned stays visible.
+/// Most writes go to a small range of hot keys, which moves on this often. Earlier keys are rarely
+/// written again, so that no later write hides a lost value, or a deleted one that has come back.
 const HOT_MS: i64 = 4_000;
 
-/// Bursts of a writer per second, for each thousand of `--rate`.
+/// A writer's bursts per second, for each 1,000 records per second of `--rate`.
 const BURSTS_PER_THOUSAND: u64 = 12;
 
 /// A write that is in the history.
@@ -46,6 +49,7 @@ struct Write {
 /// Writes records, transactions and offset commits.
 pub(crate) struct Writer {
     context: Context,
+    /// Deletes and recreates the topic whose role is `Recreated`.
     operator: TopicOperator,
 }
 
@@ -236,6 +240,7 @@ impl Writer {
         true
     }
 
+    /// The name of the consumer group for this kind of offset commits.
     fn group(&self, kind: &str) -> String {
         format!("{}-{kind}{}", self.context.world.name, self.context.group_suffix())
     }

@@ -6,9 +6,12 @@ use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
 use purlin_admin_api::receipts::{Holder, Verb};
 use purlin_base::types::Offset;
 
+/// A worker's proof that it has locked the record at `offset`.
 #[derive(Clone, Copy)]
 pub(super) struct Receipt {
+    /// The id of the leader that issued the receipt.
     pub(super) leader: usize,
+    /// The number of the lock's owner. Each fetch of a worker has its own.
     pub(super) holder: usize,
     pub(super) offset: i64,
 }
@@ -16,8 +19,10 @@ pub(super) struct Receipt {
 /// An acknowledgement that waits for a call to the store.
 pub(super) struct PendingReceiptAck {
     receipt: Receipt,
+    /// What the worker asks for, such as to accept or release the record.
     verb: Verb,
     result: ReceiptAckResult,
+    /// Whether the acknowledgement has ended the record's lock at the leader.
     ends_lock: bool,
     now_ms: i64,
     /// The checker's verdict on `result`. It counts only if the leader gets to send `result`.
