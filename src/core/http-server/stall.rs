@@ -1,7 +1,7 @@
 //! Distinguishes a slow reader from one that has stopped.
 //!
-//! A blocked write resumes only after many bytes have left, so the socket's count of unsent bytes
-//! is watched too.
+//! A blocked write resumes only after many bytes have left, so a slow reader can block it for a
+//! long time. The socket's count of unsent bytes shows that such a reader still makes progress.
 
 use purlin_base::env::socket;
 use std::os::fd::RawFd;
@@ -16,8 +16,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Watches a socket's progress for as long as a write to it is blocked.
 pub(super) struct StallDetector {
     socket: RawFd,
+    /// The timer for the next check.
     check: Pin<Box<Sleep>>,
     last_progress: Instant,
+    /// The socket's count of unsent bytes at the previous check.
     unsent_bytes: usize,
 }
 

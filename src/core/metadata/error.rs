@@ -38,11 +38,11 @@ pub enum Error {
     /// later.
     #[error("the controller did not respond, the change may have happened: {0}")]
     Unknown(String),
-    /// This node's part of the group has been shut down.
+    /// This node's part of the metadata Raft group has been shut down.
     #[error("the metadata quorum has been shut down")]
     Stopped,
-    /// This node's part of the group can't go on; the node must be restarted, after the cause is
-    /// removed.
+    /// This node's part of the metadata Raft group cannot go on. The node must be restarted after
+    /// the cause is removed.
     #[error("the metadata quorum failed: {0}")]
     Failed(String),
 }

@@ -1,11 +1,11 @@
 //! Copies one partition of the source cluster into the chunk files of a backup, from where an
 //! earlier run stopped.
 //!
-//! Compaction may run meanwhile, and leaves gaps in the fetched offsets. A gap may hide that a
-//! record was replaced beyond the copy's end, so the copy then reads on to a newer high watermark.
-//! It may also hide the tombstone or transaction marker of a saved record. Unless that can be
-//! excluded, the copy starts over. The compaction horizon is the offset below which the source may
-//! have removed tombstones and markers.
+//! Compaction may run meanwhile, and leaves gaps in the fetched offsets. A missing record may have
+//! been replaced by one beyond the copy's end, and the backup would have neither. The copy
+//! therefore reads on to a newer high watermark. A gap may also hide the tombstone or transaction
+//! marker of a saved record. Unless that can be excluded, the copy starts over. The compaction
+//! horizon is the offset below which the source may have removed tombstones and markers.
 
 use super::chunk::ChunkWriter;
 use super::format::{Partition, Topic};
@@ -45,15 +45,19 @@ pub(super) struct CopyStats {
 
 /// The copy of one partition.
 pub(super) struct Copier<'a> {
+    /// What the copies of one run share: the source cluster, the rate limit and the progress meter.
     session: &'a Session<'a>,
+    /// The backup's files.
     store: &'a Store,
     topic: &'a Topic,
     index: i32,
+    /// Fetches this partition from the source cluster.
     source: Source<'a>,
     /// The partition's end when the snapshot was captured.
     snapshot_end: Offset,
     /// The partition's entry in the manifest. It lists only chunks that are durable.
     partition: Partition,
+    /// Writes the chunk that is not finished yet.
     writer: Option<ChunkWriter>,
     /// The next offset to fetch.
     position: Offset,
@@ -61,12 +65,15 @@ pub(super) struct Copier<'a> {
     tail: Option<Tail>,
     /// Records in the chunks and the writer.
     saved_records: u64,
+    /// The offset gaps that were met after batches had been saved.
     gaps: Option<Gaps>,
     /// The source's high watermark when the last gap was fetched. It is cleared once the copy's end
     /// has been moved at least that far.
     high_watermark_at_gap: Option<Offset>,
-    /// Bytes that were read ahead of the rate limit, while racing with compaction.
+    /// Bytes that were read ahead of the rate limit, to outrun compaction. `None` until the copy
+    /// has to do so.
     read_ahead: Option<usize>,
+    /// What this run has added so far.
     copied: CopyStats,
 }
 
@@ -155,6 +162,7 @@ impl<'a> Copier<'a> {
         Err(self.compacted_too_fast("removes new records", "raise min.compaction.lag.ms"))
     }
 
+    /// Fetches and saves batches up to `partition.end`, or until the topic is deleted.
     async fn copy_to_end(
         &mut self,
         publish: &impl AsyncFn(&Partition) -> Result<(), Error>,
@@ -225,10 +233,13 @@ impl<'a> Copier<'a> {
         Ok(records == gaps.records_before_last)
     }
 
+    /// Appends the new ones of the fetched batches to the chunk, and notes gaps and markers.
     fn save(&mut self, batches: &Batches, requested_ms: TimestampMs) -> Result<(), Error> {
         let saved = self.tail.map_or(Offset::ZERO, |(_, next)| next);
         let selection = select(&batches.bytes, saved, self.position..self.partition.end);
         let selection = selection.map_err(|cause| self.corrupt(self.position, cause))?;
+        // `read_ms` is when the saved batches were last known to be consistent, and `read_epoch` is
+        // the epoch of the leader that served them.
         if self.tail.is_none() {
             (self.partition.read_ms, self.partition.read_epoch) =
                 (requested_ms, Some(batches.epoch));
@@ -289,6 +300,7 @@ impl<'a> Copier<'a> {
             || gap.are_harmless(self.topic.delete_retention_ms, None)
     }
 
+    /// The size of the next fetch, which ignores the rate limit while the copy reads ahead.
     fn request_bytes(&self) -> usize {
         match self.read_ahead {
             Some(bytes) if bytes < READ_AHEAD_BYTES => REQUEST_BYTES,
@@ -296,6 +308,7 @@ impl<'a> Copier<'a> {
         }
     }
 
+    /// Waits as the rate limit requires, or counts `bytes` as read ahead of it.
     async fn throttle(&mut self, bytes: usize) {
         match &mut self.read_ahead {
             Some(ahead) if *ahead < READ_AHEAD_BYTES => *ahead += bytes,

@@ -26,6 +26,7 @@ impl Directory {
         Self { disk, root: root.to_owned(), _lock: None }
     }
 
+    /// Locks the directory until this value is dropped. Fails if another command has the lock.
     pub(super) fn lock(&mut self) -> Result<(), Error> {
         let path = self.root.join(LOCK);
         match lock::hold(&path).map_err(Error::io(&path))? {
@@ -49,6 +50,7 @@ impl Directory {
         privacy::close_with_entries(&self.root, &[]);
     }
 
+    /// Reads a whole file, unless it is larger than a manifest may be.
     pub(super) fn read(&self, path: &Path) -> io::Result<Bytes> {
         let file = self.disk.open(path, OpenMode::Read)?;
         let length = file.len()?;

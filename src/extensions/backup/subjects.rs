@@ -1,4 +1,5 @@
-//! Chooses the schema registry's entries for a restore of only some topics.
+//! Chooses the schema registry's entries for a restore of only some topics. An entry is a JSON
+//! object from the registry's export, such as a schema or a version of a subject.
 
 use super::format::{Snapshot, Topic};
 use purlin_base::ordered::CollectTree as _;
@@ -10,9 +11,9 @@ use std::collections::BTreeSet;
 const SUBJECT_FIELDS: [&str; 3] = ["/version/subject", "/config/scope", "/mode/scope"];
 
 /// Adjusts the snapshot's schemas for the cluster with the id `target`. A renamed topic gets
-/// subjects under its new name. If the target is the source cluster, entries that the topics do not
-/// need are dropped, because they may have been deleted on purpose. Any other cluster gets all
-/// entries, because a record can name any schema id.
+/// subjects under its new name. If the target is the cluster that was backed up, entries that the
+/// topics do not need are dropped, because a user may have deleted them on purpose since the
+/// backup. Any other cluster gets all entries, because a record can name any schema id.
 pub(super) fn select(snapshot: &mut Snapshot, rename: Option<&str>, target: &str) {
     let for_topic = |entry: &Value| {
         let (field, subject) = SUBJECT_FIELDS

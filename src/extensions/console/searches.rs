@@ -1,8 +1,9 @@
 //! The thread that runs the web console's record searches, at a low priority. The first search
 //! starts it.
 //!
-//! A single thread limits searches to one core. The thread stays alive, because the allocator would
-//! keep the freed fetch buffers of each new thread.
+//! A single thread limits searches to one core. The thread stays alive between searches. The
+//! allocator keeps freed fetch buffers for each thread, so a new thread for every search would use
+//! more and more memory.
 
 use super::error::Error;
 use crate::limits::console::{NODE_WAIT_MS, SEARCHES_MAX};
@@ -22,6 +23,7 @@ pub(super) struct Searches {
     /// Limits the searches that run at once, in all and per user. Each holds one permit, its
     /// *turn*.
     turns: FairSemaphore,
+    /// Sends searches to the thread. It is `None` until the first search.
     jobs: Mutex<Option<mpsc::Sender<spawn::LocalWork>>>,
     shutdown: Shutdown,
 }
@@ -46,8 +48,8 @@ impl Searches {
     /// Starts a search that holds a turn.
     pub(super) fn start(&self, search: spawn::LocalWork) -> Result<(), Error> {
         let mut jobs = self.jobs.lock();
-        // A closed channel means that the thread could not start. It is dropped, so that the thread
-        // is started again.
+        // A closed channel means that the thread could not start. The sender is dropped, so that
+        // the thread is started again.
         jobs.take_if(|sender| sender.is_closed());
         let jobs = jobs.get_or_insert_with(|| {
             let (sender, jobs) = mpsc::channel(SEARCHES_MAX);

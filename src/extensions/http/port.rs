@@ -35,17 +35,24 @@ const LISTINGS_MAX: usize = 8;
 /// The state that the HTTP requests of a node share. A node has one if its port is open, or once
 /// another node forwards a request to it.
 pub struct Port {
+    /// The node that serves this port.
     host: Arc<dyn Host>,
+    /// The node's authorisation settings.
     policy: Policy,
+    /// The pools from which requests reserve memory for their bodies and for records in responses.
     memory: Arc<Memory>,
     /// The memory for responses without records. It is separate from `memory`, so that listings
     /// never hold up records.
     responses: Responses,
+    /// Limits how many listings (responses that grow with the cluster) are built at once.
     listings: FairSemaphore,
     sessions: Sessions,
+    /// The values that `state` returns, one for each type.
     states: StateMap,
     metrics: Arc<Metrics>,
+    /// Begins the port's shutdown.
     trigger: Trigger,
+    /// Tells tasks that `trigger` has begun the shutdown.
     shutdown: Shutdown,
     /// Each `StopDelay` holds a receiver of this channel, and `stop` waits until all are dropped.
     delays: watch::Sender<()>,
@@ -132,6 +139,7 @@ impl Port {
         self.shutdown().wait().await;
     }
 
+    /// Returns a guard for which `stop` waits, for at most `DRAIN_MAX`.
     pub fn delay_stop(&self) -> StopDelay {
         StopDelay { _held: self.delays.subscribe() }
     }

@@ -3,10 +3,12 @@
 //!
 //! A *captured* table is one whose changes a PostgreSQL source sends to a topic. A *copy* is a
 //! truncation event followed by all rows of the table. The rows of a later copy have a header that
-//! marks them as repeats.
+//! marks them as repeats. A *reload* is the stored choice of the copies from which one pipeline
+//! begins in one topic.
 //!
-//! For a new sink, the later copy is the first that it sees. So it gets nothing from before the
-//! copy's truncation, and the copy's rows do not count as repeats.
+//! For a new sink, the later copy is the first that it sees. The copy includes the effect of all
+//! earlier records, so those are dropped. The sink has never had the copy's rows, so they do not
+//! count as repeats.
 
 use super::columns::{Repetition, SUPERSEDED_HEADER, copy_of};
 use super::error::Error;
@@ -48,8 +50,8 @@ impl Reload {
         format!("{KEY_PREFIX}{topic}")
     }
 
-    /// Returns the first offset of each partition that the pipeline needs. It is `None` unless the
-    /// partitions, which begin at `starts`, still have all of those.
+    /// Returns, for each partition, the first offset that the pipeline needs. `starts` has the
+    /// partitions' log starts. Returns `None` if a needed offset has been deleted.
     pub(super) fn offsets(&self, starts: &BTreeMap<i32, Offset>) -> Option<Vec<Offset>> {
         let first = |(partition, start): (&i32, &Offset)| {
             let of_table = |table: &CopyStart| table.offsets.get(partition).copied();
@@ -90,8 +92,8 @@ impl ReloadFilter {
         self.loaded = None;
     }
 
-    /// Removes the records that precede the copy, and unmarks the copy's rows as repeats. It is
-    /// idempotent.
+    /// Removes the records that precede the copy, and removes the repeat header from the copy's
+    /// rows. It is idempotent.
     pub(super) async fn apply(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
         if self.loaded.is_none() && input.iter().any(|record| table_of(record).is_some()) {
             self.loaded = Some(Box::pin(load(&self.cluster, &self.pipeline)).await?);
@@ -142,12 +144,14 @@ fn require_copy_start(reloads: &BTreeMap<String, Reload>, record: &Record) -> Re
 
 /// What a record is to a sink that begins at a later copy.
 enum Role {
-    /// The copy already includes the record's effect.
+    /// The record is dropped. The copy already includes its effect, or it has `SUPERSEDED_HEADER`,
+    /// which says that its table is certain to be copied again.
     Obsolete,
     /// It is a row of the copy.
     Row,
     /// It is the truncation of another attempt at the copy, which could not resume.
     Restart,
+    /// The reload does not affect the record.
     Other,
 }
 

@@ -62,13 +62,19 @@ use work::WorkerPools;
 /// One node's part of the registry. Every node has one, with or without an HTTP port.
 #[derive(Debug)]
 pub struct Registry {
+    /// The parts of this node that the registry uses, such as its metadata and configuration.
     host: Arc<Handles>,
+    /// The node's authorisation settings.
     policy: Policy,
     /// The URL of this node's HTTP port, or `None` without `--schema-registry`.
     url: Option<Url>,
+    /// Gives access to the registry's state, which the leader of `__purlin_schemas` keeps.
     schemas: Arc<Schemas>,
+    /// Has each call handled by the leader of `__purlin_schemas`, which may be this node.
     forwarder: Arc<Forwarder>,
+    /// Checks produced records against their schemas.
     validator: Validator,
+    /// The outcomes of requests, for metrics and the health check.
     status: Arc<Status>,
     /// Accounts for the memory of the HTTP port's responses.
     responses: Responses,
@@ -77,6 +83,7 @@ pub struct Registry {
 /// Where clients reach this node's HTTP port.
 #[derive(Debug, Clone)]
 pub enum Url {
+    /// Every caller is given this URL.
     Fixed(String),
     /// The port listens on every interface, so the URL has the host that the caller's Kafka
     /// listener advertises.
@@ -139,6 +146,7 @@ impl Registry {
             Op::Export if self.has_nothing_to_export().await => return Ok(transfer::empty_page()),
             _ => {}
         }
+        // This tells whether ACLs for groups of users (`Group:NAME`) are in force.
         let applies_groups = self.host.enforced(&self.host.metadata.image()).applies_groups;
         let caller = Caller::new(&self.policy, session, applies_groups);
         caller.authorize(&self.host.metadata, &route.op)?;

@@ -11,7 +11,9 @@ const STEPS_PER_CHECK: usize = 16 * 1024;
 pub struct WorkBudget<'a> {
     bytes_max: usize,
     is_past_deadline: &'a dyn Fn() -> bool,
+    /// The steps of work since the deadline was last checked.
     steps: Cell<usize>,
+    /// The limit that has been exceeded, if any.
     exceeded: Cell<Option<Exceeded>>,
 }
 

@@ -45,6 +45,8 @@ pub(crate) async fn maintain(
 ) {
     let publishing = async {
         loop {
+            // The storage counts as failed while the write-ahead log of the previous run cannot be
+            // read.
             let failed = reconciler.shared.wal_stats().is_unread.then_some(Condition::Failed);
             let condition = failed.or(vitals.conditions.slow_sync_ms().map(|_| Condition::Slow));
             if let Some(command) =

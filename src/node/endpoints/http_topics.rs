@@ -17,11 +17,16 @@ use purlin_storage::SharedResources;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+/// This node's implementation of `Topics`, through which the HTTP port checks its writes.
 pub(crate) struct LocalTopics {
     node: Arc<Handles>,
+    /// The node's budgets for serving requests, among them the pool that decodes records.
     pools: Arc<Pools>,
+    /// What the node's logs share. Only its index of idempotency keys is used here.
     logs: Arc<SharedResources>,
+    /// The schema registry, once `use_registry` has provided it.
     registry: OnceLock<Arc<Registry>>,
+    /// The topics' rules that have been computed so far.
     resolved: Mutex<RulesCache>,
 }
 
@@ -43,12 +48,14 @@ impl LocalTopics {
     }
 }
 
+/// Computes a topic's rules from the metadata and this node's settings.
 fn resolve(node: &Handles, image: &Image, topic: &Topic) -> TopicRules {
     let config = image.topic_config(topic, node.node, &node.statics());
     TopicRules {
         name: topic.name.as_str().into(),
         id: topic.id,
         leaders: topic.partitions().map(|(_, partition)| partition.leader).collect(),
+        // These are the times at which the topic got more partitions.
         growths: growth::of(image.state(), topic),
         key_lifetime_ms: crate::background::idempotency::lifetime_ms(node),
         batch_bytes_max: config.message_bytes_max.min(config.segment_bytes).try_into().unwrap_or(0),

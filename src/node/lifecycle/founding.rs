@@ -1,11 +1,13 @@
-//! Checks that no cluster exists at the seeds before this node founds one.
+//! Checks that no cluster exists at the seeds before this node founds one. The seeds are the
+//! configured addresses at which a node looks for its cluster.
 //!
 //! If the cluster's first machine loses its disk and runs `node init` again, it would found a
 //! second cluster at an address that clients know, while the other nodes belong to the first one.
 //! So a node with seeds founds a cluster only once a majority of them, itself included, say that
 //! they have none. Any such majority would include a member of an earlier cluster.
 //!
-//! This module never takes silence for a response, and never touches the data directory.
+//! A seed that does not respond never counts as having no cluster. This module never touches the
+//! data directory.
 
 use crate::Error;
 use crate::membership::join::{PAUSE, other_protocol, query_affiliation};
@@ -24,12 +26,15 @@ use std::time::{Duration, Instant};
 /// How often a node that waits says so in its log.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
+/// What the admin port reports as the node's state during the wait.
 const STAGE: &str =
     "starting: waiting for a majority of the seeds to say that they have no cluster";
 
 /// How a waiting founder serves its rpc and admin ports.
 pub(crate) struct FounderPorts {
+    /// What the admin port requires of a connection, on a secure node.
     pub(crate) guard: Option<Guard>,
+    /// Whether another process may reserve the ports across restarts, by `SO_REUSEPORT`.
     pub(crate) ports: Ports,
     /// Called once the ports are bound.
     pub(crate) bound: fn(),
@@ -54,6 +59,7 @@ pub(crate) async fn await_majority(
     if vote.permits(&responses) {
         return Ok(());
     }
+    // The Kafka port is bound only to find out early whether it is available.
     drop(listen(&config.kafka, "kafka", founder_ports.ports).await?);
     let rpc = listen(&config.rpc, "rpc", founder_ports.ports).await?;
     let admin = listen(&config.admin, "admin", founder_ports.ports).await?;
@@ -123,8 +129,9 @@ async fn query_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<SeedRespons
 /// Decides from rounds of answers whether this node may found a cluster.
 #[derive(Debug)]
 struct FounderVote {
+    /// The random id by which this process is told apart from the other seeds.
     own: IncarnationId,
-    /// How many of the first seeds count.
+    /// How many seeds, from the start of the list, count towards the majority.
     counted: usize,
     /// The positions of seeds that would found a cluster too, and take precedence because their
     /// incarnation id is lower. Such a seed stops responding while it founds one, so it stays

@@ -1,4 +1,6 @@
-//! The first user of a secure cluster, and its client configuration `admin.properties`.
+//! The first user of a secure cluster, and its client configuration `admin.properties`. The *given*
+//! password is the one that the operator passed to this node at its start. The *stored* one is in
+//! that file. The *founder* is the node that secures the cluster.
 //!
 //! Invariant: a password that is given at a start never changes an existing user, unless that start
 //! resets it.
@@ -23,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
+/// The administrator's user name.
 pub(super) const NAME: &str = "admin";
 
 const FILE: &str = store::ADMIN_FILE;
@@ -41,6 +44,7 @@ fn is_usable(endpoint: &&Endpoint) -> bool {
     endpoint.security_protocol == Protocol::SaslSsl as i16
 }
 
+/// The administrator's SCRAM credentials in the cluster's access rules.
 fn credentials(rules: &Rules) -> Vec<ScramCredential> {
     ScramMechanism::ALL
         .into_iter()
@@ -113,7 +117,9 @@ impl Security {
 #[derive(Debug, Clone)]
 pub(crate) struct AdminFile {
     path: PathBuf,
+    /// The address that the file gives as `bootstrap.servers`.
     bootstrap: HostPort,
+    /// The CA certificate that the file names, if any.
     ca: Option<PathBuf>,
     /// The administrator's password that the node was given at its start, if any.
     given: Option<Secret>,
@@ -122,8 +128,8 @@ pub(crate) struct AdminFile {
 }
 
 impl AdminFile {
-    /// Updates the file whenever the given password or the user's changes. While it has no password
-    /// that works, this asks the other nodes for theirs.
+    /// Updates the file whenever the given password or the user's changes. While the file has no
+    /// password that works, this asks the other nodes for theirs.
     pub(crate) async fn follow(mut self, metadata: purlin_metadata::Handle, peers: Peers) {
         let mut known = credentials(metadata.image().state().access());
         let mut fetcher = PasswordFetcher::new(peers);
@@ -235,6 +241,7 @@ impl AdminFile {
         store::replace(&self.path, text.as_bytes(), store::PRIVATE).map_err(unusable)
     }
 
+    /// Rewrites the `bootstrap.servers` line, unless the user has deleted `ADDRESS_MARKER`.
     fn update_address(&self) -> Result<(), Error> {
         let Ok(bytes) = tls::read_file(&self.path) else { return Ok(()) };
         let marker = format!("{ADDRESS_MARKER}\n{BOOTSTRAP}");
@@ -244,6 +251,7 @@ impl AdminFile {
         self.write(&Zeroizing::new(format!("{before}{marker}{}\n{after}", self.bootstrap)))
     }
 
+    /// The whole text of the file, with this password.
     fn properties(&self, password: &Secret) -> Zeroizing<String> {
         let bootstrap = &self.bootstrap;
         let ca = self

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Template(Vec<Piece>);
 
+/// A part of a template: literal text, or a placeholder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Text(Vec<u8>),
@@ -18,6 +19,7 @@ enum Piece {
     KeyLength,
     Value,
     ValueLength,
+    /// The value's length as four big-endian bytes.
     ValueLengthBinary,
     Timestamp,
     Headers,

@@ -1,4 +1,4 @@
-//! The types that the metadata group gives openraft as parameters.
+//! The types that the metadata Raft group gives openraft as parameters.
 //!
 //! Votes, log ids, entries and memberships are stored and sent in openraft's own encoding, which
 //! the tests of the Raft messages pin.
@@ -30,9 +30,12 @@ pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type Entry = openraft::Entry<LeaderId, openraft::EntryPayload<Proposal, Members>>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type LogState = openraft::LogState<TypeConfig>;
+/// The group's voters and learners.
 pub(crate) type Members = openraft::Membership<u64, Peer>;
+/// `Members`, with the id of the entry that set them.
 pub(crate) type Membership = openraft::StoredMembership<LeaderId, Members>;
 pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Members, Vec<u8>>;
+/// openraft's own description of a snapshot. `SnapshotMeta` is the form that is stored and sent.
 pub(crate) type EngineSnapshotMeta = openraft::SnapshotMeta<LeaderId, Members>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 

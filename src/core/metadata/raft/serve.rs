@@ -1,4 +1,7 @@
-//! The server side of Raft calls between members, which checks each call before openraft sees it.
+//! The server side of Raft calls between the members of the metadata quorum, which checks each call
+//! before openraft sees it. A member's cold start is the time from its start until it has led or
+//! caught up with a leader. Two members hold different histories if their logs contradict each
+//! other in applied entries.
 //!
 //! A snapshot arrives in pieces. They are gathered in memory, up to a limit, and validated as a
 //! whole, so an interrupted or corrupt transfer changes nothing.
@@ -27,6 +30,7 @@ use tokio::time::Instant;
 /// Responds to the calls of other members.
 #[derive(Debug)]
 pub(crate) struct Service {
+    /// This node's member of the Raft group, whether or not it has a vote.
     voter: Arc<Voter>,
     cluster_id: ClusterId,
     /// The snapshot that is arriving.
@@ -44,6 +48,7 @@ struct SnapshotBuffer(Option<IncomingSnapshot>);
 struct IncomingSnapshot {
     meta: SnapshotMeta,
     bytes: Vec<u8>,
+    /// When the latest piece arrived.
     last_piece: Instant,
 }
 
@@ -93,6 +98,8 @@ impl Service {
         voter.note_leader_contact(sender);
         self.require_working_disk()?;
         let voters = voter.voters();
+        // A member that may have lost entries or a vote does not accept everything. The policy says
+        // how many of this sender's entries it takes.
         let append_policy = voter.trust_status().append_policy(sender, &voters);
         if let AppendPolicy::Deposed(vote) = append_policy {
             return Ok(AppendResponse::HigherVote(vote));
@@ -136,9 +143,11 @@ impl Service {
     /// this member's vote.
     async fn vote(&self, mut request: VoteRequest) -> Result<VoteResponse, Declined> {
         let voter = &self.voter;
+        // This query asks for the member's vote and the end of its log.
         if request == poll::request() {
             return Ok(voter.report());
         }
+        // This one asks whether the member's cold start is over, and for its latest membership.
         if request == cold_start::request() {
             return Ok(VoteResponse::new(
                 voter.log().vote(),
@@ -146,6 +155,7 @@ impl Service {
                 voter.cold_start.is_over(),
             ));
         }
+        // This one asks whether the member is in a cold start that follows a clean stop.
         if request == cold_start::stop_request() {
             let is_clean = voter.cold_start.stop().is_some();
             return Ok(VoteResponse::new(voter.log().vote(), voter.log().last(), is_clean));
@@ -153,6 +163,8 @@ impl Service {
         if voter.is_faulty() || !voter.trust_status().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));
         }
+        // A member that is only a learner by its own log may vote for a candidate with a shorter
+        // log. This is called a waiver, and `own_membership` is `Some` if it applies.
         let own_membership = voter
             .own_membership()
             .await

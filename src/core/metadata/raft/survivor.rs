@@ -25,14 +25,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How many Raft indexes a forced recovery skips. Broker epochs are Raft indexes, and the lost
-/// majority may have used later ones than the survivor knows.
+/// majority may have used later ones than the survivor knows. The gap keeps new epochs above those.
 const FORCED_INDEX_GAP: u64 = 1 << 24;
 
 /// Everything that a node's metadata files hold.
 #[derive(Debug)]
 pub struct Survivor {
     node: NodeId,
+    /// The metadata after applying every entry that was found, committed or not.
     applied: AppliedState,
+    /// The term of the node's stored vote.
     term: u64,
     /// Evidence that some of its metadata is corrupt or missing.
     pub faults: Vec<String>,
@@ -60,6 +62,7 @@ impl Survivor {
         Self::collect(disk, raft_dir, state_dir, owner).map_err(|error| error.to_string())
     }
 
+    /// Does the work of `read`: salvages the usable snapshot and entries, and applies the entries.
     fn collect(disk: &dyn Disk, dir: &Path, state_dir: &Path, owner: Owner) -> Result<Self, Error> {
         let mut inspection = Inspection::of(disk, dir, owner)?;
         let stored = store::peek(state_dir, owner).map_err(Error::io(state_dir))?;
@@ -104,6 +107,7 @@ impl Survivor {
         node: NodeId,
         address: &str,
     ) -> Result<LogComparison, purlin_rpc::Error> {
+        // This special vote request only asks where the node's log ends, and casts no vote.
         let call = RaftCall::Vote(wire::pack(&poll::request()));
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let response: VoteResponse = wire::unpack(&peers.raft(node, address, call, within).await?)?;

@@ -6,9 +6,10 @@
 //! the first partition starts is decided by the topic's id, which is random, so that topics with
 //! one partition do not all land on the same broker.
 //!
-//! Two cases replace that rotation. [`WeightedPlacement`] chooses if the disks differ in size, or
-//! some have passed their usage threshold. Otherwise [`EvenPlacement`] chooses if the cluster has
-//! several racks and is at metadata version 12 or later.
+//! Two cases replace that rotation. [`WeightedPlacement`] chooses the brokers if the disks differ
+//! in size, or some have passed their usage threshold. Otherwise [`EvenPlacement`], which evens out
+//! the brokers' counts of replicas and leaders, chooses them if the cluster has several racks and
+//! is at metadata version 12 or later.
 //!
 //! Invariant: the same brokers, counts and seed give the same placement on every node.
 
@@ -28,9 +29,11 @@ use std::sync::Arc;
 pub(super) struct Candidate {
     pub(super) id: NodeId,
     pub(super) rack: Option<String>,
+    /// The broker is not fenced or shutting down, so it can lead.
     pub(super) active: bool,
     /// The broker is a last resort, because it is drained or its storage is slow or has failed.
     pub(super) draining: bool,
+    /// The size of the broker's disk, if it is known.
     pub(super) disk_bytes: Option<u64>,
     /// Its disk's usage has passed the threshold above which it should get no more replicas.
     pub(super) crowded: bool,
@@ -122,10 +125,13 @@ struct WeightedPlacement<'a>(Vec<StrideState<'a>>);
 /// One broker's state in stride scheduling.
 struct StrideState<'a> {
     candidate: &'a Candidate,
+    /// Makes this broker's `jitter` differ from those of the others.
     seed: u64,
     /// How far each replica delays the broker's next turn. A larger disk has a smaller stride.
     stride: u64,
+    /// How many replicas this placement has given the broker so far.
     replicas: u64,
+    /// How many of those replicas lead.
     leaders: u64,
 }
 

@@ -2,7 +2,7 @@
 //! affects.
 //!
 //! Commands change an existing partition through [`put`], so that the delta (the list of what a
-//! command changed) names it. That also ends the throttle of a finished reassignment, and updates
+//! command changed) names it. `put` also ends the throttle of a finished reassignment, and updates
 //! the record of an election that may have lost records. The caller raises the epochs, usually
 //! through [`Election::settle`].
 
@@ -30,6 +30,8 @@ pub(super) fn shared_config_of(
 ) -> SharedConfig {
     let mut config = SharedConfig::of(topic_configs, default);
     if config.write_caching && INTERNAL_TOPICS.contains(&topic.as_str()) {
+        // Internal topics ignore `write.caching`. An `OldRule` is the way in which entries of old
+        // metadata versions apply, and under `InternalTopicsCached` they obey it.
         config.write_caching = state.old_rules().has(OldRule::InternalTopicsCached);
     }
     config
@@ -94,6 +96,8 @@ pub(super) fn put(
     }
     delta.change_partitions(topic.id, changed.iter().map(|(index, _)| *index));
     super::move_throttles::end(state, delta, topic, &changed);
+    // An election that may have lost records lists the replicas that were absent. Those that are in
+    // the ISR again are taken off that list, except in entries of old metadata versions.
     let notes_returned_replicas = !state.old_rules().has(OldRule::WitnessesIgnored);
     let version = state.metadata_version();
     if let Some(topic) = state.topics.get_mut(&topic.name) {
@@ -104,6 +108,8 @@ pub(super) fn put(
             let at = usize::try_from(index.0).unwrap_or(usize::MAX);
             topic.partitions.set_mut(at, Arc::new(partition));
         }
+        // This may forget the topic's target replication factor, once every partition has reached
+        // it.
         topic.note_replenished(version);
     }
 }

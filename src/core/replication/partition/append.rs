@@ -103,7 +103,8 @@ impl Partition {
         })
     }
 
-    /// Calls `append` under the lock. An expensive validation runs first, so that it blocks no one.
+    /// Calls `append` under the lock. If the batch is expensive to validate, that is done before
+    /// the lock is taken, so that other calls need not wait for it.
     pub(super) fn append_with<T>(
         &self,
         batch: impl Into<IncomingBatch>,
@@ -216,14 +217,20 @@ impl Inner {
         if log.epochs().first_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }
+        // A batch whose response waits for no commit is written to its segment at once, instead of
+        // being queued in memory (the write stage). It then survives a crash of the process.
         let batch = if acks == Acks::All { batch } else { batch.bypassing_write_stage() };
         match log.append_incoming(batch, leader_epoch, origin) {
             Ok(stored) => {
                 let end = log.log_end_offset();
+                // A planned change of leader (`handover`) must know of records that were
+                // acknowledged before their commit.
                 if acks == Acks::Leader {
                     self.handover.note_acknowledged(leader_epoch, stored.last_offset.next());
                 }
                 if !stored.duplicate {
+                    // `step` feeds the replication state machine. `deferred` collects the work that
+                    // is done once the lock is released.
                     self.step(Input::Appended { end });
                     self.deferred.flush_can_wait = self.replica.awaits_followers();
                     self.deferred.push_batch(Batch {
@@ -278,6 +285,7 @@ impl Inner {
         }
         if end > before {
             self.step(Input::Appended { end });
+            // The followers are told of the new records once the lock is released.
             self.deferred.followers = true;
         }
         result?;

@@ -48,7 +48,8 @@ impl SharedHistory<'_> {
         let Some(end) = log.and_then(|log| inner.history.rewind_offset(log, epoch)) else {
             return;
         };
-        // The checkpoint is lowered first, or a power loss would look like a loss of records.
+        // The stored recovery point is lowered before the truncation. After a power loss, the log
+        // could otherwise end below that point, and the replica would seem to have lost records.
         inner.stored_recovery_point.announce_truncation(end);
         inner.step(Input::BecomeIdle { epoch });
         inner.deferred.recovery_point_lowered = true;
@@ -177,6 +178,7 @@ impl SharedHistory<'_> {
 }
 
 impl Inner {
+    /// Truncates the log to `end`, to withdraw records that a mirror has copied.
     fn rewind(&mut self, end: Offset) {
         let Some(log) = self.log.as_mut() else { return };
         let truncated =
@@ -198,16 +200,22 @@ impl Inner {
             self.adopt_log_start(leads);
         }
         if let Some(log) = self.log.as_mut().filter(|_| leads) {
+            // The offsets below the horizon were committed, so a leader that lacks them records the
+            // loss.
             log.corruption_marks().note_missing(self.history.bounds().horizon);
         }
     }
 
+    /// Raises the log's start to the decided one. `is_elected` says that this replica is about to
+    /// lead a new epoch.
     fn adopt_log_start(&mut self, is_elected: bool) {
         // Above its high watermark, a follower or a deposed leader may hold records that were never
         // committed. Raising the log start past them would raise the high watermark too, and
         // acknowledge them. So only a newly elected leader goes beyond its high watermark.
         let limit = if is_elected { Offset(i64::MAX) } else { self.replica.high_watermark() };
         let elected = self.log.as_ref().filter(|_| is_elected);
+        // After an unclean election, the log may lack records that are in object storage. It then
+        // starts at the end of those records.
         let uploaded = elected.and_then(|log| self.history.uploaded_beyond(log));
         let start = self.history.bounds().log_start.max(uploaded.unwrap_or_default()).min(limit);
         let is_usable = self.condition.is_usable();

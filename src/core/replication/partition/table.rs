@@ -27,8 +27,11 @@ pub struct Table {
     inner: RwLock<Inner>,
     /// Counts the insertions, so that `wait_for` can wait for one.
     version: watch::Sender<u64>,
+    /// The reader of object storage that all partitions share, once it has been set.
     remote: Arc<ReaderSlot>,
+    /// The idempotent producers' batches that this node has rejected and expects again.
     rejected: Box<RejectedBatches>,
+    /// The ids of the active partitions.
     active: Arc<ActivePartitions>,
 }
 
@@ -119,8 +122,8 @@ impl Table {
         let inner = self.inner.read();
         let after = sweep.0.map_or(Bound::Unbounded, Bound::Excluded);
         let next = inner.ids.range((after, Bound::Unbounded));
-        // With many active partitions, passes take longer and come less often, so each takes a
-        // larger slice.
+        // With many active partitions, the caller's work takes longer, and it sweeps less often.
+        // The slice grows to make up for that.
         let count = SWEEP_PARTITIONS_MIN.max(partitions.len());
         let keys = Vec::from_iter(next.take(count));
         sweep.0 = keys.get(count - 1).map(|last| **last);

@@ -24,8 +24,10 @@ use tokio::time::Instant;
 const ROUNDS_MAX: usize = 32;
 
 type Outcome = Result<ReplicaResponse, ServerError>;
+/// The handler that turns a request into the future of its response.
 type Service = Box<dyn Fn(Request<ReplicaRequest>) -> BoxFuture<'static, Outcome> + Send>;
 
+/// A request that is being served. It is dropped without a response at its deadline.
 struct Call {
     id: u64,
     deadline: Instant,
@@ -99,6 +101,8 @@ impl Connection {
         false
     }
 
+    /// Polls the calls, writes responses and reads requests. Is ready once the connection has
+    /// ended.
     fn advance(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for _ in 0..ROUNDS_MAX {
             if self.signal.begin() {

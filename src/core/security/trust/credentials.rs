@@ -25,14 +25,18 @@ pub const KEYRING_PROTOCOL: &[u8] = b"purlin-keyring/1";
 pub struct Credentials {
     /// The identity that this node's certificate states.
     pub(crate) subject: Subject,
+    /// This node's certificate chain and private key.
     pub key: Arc<CertifiedKey>,
     /// The trusted CAs, as PEM.
     pub(crate) authorities: String,
+    /// The configuration for accepting other members, which must show a certificate.
     pub server: Arc<ServerConfig>,
     /// The configuration for joining nodes, which need no client certificate. It exists only with
     /// the built-in CA.
     pub join_server: Option<Arc<ServerConfig>>,
+    /// The configuration for connecting to other members, without ALPN protocols.
     client: ClientConfig,
+    /// Checks a certificate against the trusted CAs.
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -84,6 +88,7 @@ impl Credentials {
         Ok(peer)
     }
 
+    /// When this node's certificate expires, in seconds since the Unix epoch.
     pub fn expires_at_s(&self) -> i64 {
         self.key.cert.first().and_then(tls::not_after).unwrap_or_default()
     }

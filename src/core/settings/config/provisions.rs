@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterProvisioning {
     /// The cluster-wide configs that this node's settings give. `None` unless the node runs in a
-    /// pod or reads Kafka's variables.
+    /// Kubernetes pod or reads Kafka's variables.
     pub cluster_defaults: Option<BTreeMap<String, String>>,
     /// The topics that the node creates at each start, unless they exist.
     pub topics: Vec<TopicToCreate>,
@@ -24,6 +24,7 @@ pub struct ClusterProvisioning {
     pub secured_by: Option<String>,
 }
 
+/// A topic that the node's settings ask for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicToCreate {
     pub name: String,

@@ -3,7 +3,8 @@
 //! A restore with `--at` and `--list` read this history. A *restore point* has the offsets of all
 //! saved partitions as of one moment. A *head* is an object that says what one partition has
 //! uploaded, and a *retired* head is one that was kept from before a deletion. A *snapshot* is a
-//! copy of an untiered topic's records in the bucket.
+//! copy of an untiered topic's records in the bucket. A topic's *state* is its entry in one restore
+//! point, and its *facts* are its description there. A point's *cut* is its offsets.
 
 use super::Tier;
 use super::catalog::Catalog;
@@ -20,13 +21,15 @@ use purlin_remote::Store;
 use purlin_remote::heads::RetiredHead;
 use std::collections::BTreeMap;
 
-/// How long a restore point's uploads are assumed to take at most. Release 497593f dates a replaced
-/// snapshot by the end of the next point's uploads, so its date can be this late.
+/// How long a restore point's uploads are assumed to take at most. An old release (497593f) records
+/// a snapshot as replaced only when the next point's uploads have ended. That time can therefore be
+/// this much later than the next point itself.
 const UPLOAD_MS: i64 = 120_000;
 
 /// One topic in one restore point.
 #[derive(Debug)]
 pub(super) struct TopicAtPoint {
+    /// When the topic's offsets were read.
     pub(super) moment: CutTime,
     pub(super) topic: PointTopic,
     /// Whether later restore points may have other records at the same offsets.
@@ -90,6 +93,7 @@ impl BucketHistory {
         Ok(past)
     }
 
+    /// Adds the topics of a restore point, except those that still have the same moment.
     fn add(&mut self, point: &Point, filter: &TopicFilter) {
         for (id, topic) in point.saved_topics().filter(|(_, topic)| filter.includes(&topic.name)) {
             let Some(id) = TopicId::parse(id) else { continue };
@@ -179,7 +183,7 @@ impl BucketHistory {
 }
 
 /// Turns a lost object into `None`. A live cluster deletes a retired head when its grace period
-/// ends.
+/// ends, which is the time for which the objects of deleted records are kept.
 pub(super) fn ignore_lost<T>(
     read: Result<T, purlin_remote::Error>,
 ) -> Result<Option<T>, purlin_remote::Error> {

@@ -2,7 +2,10 @@
 //!
 //! A *tier* is the bucket of a cluster's tiered storage. A *head* in it says what one partition has
 //! uploaded, and the *restore point* has the offsets of all groups and saved partitions as of one
-//! moment.
+//! moment. The *catalog* in it has the topics, configs, users and schemas. A partition's *extent*
+//! is the range of offsets to restore, and a *deviation* is a way in which that differs from the
+//! restore point. Records are *attached* if the target serves them from the source's objects. A
+//! restore to a given time (`options.at`) copies them instead.
 
 use super::contents::Contents;
 use super::extent::PointDeviation;
@@ -33,6 +36,7 @@ pub(super) fn age(time: TimestampMs) -> String {
     purlin_admin_api::span::rounded(SystemClock.now().since(time).0)
 }
 
+/// The names of the restored topics that pass `filter`.
 fn names<'a>(job: &RestoreJob<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
     job.snapshot
         .topics
@@ -54,7 +58,8 @@ fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
 
 impl TierReport {
     /// Builds the report, and gives the warnings. `is_same_cluster` says that the source is the
-    /// target.
+    /// target. `replaying_groups` has the partitions in which a group had no offset at the restore
+    /// point, and so will read from the log start.
     pub(super) fn new(
         job: &RestoreJob<'_>,
         contents: &Contents<'_>,
@@ -215,6 +220,7 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
              points failed: {cause}"
         ));
     }
+    // These are topic snapshots of earlier restore points, on which later points do not build.
     for former in contents.catalog.iter().flat_map(|catalog| &catalog.former) {
         let mut same_topics =
             job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);

@@ -20,6 +20,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+/// The byte limit of one poll's fetch.
 const POLL_BYTES: usize = 64 * 1024;
 
 /// The maximum wait of the first poll after readers were woken or added. It is short, because woken
@@ -31,10 +32,12 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// than this is abandoned, which closes its connection. A shorter poll is left to finish.
 const UNINTERRUPTED_MAX: Duration = Duration::from_millis(50);
 
+/// The pause after a poll in which every partition failed.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// How often the readers that have ended are removed from a poll.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Records of a poll, with the lease of its whole response.
+/// One partition's records from a poll, with the memory that is reserved for the whole response.
 pub(super) type SharedRecords = Arc<(Slice, Arc<Lease>)>;
 
 /// One reader's notifications: the partitions for which a long poll has brought records or an
@@ -43,12 +46,15 @@ pub(super) type SharedRecords = Arc<(Slice, Arc<Lease>)>;
 #[derive(Default)]
 pub(super) struct PollInbox {
     notifications: Mutex<Notifications>,
+    /// Wakes the reader when a notification is added.
     arrived: Notify,
 }
 
 #[derive(Default)]
 struct Notifications {
+    /// The cursor index of each notified partition, with its records if the reader can share them.
     cursors: Vec<(usize, Option<SharedRecords>)>,
+    /// Whether a notification may carry records. Otherwise the reader fetches them itself.
     accepts_records: bool,
 }
 
@@ -80,8 +86,10 @@ impl PollInbox {
 /// The inbox and cursor index of each reader, by the position that it awaits.
 type Waiters = BTreeMap<(LeaderEpoch, Offset), Vec<(Weak<PollInbox>, usize)>>;
 
+/// The readers that wait for the partitions of one leader.
 #[derive(Default)]
 struct Poll {
+    /// The topic's name and the waiting readers of each partition.
     partitions: BTreeMap<PartitionId, (Arc<str>, Waiters)>,
     /// Signals that a reader awaits a position that the request in flight does not cover.
     outdated: Arc<Notify>,
@@ -122,6 +130,7 @@ impl Poll {
         self.partitions.values().any(|(_, waiters)| waiters.is_empty())
     }
 
+    /// The lowest position that a reader awaits in each partition.
     fn rows(&self) -> Vec<FetchRow> {
         let rows = self.partitions.iter().filter_map(|(id, (topic, waiters))| {
             let &(epoch, offset) = waiters.keys().next()?;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a lookup of offsets checks that its partitions still have a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The topic's id and partition count. Fails if the topic or one of `partitions` does not exist.
@@ -45,6 +46,7 @@ pub(crate) async fn find_topic(
     find_in_metadata()
 }
 
+/// An offset lookup through the session, which is the Kafka client that is kept for the caller.
 fn lookup<'a>(session: &'a Session, topic: &'a str) -> Lookup<'a> {
     let isolation = Isolation::ReadCommitted;
     Lookup { cluster: &session.cluster, topic, isolation, accepts_read_only: true }

@@ -4,7 +4,8 @@
 //! writable: a promotion is a planned one, and a failover an unplanned one. A partition's fork is
 //! the offset at which its copy ended. To fence the source is to make it refuse writes. A failback
 //! makes the old source a copy of this cluster. An item is one thing to copy, such as a topic or an
-//! ACL, and a gap is an item that is left out or behind.
+//! ACL, and a gap is an item that is left out or behind. A waiver lets a cut-over go ahead despite
+//! a gap. A site is one of the two clusters.
 
 pub(crate) mod items;
 
@@ -73,11 +74,14 @@ pub enum Command {
     VerifyRecords(i32, Vec<String>),
     /// Replies with a [`Readiness`]. The stored waivers apply in addition to those of the scope.
     Readiness(Scope),
+    /// Adds and removes the mirror's stored waivers.
     Waive {
         add: Vec<String>,
         remove: Vec<String>,
     },
+    /// Promotes the topics that match these patterns.
     Promote(Vec<String>),
+    /// Fails over the topics that match these patterns.
     Failover(Vec<String>),
     /// A failover with an explicit choice of whether to fence the source. The choice also applies
     /// to matching topics that have already failed over.
@@ -85,6 +89,7 @@ pub enum Command {
         patterns: Vec<String>,
         fences_source: bool,
     },
+    /// One of the requests that `mirror::site` defines, which concern both clusters.
     Site(super::site::Request),
     /// Makes a source refuse writes, because the topics move `to` that cluster, or accept them
     /// again if `to` is `None`. Replies with the topics' end offsets.
@@ -96,6 +101,7 @@ pub enum Command {
     /// Replies with the partitions that keep no records, and are copied again from the start.
     Failback {
         settings: Settings,
+        /// The id that the cluster to mirror from must have.
         cluster: String,
         forks: Vec<(TopicId, Vec<Offset>)>,
         /// By topic and partition, the offset from which readers may see other records at the two
@@ -106,13 +112,16 @@ pub enum Command {
     },
 }
 
+/// Changes to a mirror's settings. A field that is `None` stays as it is.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Update {
+    /// The address of the source cluster.
     pub from: Option<String>,
     pub login: Option<Login>,
     pub patterns: Option<Vec<String>>,
-    /// Zero lifts the limit.
+    /// The limit in bytes per second, over all nodes. Zero lifts it.
     pub max_rate: Option<u64>,
+    /// Whether ACLs and users are not copied.
     pub without_access: Option<bool>,
     pub without_schemas: Option<bool>,
 }
@@ -125,11 +134,15 @@ pub enum State {
     Promoted,
     FailedOver,
     Mirroring,
+    /// The last attempt to copy failed, and the mirror keeps trying.
     Failing,
     Paused,
+    /// The copy has stopped, because copying further could mix two different histories.
     Stopped,
     FailingBack,
+    /// A promotion has begun, and the copy has not ended yet.
     Promoting,
+    /// The copying has ended, but the cut-over is not complete, so clients cannot write yet.
     CuttingOver,
 }
 
@@ -144,10 +157,13 @@ impl State {
 pub struct Description {
     pub name: String,
     pub state: State,
+    /// The address of the source cluster.
     pub from: String,
+    /// The id of the source cluster.
     pub source_cluster: String,
     pub patterns: Vec<String>,
     pub max_rate: Option<u64>,
+    /// Whether ACLs and users are not copied.
     pub without_access: bool,
     pub without_schemas: bool,
     #[serde(flatten)]
@@ -163,6 +179,7 @@ pub struct Description {
     pub readiness: Option<Readiness>,
     #[serde(default)]
     pub waivers: Vec<String>,
+    /// The gaps at the time of a failover.
     #[serde(default)]
     pub failover_gaps: Vec<Item>,
 }
@@ -176,6 +193,7 @@ pub struct Lag {
 }
 
 impl Lag {
+    /// Combines two lags: the records add up, and the longer time counts.
     pub fn and(self, other: Self) -> Self {
         Self {
             lag_records: self.lag_records.saturating_add(other.lag_records),
@@ -201,6 +219,7 @@ pub struct TopicRow {
 pub struct PartitionRow {
     pub partition: i32,
     pub state: State,
+    /// The offset up to which the partition has been copied.
     pub copied: Offset,
     pub source_end: Option<Offset>,
     #[serde(flatten)]
@@ -252,6 +271,7 @@ pub struct TopicSize {
     pub is_estimate: bool,
 }
 
+/// The progress and result of comparing the copied records with the source's.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Verification {
     pub is_done: bool,

@@ -1,7 +1,9 @@
 //! Fetches a mirror's partitions from one broker of the source cluster, and appends the records.
 //!
 //! A round is one fetch and its appends. A slot is the state of copying one partition, and a row is
-//! one partition's entry in a request or response.
+//! one partition's entry in a request or response. A slot's follower is the state machine that
+//! decides what to fetch and append for it. A response is withheld if the source sent no records
+//! because of a quota.
 
 use super::fetch_session::{FetchSession, FetchTarget};
 use super::follower::{Effect, FetchedBatches, Follower};
@@ -33,12 +35,15 @@ use tokio::time::{Instant, sleep};
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
 /// The least time between small fetches, so that a trickle of records is appended in batches.
 const LINGER: Duration = Duration::from_millis(20);
+/// The most times that the size of a fetch is halved after withheld responses.
 const SIZE_HALVINGS_MAX: u32 = 16;
 
 /// What the fetchers of a mirror share on one node.
 pub(crate) struct FetcherContext {
+    /// The handle through which the mirror uses this node.
     pub(crate) task: Task,
     pub(crate) slots: Slots,
+    /// The most bytes that one fetch asks for, before any halving.
     pub(crate) fetch_bytes: Cell<usize>,
 }
 
@@ -222,6 +227,8 @@ impl Fetcher<'_> {
         Ok(Some(rows))
     }
 
+    /// Adapts the size of the next fetch to the source's quota, and notes the delay that it
+    /// demands.
     fn note_quota(&mut self, delay: Duration, is_withheld: bool) {
         self.halvings = match is_withheld {
             true => (self.halvings + 2).min(SIZE_HALVINGS_MAX),
@@ -285,6 +292,8 @@ fn has_keys_for_missing_partitions(task: &Task, topic: TopicId, row: &PartitionD
         && batches.any(|(header, _)| header.has_idempotency_key())
 }
 
+/// Gives a partition's row to its follower, and returns what to do to the local log. `last` is the
+/// result of `last_batch`, and `start` gives the source's log start.
 fn apply_response(
     follower: &mut Follower,
     row: Option<PartitionData>,

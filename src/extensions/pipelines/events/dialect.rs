@@ -42,6 +42,7 @@ pub struct Dialect {
     connect_json: Option<bool>,
     /// Whether a row whose member `__deleted` is true deletes the row with its key.
     flattened_deletes: Option<bool>,
+    /// What happens to an update that has a stand-in for an unchanged value.
     unchanged_values: UnchangedValues,
     /// Whether the user accepts that equal keys with different text, such as 1.0 and 1.00, may be
     /// applied out of order.
@@ -102,8 +103,11 @@ impl Dialect {
 /// The last step before a sink: removes wrappers, and stops at forms whose setting is missing.
 pub(crate) struct DialectStep {
     dialect: Dialect,
+    /// Takes the payload out of Kafka Connect's wrapper.
     unwrapper: Unwrapper,
+    /// Searches a value's bytes for `__deleted`, so that most values need not be parsed.
     deleted: Finder<'static>,
+    /// Finds the placeholders that update events have instead of unchanged large values.
     stand_ins: StandInSearch,
 }
 
@@ -117,8 +121,8 @@ impl DialectStep {
         }
     }
 
-    /// Unwraps the records, and fails at a form whose setting is missing. That is not the fault of
-    /// one record, so it makes no dead letter.
+    /// Unwraps the records, and fails at a form whose setting is missing. A missing setting is not
+    /// the fault of one record, so the pipeline stops instead of treating the record as bad.
     pub(crate) fn apply(&mut self, records: &mut [Record]) -> Result<(), Error> {
         let Dialect { connect_json, flattened_deletes, unchanged_values, .. } = self.dialect;
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {

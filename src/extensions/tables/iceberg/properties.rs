@@ -1,4 +1,6 @@
-//! Chooses the properties of a new table, and interprets those of an existing one. It does no I/O.
+//! Chooses the properties of a new Iceberg table, and interprets those of an existing one. It does
+//! no I/O. A table's history is the snapshots that it keeps. `AGE_PROPERTY` limits their age, and
+//! `COUNT_PROPERTY` their number.
 
 use super::catalog::PRUNE_PROPERTY;
 use super::metadata::Metadata;
@@ -26,8 +28,11 @@ const IGNORED_PROPERTY_PREFIXES: [&str; 5] = [
 /// The kind of catalog that holds a table's metadata.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CatalogKind {
+    /// There is no catalog service, and the metadata is found in the table's directory.
     Directory,
+    /// A catalog service. `is_maintained_by_sink` tells whether the sink expires old snapshots.
     Catalog { is_maintained_by_sink: bool },
+    /// Amazon S3 Tables, which expires snapshots itself.
     S3Tables,
 }
 
@@ -36,6 +41,7 @@ pub(super) fn with_defaults(
     configured: &BTreeMap<String, String>,
     catalog_kind: CatalogKind,
 ) -> Value {
+    // This property makes writers delete the table's old metadata files.
     let mut all = json!({ PRUNE_PROPERTY: "true" });
     // A catalog has its own default, and Unity Catalog refuses some Parquet properties, so only a
     // table in a directory gets a codec.
@@ -112,6 +118,7 @@ pub(super) fn describe_ineffective(
     lines
 }
 
+/// Whether this table property asks for something that the sink's files do not follow.
 fn is_ignored(key: &str, value: &str) -> bool {
     match key {
         CODEC_PROPERTY | LEVEL_PROPERTY => false,

@@ -9,8 +9,9 @@
 //! so a repeated or late call appends nothing.
 //!
 //! Between the search and the append, the store confirms that the letters are still due in this
-//! topic. So none of the letters is in another topic, and none was deleted before the search,
-//! because a letter may be deleted only once its record is finished.
+//! topic. This proves that the search missed no earlier copy. None was written to another
+//! dead-letter topic. None was deleted either, because a letter may be deleted only once its record
+//! is finished, and is then no longer due.
 
 use super::letter::Source;
 use super::state::is_missing;
@@ -59,6 +60,7 @@ pub(super) struct AppendLettersResponse {
     pub(super) written: BTreeSet<Offset>,
     /// Records of the batch that got no letter, because the store has them as finished.
     pub(super) finished: BTreeSet<Offset>,
+    /// The offset in the dead-letter partition at which the next search can begin.
     pub(super) searched_to: Offset,
     /// False if the search has to go on. Nothing was appended then.
     pub(super) is_complete: bool,
@@ -97,6 +99,7 @@ impl From<BatchError> for Failure {
 }
 
 impl Delivery {
+    /// Serves a request on this node, which must lead the dead-letter partition.
     pub(super) async fn append_letters_locally(
         &self,
         request: AppendLettersRequest,
@@ -188,6 +191,7 @@ impl Delivery {
             .ok_or_else(|| Failure::Transient("its leader is changing".to_owned()))
     }
 
+    /// The lock that orders one source's searches and appends. Several sources may share it.
     fn source_lock_of(&self, source: &Source) -> &tokio::sync::Mutex<()> {
         let mut hasher = DefaultHasher::new();
         source.hash(&mut hasher);

@@ -1,5 +1,7 @@
 //! Tracks what threatens a share-partition's records: retention, an unreadable bucket, and mistaken
-//! delivery times. It does no I/O.
+//! delivery times. It does no I/O. A record is unfinished until the share group has acknowledged it
+//! or given it up. Its producer may give it a delivery time, before which no consumer gets it. The
+//! bucket is that of tiered storage.
 
 use super::batches::DelayAnomalies;
 use purlin_admin_api::queues::Waits;
@@ -13,6 +15,7 @@ const INCIDENT_REPORT_MS: i64 = 3_600_000;
 /// The log from the oldest unfinished record on.
 pub(super) struct Backlog {
     pub(super) oldest: Offset,
+    /// The age of the record at `oldest`.
     pub(super) age_ms: i64,
     pub(super) bytes: u64,
 }
@@ -49,6 +52,7 @@ impl RiskTracker {
         self.unreadable = why;
     }
 
+    /// Notes a malformed delivery time and the longest delay among records that were just read.
     pub(super) fn record_anomalies(&mut self, anomalies: &DelayAnomalies, now_ms: i64) {
         self.malformed = anomalies.malformed_at.zip(Some(now_ms)).or(self.malformed);
         self.longest_delay = self.longest_delay.max(anomalies.longest_delay);
@@ -70,8 +74,8 @@ impl RiskTracker {
         self.expired_counted - std::mem::replace(&mut self.expired_logged, self.expired_counted)
     }
 
-    /// Notes a risk if a job is delayed beyond retention, or the backlog exceeds three quarters of
-    /// a retention limit.
+    /// Notes a risk if a record's delivery is delayed beyond the retention time, or the backlog
+    /// exceeds three quarters of a retention limit.
     pub(super) fn assess(&mut self, config: &TopicConfig, backlog: &Backlog) {
         let oldest = backlog.oldest;
         self.longest_delay.take_if(|(_, offset)| *offset < oldest);

@@ -42,6 +42,8 @@ impl From<KeyError> for ProduceFailure {
                     ..ErrorCode::ThrottlingQuotaExceeded.into()
                 };
             }
+            // A `KeyError` concerns an idempotency key. In these two cases, the node that sent the
+            // batch or this leader does not know yet of partitions that the topic gained.
             KeyError::SenderLags => {
                 (ErrorCode::InvalidPartitions, "partitions were added to the topic")
             }
@@ -136,7 +138,7 @@ pub(super) fn coordinator_code(error: &purlin_coordinator::Error) -> ErrorCode {
     error.code()
 }
 
-/// The code for a proposal that got no response.
+/// The code for a change that was proposed to the metadata Raft group and got no result.
 pub(super) fn metadata_code(error: &purlin_metadata::Error) -> ErrorCode {
     use purlin_metadata::Error as E;
     match error {

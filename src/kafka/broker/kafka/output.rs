@@ -41,7 +41,8 @@ pub(super) struct DeferredRecords {
 }
 
 impl DeferredRecords {
-    /// Pairs each non-empty entry of `remaining_parts` with the next of `positions`.
+    /// Pairs each non-empty entry of `remaining_parts`, which are records that were left out of the
+    /// encoded chunks, with the next of `positions`.
     pub(super) fn at(positions: &[usize], remaining_parts: Vec<Vec<Part>>) -> Vec<Self> {
         let remaining_parts = remaining_parts.into_iter().filter(|parts| !parts.is_empty());
         positions
@@ -155,6 +156,7 @@ impl Output {
         }
     }
 
+    /// Removes the first `written` bytes from `ready`.
     fn advance(&mut self, mut written: usize) {
         while let Some(front) = self.ready.front_mut() {
             if written < front.len() {

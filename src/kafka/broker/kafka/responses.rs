@@ -2,7 +2,8 @@
 //! disconnected to free it.
 //!
 //! The *pool* is all of that memory, and a *lease* is a reserved part of it. A write's progress is
-//! checked once per *step*, an interval of `FRAME_STEP_MS_MAX`.
+//! checked once per *step*, an interval of `FRAME_STEP_MS_MAX`. A *reader* is the client that
+//! receives a response, and to *evict* it is to disconnect it.
 //!
 //! Invariant: large batches queue among themselves for three quarters of the pool, however large
 //! they are. So other readers neither wait for them, nor cause their eviction. A batch that is
@@ -30,6 +31,7 @@ const SMALL_ESTIMATE_BYTES_MAX: usize = 1024 * 1024;
 /// The node's memory budgets for responses.
 #[derive(Debug)]
 pub(super) struct Responses {
+    /// All memory for responses, apart from the overdraft.
     pool: Budget,
     /// The part of the pool that large batches and large estimates may take.
     large: FairBudget,
@@ -43,6 +45,7 @@ pub(super) struct Responses {
 #[derive(Debug)]
 pub(super) struct Reservation {
     pool: Lease,
+    /// The same bytes, leased from `small` or `large`.
     sub_pool: Lease,
 }
 
@@ -65,6 +68,7 @@ impl Responses {
         self.pool.bytes()
     }
 
+    /// The bytes that are leased now, including the overdraft.
     pub(super) fn held(&self) -> usize {
         self.pool.held() + self.overdraft.held()
     }
@@ -93,6 +97,7 @@ impl Responses {
         Reservation { pool: self.pool.take(sub_pool.bytes()).await, sub_pool }
     }
 
+    /// Whether an estimate of `bytes` is served from `small`.
     fn is_small(&self, bytes: usize) -> bool {
         bytes <= (self.small.budget().bytes() / 4).min(SMALL_ESTIMATE_BYTES_MAX)
     }
@@ -168,8 +173,9 @@ impl Watch<'_> {
         let is_needed =
             self.unleased_bytes_lease.is_none() || pool.has_waiters() || overdraft.held() > 0;
         if self.has_large {
-            // A large batch has no deadline, only a minimum rate. Its retry cannot be smaller, so
-            // two readers with a deadline would evict each other for ever.
+            // A large batch has no deadline, only a minimum rate. An evicted reader fetches the
+            // same batch again, and needs the same memory. With a deadline, two slow readers would
+            // therefore evict each other for ever, and neither would get its batch.
             let credit = (self.credit + sent).min(CREDIT_BYTES_MAX);
             self.credit = credit.saturating_sub(FRAME_STEP_BYTES);
             let is_slow = credit < FRAME_STEP_BYTES && left > sent * WRITE_STEPS_MAX;

@@ -21,7 +21,8 @@ const FETCH_SHARE_MS: u64 = 250;
 /// The debt in milliseconds beyond which a fetch gets no records. A smaller debt still allows
 /// records, so that the connections that share a quota take turns.
 const FETCH_DEBT_MS_MAX: u64 = 2000;
-/// Longest wait of a new connection for its quota, in milliseconds. Beyond it, it is closed.
+/// Longest wait of a new connection for its quota, in milliseconds. A connection that would have to
+/// wait longer is closed.
 const CONNECTION_DELAY_MS_MAX: u64 = 1000;
 
 /// The request quota's unit: 100 is one thread for one second.
@@ -37,6 +38,7 @@ impl MuteDeadline {
         self.0.lock().and_then(|until| until.checked_duration_since(Instant::now()))
     }
 
+    /// Mutes the connection until at least `delay` from now.
     fn extend(&self, kind: QuotaKind, delay: Duration) {
         // A delay below 1 ms mutes nothing, because a response cannot name it. The debt stays on
         // the meter.
@@ -52,16 +54,20 @@ impl MuteDeadline {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Quotas(Option<Arc<QuotaContext>>);
 
+/// What is needed to find and charge the quotas of one request's sender.
 #[derive(Debug)]
 struct QuotaContext {
+    /// The cluster's access rules, which include the configured quotas.
     rules: Arc<Rules>,
     meters: Arc<Meters>,
     mute: Arc<MuteDeadline>,
+    /// The connection's login, whose user selects the quota together with `client_id`.
     session: Arc<Session>,
     client_id: Str,
 }
 
 impl QuotaContext {
+    /// Adds `amount` to the quota's meter, and returns the sender's debt.
     fn charge(&self, limit: &Limit, amount: f64) -> Duration {
         self.meters.charge(limit, amount, Instant::now())
     }

@@ -42,7 +42,8 @@ impl Quota {
     }
 
     /// Sends a fetch of one partition, and waits out the delay that the response names. `None` if
-    /// the quota has withheld the records; ask again then.
+    /// the quota has withheld the records; ask again then. `what` describes the fetch for an error
+    /// message.
     pub async fn fetch(
         &self,
         cluster: &Cluster,

@@ -56,8 +56,10 @@ const IGNORED: [&str; 10] = [
     "ssl.truststore.type",
 ];
 
+/// librdkafka's switch for checking certificates. Only `true` is accepted.
 const VERIFICATION: &str = "enable.ssl.certificate.verification";
 
+/// Whether `key` has the prefix of a security setting, even if it is not a supported one.
 pub(super) fn is_key(key: &str) -> bool {
     ["security.", "ssl.", "sasl.", "https.", "enable.ssl.", "enable.sasl."]
         .iter()
@@ -77,6 +79,7 @@ impl Settings {
         Self { expands: true, ..Self::default() }
     }
 
+    /// The value, with a reference to a variable or file replaced if `expands` is set.
     fn resolved(&self, value: &str) -> Result<Secret, String> {
         if self.expands { expanded(value) } else { Ok(Secret::new(value)) }
     }
@@ -160,6 +163,7 @@ impl Settings {
     }
 }
 
+/// The error message for an unknown key, which suggests a similar one if there is any.
 fn unknown(key: &str) -> String {
     let shown: String = key.escape_debug().take(100).collect();
     let names =

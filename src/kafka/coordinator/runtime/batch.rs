@@ -1,4 +1,4 @@
-//! Converts between a state machine's records and record batches.
+//! Converts between the records of a coordinator's state machine and record batches.
 
 use crate::limits::GROUP_BATCH_BYTES_MAX;
 use crate::machine::{EncodedRecord, Entry, ReplayError};

@@ -23,6 +23,8 @@ pub(super) struct Connections {
 }
 
 impl Connections {
+    /// The state on a coordinator that took over at `moment`. It challenges requests on connections
+    /// that were opened before then.
     pub(super) fn after_failover(moment: Moment) -> Self {
         Self { failover: RetryChallenge::before(moment), ..Self::default() }
     }
@@ -33,23 +35,27 @@ impl Connections {
         *self = Self { init: self.init, ..Self::default() };
     }
 
+    /// Notes the connection of an InitProducerId, so that one on an older connection is challenged.
     pub(super) fn record_init(&mut self, sender: Sender) {
         self.init = RetryChallenge::before(sender.opened);
     }
 
     /// Fails if `operation` may be a delayed request that would act on a later transaction.
+    /// `opened` is when the request's connection was opened. `confirmed` is when a coordinator last
+    /// acted on a request of that connection, or else equals `opened`.
     pub(super) fn screen(
         &mut self,
         stored: &Transaction,
         operation: &Operation,
         Sender { opened, confirmed }: Sender,
     ) -> Result<(), LateRequest> {
-        // `position` tells the challenge whether a request is a repeat. EndTxn has a higher one
-        // than AddPartitionsToTxn, because a client may send it right behind, without waiting.
+        // `position` is the request's place in a transaction, by which the challenge recognises a
+        // repeat. A client may send EndTxn right behind AddPartitionsToTxn, without waiting. EndTxn
+        // has a higher position so that it is not mistaken for a repeat of that request.
         let (producer, changes_state, position) = match operation {
             // InitProducerId is challenged only if no coordinator has acted on its connection yet
-            // (`confirmed == opened`). A connection that was used before belongs to a pool of
-            // producers, as in Flink.
+            // (`confirmed == opened`), and it names no previous producer id (`held`). A connection
+            // that was used before belongs to a pool of producers, as in Flink.
             Operation::Init { held: None, .. } if confirmed == opened => {
                 return self.init.check(opened, opened, 0);
             }

@@ -1,6 +1,8 @@
 //! The leader's side of an audit, which checks that a partition's replicas hold the same records.
 //! The leader picks the offsets, collects each replica's digests of them, and tells each replica
-//! whether it agrees with the majority.
+//! whether it agrees with the majority. A replica's digest of a range is called its view. For the
+//! length of the audit, each replica keeps a session open, during which it does not compact the
+//! log.
 
 use super::Auditor;
 use super::messages::{AuditId, Call, CallResult, Conclusion, Method, Response, Step, View};
@@ -45,7 +47,7 @@ struct Scope {
     /// Compaction may have changed the log before this offset, so only keys are compared there.
     keys_end: Offset,
     end: Offset,
-    /// See [`Step::committed`].
+    /// The high watermark that a replica must reach before it is read. See [`Step::committed`].
     committed: Offset,
 }
 
@@ -74,7 +76,9 @@ enum RangeFailure {
     Abandoned,
 }
 
+/// One audit of one partition, while it runs.
 struct Audit<'a> {
+    /// This node's audit service, through which the replicas are called.
     auditor: &'a Arc<Auditor>,
     id: AuditId,
     pacer: Pacer<'a>,
@@ -82,11 +86,16 @@ struct Audit<'a> {
     nodes: Vec<NodeId>,
     /// Why replicas or offsets were left out.
     omissions: Vec<String>,
+    /// The differences that were found so far.
     tally: Tally,
+    /// The offsets to compare, once the replicas have reported their positions.
     scope: Option<Scope>,
     /// Whether batches differed because a replica had fetched them from an already compacted log.
     found_compacted_batches: bool,
+    /// Counts the readings of ranges, so that a replica can tell a new scan of keys from the next
+    /// step of the last one.
     scans: u32,
+    /// The bytes that the leader has read from its own log.
     bytes: u64,
 }
 
@@ -98,6 +107,7 @@ pub(super) async fn run(
     pacer: Pacer<'_>,
 ) -> Outcome {
     let own = auditor.reconciler.node;
+    // Every replica has a vote, except one that a reassignment adds and that is not in sync yet.
     let is_voter = |node: &&NodeId| {
         partition_state.isr.contains(node) || !partition_state.adding.contains(node)
     };
@@ -122,6 +132,9 @@ pub(super) async fn run(
     let is_finished = audit.compare(followers.collect()).await.is_ok();
     let result = audit.tally.result(&audit.nodes);
     let image = auditor.host.metadata.image();
+    // A leader that was elected at the risk of losing records may have been copied by the majority,
+    // while the minority has the lost records. Until an operator has accepted that risk, no replica
+    // is outvoted.
     let is_unconfirmed = image
         .topic_by_id(id.topic)
         .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));
@@ -138,7 +151,8 @@ pub(super) async fn run(
 
 impl Audit<'_> {
     async fn compare(&mut self, followers: Vec<NodeId>) -> Result<(), RangeFailure> {
-        // The leader opens its own session first, so that two audits never block each other.
+        // The leader opens its own session first. A second audit of the partition then waits there,
+        // before it has taken a session on any follower, so two audits cannot deadlock.
         self.call_all(|_| Call::Open).await?;
         self.nodes.extend(followers);
         let opened = self.call_all(|_| Call::Open).await?.into_iter();

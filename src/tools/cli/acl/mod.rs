@@ -74,6 +74,7 @@ pub(super) fn run(command: AclCommand) -> Result<(), Failure> {
     }
 }
 
+/// One ACL, as the command prints it.
 #[derive(Serialize)]
 struct Row<'a> {
     permission: &'static str,
@@ -99,6 +100,7 @@ impl<'a> From<&'a Acl> for Row<'a> {
     }
 }
 
+/// Prints the ACLs. With a `verb`, a line such as "added 2 ACLs:" comes first.
 fn print(output: &Output, verb: Option<&str>, acls: &[Acl]) -> Result<(), Failure> {
     if let Some(verb) = verb {
         output.step(&format!("{verb} {}:", counted(acls.len(), "ACL")));
@@ -186,8 +188,8 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
         let next = format!("{SHOW_COMMAND}; a prefix needs --prefix, and a Deny needs --deny");
         return Err(Failure::new("no ACL matches", next));
     }
-    // Warn of matching ACLs that remain, so that a forgotten --prefix does not look like a
-    // revocation.
+    // Other ACLs may cover the same resource by a prefix or a wildcard. They stay, and the user is
+    // warned, who might otherwise believe that the access has been revoked.
     let widen =
         |filter: &AclFilter| AclFilter { name_match: NameMatch::Selecting, ..filter.clone() };
     let mut others = matching_acls(&admin, &filters.iter().map(widen).collect::<Vec<_>>()).await?;

@@ -32,9 +32,11 @@ const HTTP_PORT: u16 = 8082;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
+/// How often the removal of the cluster's directory is tried.
 const REMOVAL_ATTEMPTS_MAX: usize = 100;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
+/// The addresses on which one node listens.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Addresses {
     pub(super) kafka: SocketAddr,
@@ -75,7 +77,9 @@ pub(super) enum Start {
 /// What the parent process sends to a node to start it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeSpec {
+    /// The name of the cluster, which is part of its directory's name.
     pub(super) cluster: String,
+    /// The node's position in the cluster, from 0.
     pub(super) index: usize,
     pub(super) start: Start,
     /// The node's broker settings, each as `KEY=VALUE`.
@@ -84,7 +88,7 @@ pub(super) struct NodeSpec {
     pub(super) password: Option<String>,
     /// The seed of `--chaos`.
     pub(super) seed: Option<u64>,
-    /// The APIs of which `--chaos` has lost a response so far.
+    /// The Kafka APIs of which `--chaos` has dropped a response so far.
     pub(super) lost: Vec<String>,
     /// The value of `group.coordinator.rebalance.protocols`.
     pub(super) protocols: Option<String>,
@@ -93,6 +97,7 @@ pub(super) struct NodeSpec {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StartedNode {
     pub(super) addresses: Addresses,
+    /// The line with which the node tells the user that it is ready.
     pub(super) ready_line: String,
 }
 
@@ -101,6 +106,7 @@ pub(super) type StartResult = Result<StartedNode, Failure>;
 /// One line of a node's output.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Report {
+    /// The node has started, or failed to. It is reported once.
     Ready(StartResult),
     /// Something that `--chaos` observed on a connection of the application under test.
     Seen(Event),
@@ -186,8 +192,8 @@ fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
         None => ip.is_unspecified().then(|| HostPort { host: LOOPBACK.to_string(), port: 0 }),
     };
     // A `--chaos` cluster that a test runner starts as a fixture (with JSON output) avoids the
-    // usual ports. Where ports cannot be reserved, the next fixture would take them while a node is
-    // down.
+    // usual ports. On a system that cannot reserve ports, another fixture could otherwise take the
+    // usual ones while a node of this cluster is down, and the node could not restart.
     let is_chaos_fixture = args.chaos && args.output.format != Format::Table;
     let default_address = |port| {
         SocketAddr::new(ip, if args.command.is_empty() && !is_chaos_fixture { port } else { 0 })
@@ -265,6 +271,7 @@ fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
 fn options(spec: &NodeSpec, is_new: bool) -> Result<throwaway::Options, Failure> {
     // Only the first start needs the password, because a secure directory stays secure.
     let password = spec.password.as_deref().filter(|_| is_new);
+    // With `--chaos`, a tap observes the node's client connections and drops some responses.
     let tap = |seed: u64| Arc::new(NodeTap::new(seed ^ spec.index as u64, &spec.lost)) as _;
     Ok(throwaway::Options {
         security: password.map(secure::node_options).transpose()?.unwrap_or_default(),

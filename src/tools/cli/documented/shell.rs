@@ -6,6 +6,7 @@ use std::str::Chars;
 /// A command without its quotes and redirections.
 #[derive(Default)]
 pub(super) struct SimpleCommand {
+    /// The number of the line on which the command begins.
     pub(super) line: usize,
     pub(super) words: Vec<String>,
 }
@@ -18,6 +19,7 @@ pub(super) fn commands(text: &str, line: usize) -> Vec<SimpleCommand> {
 }
 
 struct Lexer<'a> {
+    /// The text that has not been read yet.
     rest: Peekable<Chars<'a>>,
     line: usize,
     commands: Vec<SimpleCommand>,

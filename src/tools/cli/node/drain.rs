@@ -57,6 +57,7 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
         };
         return args.cluster.output.done(&json!({ "node": node, "draining": false }), &text);
     }
+    // Unless the user forces the change, it is refused if the cluster cannot spare the node.
     StopGuard::from(args.force).require(&admin, &[node]).await?;
     set_flag(&admin, node, DRAIN).await?;
     let still_led = wait_for_leader_moves(&admin, node).await?;
@@ -69,6 +70,7 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
     }
     args.cluster.output.one(&result, |_| Ok(String::new()))?;
     let layout = layout(&admin).await?;
+    // This status lists the nodes in maintenance, on which the advice in the error depends.
     let healing = admin.health().healing().await;
     Err(Failure::new(
         format!(

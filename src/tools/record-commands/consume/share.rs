@@ -177,7 +177,8 @@ impl Queue {
         })
     }
 
-    /// Prints until the end, and leaves the group. Records that were not printed are released.
+    /// Prints until `--count`, `--exit-at-end` or an interrupt ends it, and leaves the group.
+    /// Records that were not printed are released, so that the group can deliver them again.
     pub(super) async fn print(mut self, mut sink: Sink) -> Result<(), Failure> {
         let mut interrupts = Interrupts::listen()?;
         let exit_watchdog = spawn::spawn("last-resort", exit_after_interrupt(interrupts.clone()));
@@ -211,6 +212,7 @@ impl Queue {
             let mut committed_at = Instant::now();
             let mut locked_at = Instant::now();
             for (index, acquired) in records.iter().enumerate() {
+                // The result is false if the record made the user's filter fail.
                 match sink.print_now(acquired.record.clone()).await? {
                     true => self.consumer.accept(acquired),
                     false => self.consumer.reject(acquired),

@@ -1,11 +1,13 @@
-//! Histories as EDN, for Jepsen's own checker (`jepsen.tests.kafka/checker`).
+//! Writes a torture run's history as EDN (Clojure's data notation), for Jepsen's own checker
+//! (`jepsen.tests.kafka/checker`).
 //!
 //! That checker knows `send`, `poll`, `txn`, `assign`, `subscribe`, `crash` and the nemesis. Other
 //! entries are left out, and the rest are renumbered. It allows one outcome for an operation, so
 //! each indeterminate record of a burst becomes an operation of a new process. The keys that a
 //! group member may have gained or lost are listed with its next poll, as `:rebalance-log`. A key
 //! is a partition. A burst is an operation that sends several records, and a record is
-//! indeterminate if its outcome is unknown.
+//! indeterminate if its outcome is unknown. The nemesis is the process that injects faults, and a
+//! step is one send or poll within an operation.
 
 use super::{Action, Assign, Key, Kind, Op, Process, Step};
 use purlin_base::ordered::CollectTree as _;
@@ -58,6 +60,7 @@ fn outcomes(ops: &[Op]) -> BTreeMap<usize, &Op> {
 
 struct Writer<'a, Out> {
     out: &'a mut Out,
+    /// The number of the next line that is written.
     index: u64,
     /// The next unused process number, for an indeterminate record.
     next_unused_process: u32,

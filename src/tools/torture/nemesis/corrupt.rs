@@ -66,8 +66,8 @@ pub(super) fn inject_any(data: &Path, rng: &mut Seeded) -> io::Result<String> {
         }
         return Ok(format!("{corruption:?} in each of {} topic segments", segments.len()));
     }
-    // A kind of file is drawn first, and then a file of that kind. Otherwise the single vote file
-    // would rarely be picked among the many indexes.
+    // A kind of file is drawn first, and then a file of that kind. Otherwise the single file with
+    // Raft's vote would rarely be picked among the many indexes.
     let mut kinds: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
     for file in files(data, Path::new(""))? {
         let suffix = file.extension().or(file.file_name()).map(ToOwned::to_owned);

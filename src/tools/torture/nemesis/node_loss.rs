@@ -29,7 +29,8 @@ const USUAL_TIMEOUT_MS: u64 = 900_000;
 const POLL: Duration = Duration::from_millis(250);
 
 impl Testbed {
-    /// Kills a node and deletes its data. `None` if the cluster could not survive that.
+    /// Kills a node and deletes its data. Returns a description of the node, or `None` without
+    /// doing so if the cluster could not survive it.
     pub(super) async fn destroy_node(&mut self) -> Result<Option<String>, Error> {
         let (nodes, who) = self.targets(FaultKind::Wipe).await;
         let Some(number) = nodes.first().copied() else { return Ok(None) };
@@ -63,8 +64,8 @@ impl Testbed {
         Ok(Some(format!("{who}: {number}, with id {id}")))
     }
 
-    /// A new node joins at the lost one's address, before or after the others have taken over.
-    /// Returns the lost node's id.
+    /// A new node joins at the lost one's address, before or after the other nodes have rebuilt the
+    /// lost replicas. `fault` names the fault in a failure message. Returns the lost node's id.
     pub(super) async fn replace_node(&mut self, fault: &str) -> Result<Option<NodeId>, Error> {
         let lost = self.test_cluster.nodes.iter().find(|node| node.state == State::Down);
         let Some((number, id)) = lost.map(|node| (node.number, NodeId(node.id))) else {
@@ -98,6 +99,7 @@ impl Testbed {
         true
     }
 
+    /// Whether the node has no replicas and is no voter of the metadata quorum.
     async fn is_replaced(&self, id: NodeId) -> bool {
         let Some(admin) = self.admin().await else { return false };
         let quorum = admin.describe_quorum().await;
@@ -107,7 +109,8 @@ impl Testbed {
                 .await
     }
 
-    /// Unpins all topics. The fault `moves` pins partitions, and those would not be rebuilt.
+    /// Unpins all topics. The fault `moves` assigns replicas explicitly, which pins them: the
+    /// rebalancer leaves them where they are, and would not rebuild them after the loss of a node.
     pub(super) async fn unpin_all(&self) {
         if !self.plan.kinds.contains(&FaultKind::Moves) {
             return;

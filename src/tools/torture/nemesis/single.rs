@@ -1,4 +1,6 @@
-//! Begins and ends the single faults, which are the variants of [`FaultKind`].
+//! Begins and ends the single faults, which are the variants of [`FaultKind`]. Each is one action
+//! against the test cluster that is undone later. Nodes are named by their number, which is their
+//! position in the test cluster.
 
 use super::testbed::{FULL_DISK_BYTES, IO_ERROR, Testbed};
 use super::{FaultKind, corrupt};
@@ -19,6 +21,7 @@ pub(super) struct ActiveFault {
     pub(super) kind: FaultKind,
     /// The description of the fault for the history and the progress output.
     pub(super) what: String,
+    /// The numbers of the affected nodes.
     nodes: Vec<usize>,
 }
 
@@ -48,6 +51,8 @@ impl SingleFaults {
         candidates.get(index).copied()
     }
 
+    /// Chooses the nodes, injects the fault and records it in the history. If the fault is skipped,
+    /// the result's `what` starts with "left out".
     pub(super) async fn begin(
         &mut self,
         testbed: &mut Testbed,
@@ -207,6 +212,7 @@ impl SingleFaults {
         Ok(Some(kind))
     }
 
+    /// Undoes a fault, for example by restarting its nodes or healing the network.
     pub(super) async fn end(
         &self,
         testbed: &mut Testbed,

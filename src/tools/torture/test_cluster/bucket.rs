@@ -12,11 +12,13 @@ pub(crate) fn access_key(number: usize) -> String {
 }
 
 impl TestCluster {
+    /// The environment variables with which node `number` reaches the bucket, if the run has one.
     pub(super) fn bucket_variables(&self, number: usize) -> Vec<(String, String)> {
         let variables = self.bucket.iter().flat_map(|bucket| bucket.variables(&access_key(number)));
         variables.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
+    /// Writes the bucket's objects into `FOLDER`, in the run's directory.
     pub(super) fn save_bucket(&self) -> io::Result<()> {
         let folder = self.plan.folder.join(FOLDER);
         for (key, bytes) in self.bucket.iter().flat_map(|bucket| bucket.objects()) {

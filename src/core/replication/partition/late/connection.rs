@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 pub struct Moment(pub(super) u64);
 
 impl Moment {
+    /// A moment that comes after all others.
     pub(super) const NEVER: Self = Self(u64::MAX);
 
     /// Returns a moment that is later than every one returned before.
@@ -22,6 +23,7 @@ impl Moment {
 
 /// A client's connection, as transactions see it. The default one has just been accepted.
 pub struct Connection {
+    /// When the connection was accepted.
     opened: Moment,
     /// The `Moment` at which a coordinator last acted on a request of this connection, or else
     /// `opened`.

@@ -28,6 +28,7 @@ struct Header {
     value: Option<Field>,
 }
 
+/// A record's key or value, or those of a header, as text.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Field {
     data: String,
@@ -36,9 +37,10 @@ struct Field {
     /// The size before truncation.
     bytes: usize,
     truncated: bool,
-    /// The field as JSON, if it was written with a schema or has a number format.
+    /// The field as JSON, if it was written with a schema or is read as a binary number.
     #[serde(skip_serializing_if = "Option::is_none")]
     decoded: Option<Box<Field>>,
+    /// The schema with which the field was decoded.
     #[serde(skip_serializing_if = "Option::is_none")]
     schema: Option<Box<SchemaInfo>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,6 +79,7 @@ impl Field {
         self
     }
 
+    /// Roughly how much memory the field takes.
     fn held_bytes(&self) -> usize {
         let decoded = self.decoded.as_deref().map_or(0, Self::held_bytes);
         let error = self.decode_error.as_ref().map_or(0, String::len);

@@ -69,8 +69,9 @@ pub(super) struct Change<'a> {
     pub(super) cells: Vec<Cell<'a>>,
     /// The cells of the old row, or none.
     pub(super) before: Vec<Cell<'a>>,
+    /// The event's position in the stream of Purlin's PostgreSQL source, if it came from there.
     pub(super) source_position: Option<SourcePosition<'a>>,
-    /// The record with what orders it relative to the table's truncations.
+    /// The record, with the information that tells whether it precedes a truncation of the table.
     pub(super) sequenced: SequencedRecord<'a>,
     /// Whether the change comes from a source database, where triggers and foreign keys have
     /// already acted on it.
@@ -80,7 +81,8 @@ pub(super) struct Change<'a> {
     /// Whether the event omits large values that the update left unchanged, so that the stored ones
     /// must be kept.
     pub(super) is_partial: bool,
-    /// Whether the record is bad if the row that it changes does not exist.
+    /// Whether the row that the record changes must exist. If it does not, the record is bad, which
+    /// means that the sink cannot apply it.
     pub(super) needs_row: bool,
     /// Whether it removes rows that later events bring back: with a new key, or in a new snapshot.
     pub(super) is_followed_by_rows: bool,
@@ -90,8 +92,9 @@ pub(super) struct Change<'a> {
     /// different text, such as 1.0 and 1.00, go to different partitions, so a row with the other
     /// text may come from a later change that has overtaken this one.
     pub(super) needs_spelling: bool,
-    /// How many decimal places the key's numbers have. They reveal the same kind of overtaking in a
-    /// column that stores 1.0 and 1.00 alike.
+    /// How many decimal places the key's numbers have. A column may store 1.0 and 1.00 alike, so
+    /// the stored text cannot show that a later change has overtaken this one. These counts show it
+    /// instead.
     pub(super) scales: Scales,
 }
 
@@ -133,6 +136,7 @@ pub(super) struct Decoder {
     pub(super) deletes: bool,
     /// The setting `debezium_types`: whether times and decimals have Debezium's default encodings.
     pub(super) has_debezium_types: Option<bool>,
+    /// The settings for Kafka Connect's formats, such as rows that are marked with `__deleted`.
     pub(super) dialect: Dialect,
 }
 
@@ -151,6 +155,8 @@ impl Decoder {
         let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
         let mut event = value.as_ref().map(Event::of).transpose()?.flatten();
         let plain = value.as_ref().filter(|_| event.is_none());
+        // A flattened row is a change event that Debezium has reduced to a plain row. This is
+        // `Some` for one, and tells whether it is marked as deleted.
         let flattened = plain.map(|row| self.dialect.is_deleted(row)).transpose()?.flatten();
         let action = match (&value, event.as_ref().map(|event| event.action)) {
             _ if flattened == Some(true) => Action::Delete,
@@ -227,6 +233,8 @@ impl Decoder {
             check_key(table, record.key.as_deref())?;
         }
         let is_deletion = action == Action::Delete;
+        // `documents` tells how the values of JSON columns are written. A stand-in is the
+        // placeholder that an update has instead of a large value that it left unchanged.
         let (row, documents, stand_ins) = match &event {
             Some(event) => (Some(&event.row), JsonColumnForm::Quoted, &event.stand_ins),
             None if flattened.is_some() => {
@@ -385,6 +393,7 @@ impl Decoder {
         }
     }
 
+    /// The index of the table with this schema and name, or else of the only one with this name.
     fn find(&self, schema: &str, name: &str) -> Result<usize, String> {
         let mut same_name = self.tables.iter().enumerate().filter(|(_, table)| table.name == name);
         let exact = same_name.clone().find(|(_, table)| table.schema == schema);

@@ -10,7 +10,9 @@
 //!
 //! Sending a table's rows from a snapshot is called a *copy*. A table is *stale* while it waits for
 //! a new copy. The *runner* drives the source and commits its batches. An *attempt* lasts until the
-//! source returns an outage error, after which the runner opens it again.
+//! source returns an outage error, after which the runner opens it again. The *position* is the
+//! source's stored progress. Its *generation* is a random name that changes when the source starts
+//! anew, and a table's *label* is `schema.table`.
 
 mod alterations;
 mod definition;
@@ -90,13 +92,17 @@ pub(super) struct Connector {
     snapshot: bool,
     /// Whether a tombstone follows each delete event.
     tombstones: bool,
+    /// How often the source writes a heartbeat message to the WAL, if at all.
     heartbeat: Option<Duration>,
+    /// What to do after `ALTER TABLE`: copy the table again, stop, or ignore it.
     on_alter: Option<OnAlter>,
     /// Whether the sinks' tables keep the rows of a detached partition. With `None`, a detachment
     /// stops the source, because only the user knows whether those tables mirror the source or
     /// archive its old partitions.
     keeps_detached_rows: Option<bool>,
+    /// The data that the user accepts to be missing from events, such as generated columns.
     omissions: Omissions,
+    /// Whether a copy replaces or keeps the rows that an earlier pipeline has sent for the table.
     earlier_rows: Option<EarlierRows>,
     /// Whether to register the events' schemas.
     schemas: bool,
@@ -208,6 +214,7 @@ impl Connector {
         Ok(findings)
     }
 
+    /// Opens the source, and brings its stored position in line with the tables as they are now.
     async fn reader(
         &self,
         context: &Context,
@@ -281,6 +288,8 @@ impl Connector {
                 continue;
             }
             let is_renamed = known.is_none_or(|known| known.table != table.oid);
+            // A gap is a change to the publication since the table's rows were published, through
+            // which changes of the table may have been missed.
             let mut gap = known.filter(|_| !is_renamed).and_then(|known| member.gap_since(known));
             if gap == Some(PublicationGap::Options)
                 && !self.snapshot
@@ -381,6 +390,7 @@ impl Connector {
         })
     }
 
+    /// Drops the slot, and the publication unless the user manages it.
     async fn drop_objects(&self, context: &Context) -> Result<(), Error> {
         let connection = self.database.connect().await?;
         let name = self.slot(context);
@@ -397,7 +407,9 @@ impl Connector {
 /// What `Connector::inspect` has found on the server.
 struct Inspection {
     connection: Connection,
+    /// The number by which PostgreSQL identifies this database cluster.
     system_identifier: String,
+    /// How many more replication slots the server allows.
     free_slots: i64,
     tables: Vec<Table>,
     /// The publication's tables, if it exists.
@@ -438,18 +450,24 @@ impl SourceConnector for Connector {
 /// An open source.
 struct Reader {
     settings: Connector,
+    /// The name of the publication.
     publication: String,
     published: Option<Vec<u32>>,
     /// Each table's membership in the publication. `verified_at` is when these were last compared
     /// with the catalog.
     members: Vec<PublishedTable>,
     verified_at: Instant,
+    /// The connection, tables and settings that the snapshot and the stream share.
     source_context: SourceContext,
     committed: watch::Receiver<Positions>,
     position: Position,
+    /// Encrypts the row key at which a copy resumes, before it is stored with the position.
     cipher: KeyCipher,
-    /// The alterations as the runner has stored them, or is about to.
+    /// What the position says of each table's alterations, such as whether it is stale, as the
+    /// runner has stored it or is about to.
     stored_alterations: Alterations,
+    /// The cluster's record of which pipelines have sent which tables to a topic, and of requests
+    /// for new copies.
     captures: Captures,
     /// The requests for new copies that were applied to the position. The next batch removes them.
     requests: RecopyRequests,
@@ -469,6 +487,7 @@ struct Reader {
     probe: Probe,
     /// The end of the WAL when the stream started. The source has not caught up before it.
     backlog_end: Lsn,
+    /// Runs `monitor` until the reader is dropped.
     _monitor: Task,
 }
 
@@ -557,6 +576,8 @@ impl Reader {
         }
     }
 
+    /// Starts the task that waits until a new copy is requested, or a table's topic is created
+    /// again.
     fn watch_requests(&mut self) {
         let captures = self.captures.clone();
         let (sender, receiver) = oneshot::channel();
@@ -598,6 +619,7 @@ impl Reader {
         }
     }
 
+    /// Builds the batch for the runner, with the records and the changes to the stored position.
     fn batch(&mut self, records: Vec<Record>) -> Batch {
         if let Some(copying) = &mut self.position.copying {
             copying.sealed_key.get_or_insert_with(|| self.cipher.encrypt(&copying.key));
@@ -797,6 +819,7 @@ fn table_lost(table: &Table) -> Error {
     Error::Outage(format!("table {label} was dropped or renamed, or its publication was altered"))
 }
 
+/// The error for a slot of this name that the pipeline did not create.
 fn foreign_slot(name: &str) -> Error {
     Error::Fatal(format!(
         "replication slot {name} exists, but this pipeline did not create it; set `slot` to \

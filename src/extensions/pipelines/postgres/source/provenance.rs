@@ -4,8 +4,11 @@
 //!
 //! The conditions use the rows' transaction ids. `ATTACH PARTITION` locks the new partition, so any
 //! other transaction wrote to it either wholly before, and its rows are *unsent*, or afterwards,
-//! and its rows were in the replication stream. But a row has the id of its savepoint, which the
-//! stream does not report. A row that cannot be assigned to either case is *doubtful*.
+//! and its rows were in the replication stream. But a row that was written within a savepoint has
+//! that savepoint's own id, which the stream does not report. A row that cannot be assigned to
+//! either case is *doubtful*, or *suspect*. A partition's *writers* are the transactions that may
+//! have written to it, according to the stream. A `Salt` goes into the digests by which a row is
+//! recognised.
 
 use super::digest::Salt;
 use super::unverified::{Detachment, PartitionChanges, UnverifiedPartitions};
@@ -80,7 +83,9 @@ impl Provenance {
 /// later commands.
 pub(super) struct SetLoggedTrace {
     partition: u32,
+    /// The id of the transaction that may have rewritten the partition.
     xid: u32,
+    /// The numbers, within that transaction, of the commands that may have done so.
     commands: RangeInclusive<u32>,
 }
 
@@ -105,6 +110,7 @@ impl SetLoggedTrace {
                 WHERE i.indrelid = c.oid AND (NOT r.xmin = c.xmin OR r.cmin::text::int8 < c.cmin::text::int8)
                 GROUP BY 2) trace
             WHERE c.oid = ANY($1)";
+        // A rewrite is plain if it is certain that no `ALTER TABLE` wrote the rows anew.
         let suspects = changes.rewritten.iter().filter(|rewrite| !rewrite.is_plain);
         let rows =
             client.query(QUERY, &[&Vec::from_iter(suspects.map(|rewrite| rewrite.oid))]).await?;
@@ -136,10 +142,12 @@ impl SetLoggedTrace {
         changes.is_table_rewritten.then(|| oldest(false).or_else(|| oldest(true))).flatten()
     }
 
+    /// Whether this possible rewrite includes that command of that transaction, in that partition.
     pub(super) fn has_written(&self, partition: u32, xid: u32, command: u32) -> bool {
         (self.partition, self.xid) == (partition, xid) && self.commands.contains(&command)
     }
 
+    /// Returns a condition for the rows that these commands wrote.
     fn rows(&self) -> String {
         let first = self.commands.start();
         let last = self.commands.end();
@@ -160,6 +168,7 @@ pub(super) struct Attachment {
     /// partitions.
     leaves: Vec<u32>,
     xid: u32,
+    /// The number of the command that made it a partition, within the transaction `xid`.
     command: u32,
     /// The command that created the table, if the same transaction ran it.
     creation: Option<u32>,
@@ -254,6 +263,7 @@ impl Attachment {
                 )
             }
         });
+        // The successor is a transaction that must have begun after the first writer had ended.
         rows.extend(writers.successor().map(|xid| format!("NOT ({})", older_than(xid))));
         rows
     }
@@ -273,12 +283,14 @@ fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &PartitionWriters) 
     ))
 }
 
+/// Joins SQL conditions with `OR`. The result is false if there are none.
 fn any(conditions: impl IntoIterator<Item = String>) -> String {
     let all =
         conditions.into_iter().fold(String::new(), |all, condition| all + " OR " + &condition);
     format!("(false{all})")
 }
 
+/// Returns a condition for the rows that one of these transactions wrote.
 pub(super) fn written_by(xids: &[u32]) -> String {
     format!("xmin = ANY('{{{}}}'::xid[])", list(xids.iter().map(u32::to_string)))
 }

@@ -12,8 +12,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 /// A message's tag and length.
 const HEADER_BYTES: usize = 5;
 
+/// The client's end of a connection to a walsender, PostgreSQL's process that streams the WAL.
 pub(super) struct WalSender {
     transport: Transport,
+    /// Bytes that were received and are not parsed yet.
     buffer: BytesMut,
     /// What the connection is for. Error messages start with "cannot `action`".
     action: String,
@@ -32,6 +34,7 @@ impl WalSender {
         self.send(b'Q', &[command.as_bytes(), b"\0"].concat()).await?;
         let mut row = Vec::new();
         loop {
+            // `Z` is ReadyForQuery, `W` is CopyBothResponse (streaming starts), and `D` is DataRow.
             match self.take()? {
                 Some((b'Z' | b'W', _)) => return Ok(row),
                 Some((b'D', body)) => {
@@ -43,7 +46,7 @@ impl WalSender {
         }
     }
 
-    /// The next frame of the stream, if it has been received.
+    /// The body of the stream's next CopyData message, if it has been received.
     pub(super) fn take_frame(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
             match self.take()? {
@@ -111,10 +114,12 @@ impl WalSender {
         }
     }
 
+    /// An error of the connection, after which the pipeline may try again.
     fn outage(&self, cause: &str) -> Error {
         Error::Outage(format!("cannot {}: {cause}", self.action))
     }
 
+    /// An error that stops the pipeline.
     fn fatal(&self, cause: &str) -> Error {
         Error::Fatal(format!("cannot {}: {cause}", self.action))
     }

@@ -73,6 +73,7 @@ pub(in crate::kafka) async fn handle(
             .iter()
             .map(|row| Role::by_either(&topic.topic, topic.topic_id, row.partition))
     });
+    // The request waits while this node is about to become the leader of one of its partitions.
     broker.context.roles().hold(roles).await;
     let session = session_request(call, &request);
     let plan_result = broker.sessions.begin(session);
@@ -287,6 +288,7 @@ fn replica_id(version: i16, request: &FetchRequest) -> NodeId {
     }
 }
 
+/// Fails every partition of a fetch that claims to come from a replica.
 fn refuse_replica(broker: &Broker, plan: &mut FetchPlan) -> Vec<(PartitionKey, Row)> {
     plan.watch.take_due(None);
     plan.wanted.extend(broker.sessions.select(plan, &DuePartitions::All));
@@ -333,6 +335,9 @@ async fn fetch(
 
     let mut pass = FetchPass::new(plan);
     pass.read(&reader, &limits).await;
+    // Without a metadata quorum, a node serves reads only. A client that has waited at the end of
+    // its log for `END_LINGER_MS` is then sent to another replica. A longer wait ends as soon as
+    // the quorum is lost.
     pass.refer_idle_partitions(&reader);
     let is_long = u64::from(wait_ms) > limits::read_only::END_LINGER_MS;
     let ends_without_quorum = is_long && !read_only::is_without_quorum(broker);
@@ -358,8 +363,9 @@ async fn fetch(
         pass.read(&reader, &limits).await;
     }
     let (rows, lease) = pass.finish();
-    // Each redirect is recorded, so that this client is not offered a follower again too soon. That
-    // happens only here, because a partition may be read several times for one response.
+    // Each redirect is recorded, so that this client is not offered a follower again too soon. This
+    // is done once the reading has ended, because a partition may be read several times for one
+    // response.
     for (key, _) in rows.iter().filter(|(_, row)| row.is_redirect()) {
         call.referrals.offers.note(key, Instant::now());
     }

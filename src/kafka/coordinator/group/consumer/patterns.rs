@@ -1,5 +1,7 @@
 //! Resolves the regular expressions (patterns) that a consumer group's members subscribe with to
-//! topic names. A scan matches the patterns against all topic names, in steps of bounded work.
+//! topic names. A scan matches the patterns against all topic names, in steps of bounded work. A
+//! `Step` is the coordinator's handling of one request or timer, and collects the records that it
+//! writes. A pattern's viewer is the member whose ACLs limit the topics that the pattern can match.
 
 use super::ConsumerGroups;
 use super::scan::{Scan, Search};

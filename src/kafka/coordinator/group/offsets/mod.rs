@@ -8,13 +8,18 @@
 //! - An offset belongs to one topic by id: a topic of the same name that was made later begins
 //!   anew.
 //!
-//! | where | what | |---|---| | `store` | the offsets in memory | | `pending` | offsets of open
-//! transactions | | `commit` | OffsetCommit and TxnOffsetCommit | | `claim` | the commits that a
-//! member's epoch allows | | `fetch` | OffsetFetch, and all offsets for the catalog of tiered
-//! storage | | `mirrored` | offsets from another cluster | | `recreated` | commits that are meant
-//! for a deleted topic of the same name | | `unread` | counts of records that were deleted before
-//! the group had read them | | `delete` | OffsetDelete, and the end of a group | | `sweep` |
-//! offsets that expired or whose topic is gone, and groups that have nothing left |
+//! | where | what |
+//! |---|---|
+//! | `store` | the offsets in memory |
+//! | `pending` | offsets of open transactions |
+//! | `commit` | OffsetCommit and TxnOffsetCommit |
+//! | `claim` | the commits that a member's epoch allows |
+//! | `fetch` | OffsetFetch, and all offsets for the catalog of tiered storage |
+//! | `mirrored` | offsets from another cluster |
+//! | `recreated` | commits that are meant for a deleted topic of the same name |
+//! | `unread` | counts of records that were deleted before the group had read them |
+//! | `delete` | OffsetDelete, and the end of a group |
+//! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
 
 mod claim;
 mod commit;
@@ -52,21 +57,26 @@ use store::Store;
 #[derive(Debug, Default)]
 pub(super) struct Offsets {
     store: Store,
+    /// Offsets that were committed in transactions which are still open.
     pending: pending::PendingOffsets,
+    /// The progress of the scans that remove expired offsets and those of deleted topics.
     sweeps: sweep::Sweeps,
-    /// Groups' last offsets in deleted topics, by which late commits for those are recognised.
+    /// Each group's last offsets in deleted topics. They help to recognise a late commit that is
+    /// meant for a deleted topic, and not for a new one of the same name.
     recreated: recreated::DeletedTopicPositions,
 }
 
 impl Offsets {
+    /// The estimated memory of the committed and the pending offsets.
     pub(super) fn bytes(&self) -> usize {
         self.store.bytes() + self.pending.bytes()
     }
 
-    /// Estimates the memory that committing `rows` would add. Replacing an offset counts only if
-    /// its metadata grows, and beyond `OFFSET_BYTES`. But once memory is exhausted, changing
-    /// metadata that is shared with other offsets counts in full, unless it is short and the group
-    /// has members.
+    /// Estimates the memory that committing `rows` would add. A replaced offset counts only the
+    /// bytes by which its new metadata string exceeds both the old one and `OFFSET_BYTES`, the
+    /// estimate for one offset. Offsets can share one copy of equal metadata, and changing one of
+    /// them then needs another copy. Once memory is exhausted, that copy counts in full, unless it
+    /// is short and the group has members.
     pub(super) fn growth(
         &self,
         group: &str,

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 /// empty.
 const MEMBERS_MAX: usize = 10_000;
 
+/// A member of one of the application's groups.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::dev) struct Member {
     pub(super) group: String,
@@ -52,13 +53,19 @@ struct FaultCounts {
     /// that runs with the same `--seed` begin with the same output. The wait is short, because the
     /// first lost response makes that fault happen sooner.
     deferred_lines: Vec<String>,
+    /// Whether the application has ever connected to a node.
     has_connected: bool,
+    /// Whether a group member of the application has ever got an assignment.
     has_had_members: bool,
     /// The members that have an assignment, each with the partitions or tasks that it owns.
     members: BTreeMap<Member, BTreeSet<String>>,
+    /// How many responses were dropped, by Kafka API.
     lost_responses: BTreeMap<String, usize>,
+    /// How many connections ended because their node was stopped or killed.
     broken_connections: usize,
+    /// How many responses said that a leader or coordinator has moved.
     redirections: usize,
+    /// How often a member lost partitions or tasks, or had to join its group again.
     rebalances: usize,
 }
 
@@ -110,6 +117,7 @@ impl FaultCounts {
         )
     }
 
+    /// The warning for a run that tested too little, if this is one.
     fn warning(&self) -> Option<&'static str> {
         if !self.has_connected {
             Some(
@@ -190,12 +198,14 @@ impl FaultTracker {
         self.0.borrow().members.keys().filter(|member| member.group == group).cloned().collect()
     }
 
+    /// Stops tracking these group members.
     pub(super) fn forget(&self, members: &[Member]) {
         self.0.send_modify(|counts| {
             members.iter().for_each(|member| _ = counts.members.remove(member))
         });
     }
 
+    /// Prints the counts at the end of the run, and warns if the run tested too little.
     pub(in crate::dev) fn summarise(&self) {
         self.mark_fault_announced();
         let counts = self.0.borrow();

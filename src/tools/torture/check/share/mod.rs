@@ -1,5 +1,5 @@
 //! Checks the history entries of the torture workload `share`, which uses share groups as job
-//! queues, and reports each violation as one of the general anomalies.
+//! queues, and reports each violation as one of the anomalies that all workloads have in common.
 
 mod checker;
 pub(crate) mod events;

@@ -1,4 +1,7 @@
-//! What every process of the workload `state` uses: the topics, the history and its clock.
+//! What every process of the workload `state` uses: the topics, the history and its clock. A
+//! process is one client task, and the history is the record of events that is checked after the
+//! run. A topic's role is what the workload uses it for. The swarm is the set of features and topic
+//! settings that the run's seed draws.
 
 use super::State;
 use super::shared::{KnownState, PARTITIONS, ROUNDING_MS, Role, Topic};
@@ -24,6 +27,7 @@ const GROUP_MS: i64 = 30_000;
 /// A handle on the run and on the workload's shared state.
 #[derive(Debug, Clone)]
 pub(super) struct Context {
+    /// What all workloads of the run share, such as its load settings and its history.
     pub(super) world: Arc<World>,
     pub(super) state: Arc<State>,
 }
@@ -88,6 +92,7 @@ impl Context {
         self.state.known.lock()
     }
 
+    /// The name of the topic that has this role.
     pub(super) fn name(&self, role: Role) -> String {
         format!("{}-{role:?}", self.world.name).to_lowercase()
     }
@@ -105,6 +110,7 @@ impl Context {
         self.topics().into_iter().filter(|topic| topic.role != Role::Recreated).collect()
     }
 
+    /// Returns a number that no other call in this workload gets.
     pub(super) fn next_id(&self) -> u64 {
         self.state.ids.fetch_add(1, Ordering::Relaxed)
     }
@@ -141,6 +147,7 @@ impl Context {
         !self.world.is_over()
     }
 
+    /// The names of the known consumer groups, including those that commit in transactions.
     pub(super) fn groups(&self) -> Vec<String> {
         let known = self.known();
         known.groups.iter().chain(&known.transactional_groups).cloned().collect()

@@ -18,6 +18,7 @@ use std::time::Duration;
 /// Deletes records, moves replicas and recreates a topic.
 pub(crate) struct TopicOperator {
     context: Context,
+    /// Reads a topic's replicas before the topic is deleted.
     reader: ReplicaReader,
 }
 
@@ -132,8 +133,8 @@ impl TopicOperator {
     }
 
     /// Returns the partition's replicas, and a new set to move it to. If every node already has a
-    /// replica, the new set only drops the node whose storage faults may damage, so that two sound
-    /// replicas remain.
+    /// replica, the new set only drops the victim, which is the node whose storage the run's faults
+    /// may damage. Two sound replicas then remain.
     async fn plan_move(
         &self,
         topic: &Topic,

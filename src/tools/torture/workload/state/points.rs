@@ -19,6 +19,7 @@ use std::fs;
 /// The part of a catalog that says what its restore point claims to hold.
 #[derive(Deserialize)]
 struct Catalog {
+    /// The topics that exist now, by id.
     topics: BTreeMap<String, IgnoredAny>,
     point: Option<Point>,
 }
@@ -44,6 +45,7 @@ struct PointPartition {
 /// Restores the newest restore point of the bucket.
 pub(super) struct RestorePoints {
     context: Context,
+    /// Reads the restored topics, and records them in the history for the checker.
     backups: Backups,
 }
 
@@ -106,6 +108,8 @@ impl RestorePoints {
         Ok(has_all_topics.then_some((point.id, Manifest { atomic: true, topics })))
     }
 
+    /// Restores the newest point among the bucket's `objects` into a new node, and reads the
+    /// result.
     async fn restore_point(&self, objects: &BTreeMap<String, Bytes>) -> Result<(), Failure> {
         let taken = 0..self.context.now();
         let tools = self.context.state.tools.nested();

@@ -22,6 +22,8 @@ const COPIED_PER_GAIN_MAX: u64 = 5;
 type Exchange = (usize, Option<usize>);
 
 impl WorkingLayout<'_> {
+    /// Exchanges replicas until the nodes' bytes are even, no exchange helps, or `search_budget`,
+    /// the number of replicas that may be examined, is used up. `held` has each node's items.
     pub(super) fn even_bytes(&mut self) {
         let sum: u64 = self.nodes.iter().filter_map(|id| self.bytes.get(id)).sum();
         let mean = sum / self.nodes.len().max(1) as u64;
@@ -65,6 +67,7 @@ impl WorkingLayout<'_> {
         held.copied().filter(move |item| self.can_move(*item, from, to))
     }
 
+    /// The exchange that best narrows the gap between two nodes, for the bytes that it copies.
     fn best_exchange(&self, heavy: NodeId, light: NodeId) -> Option<Exchange> {
         let gap = self.weight(heavy) - self.weight(light);
         let size = |item: usize| self.items[item].bytes;

@@ -14,6 +14,7 @@ use serde_json::Value;
 
 pub(super) struct Query {
     pub(super) topic: String,
+    /// The text, key and header that a record must have.
     pub(super) criteria: Criteria,
     /// The binary number formats in which keys and values are decoded, if any.
     pub(super) formats: NumberFormats,
@@ -21,6 +22,7 @@ pub(super) struct Query {
     pub(super) filter: Option<String>,
     pub(super) partition: Option<i32>,
     pub(super) from: StartAt,
+    /// The offset or time at which the search ends.
     pub(super) until: Option<StartAt>,
     /// The offset in each partition at which an earlier search stopped, and this one continues.
     pub(super) after: Option<Cursor>,

@@ -20,6 +20,8 @@ pub(super) fn correct(context: &Context, image: &Image, entry: &mut ConfigEntry)
 
 /// The value that the node uses for the entry's config, or `None` if the entry needs no correction.
 fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<String> {
+    // These are the settings that the node was started with. `layers` combines them with the
+    // dynamic configs of the cluster, the node and a topic.
     let statics = context.statics();
     let layers = |topic| image.config_layers(topic, context.node_id, &statics);
     let number = || entry.value.as_ref()?.trim().parse::<i64>().ok();
@@ -41,6 +43,7 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
             usize::try_from(number()?).ok()?.min(GROUP_MEMBERS_MAX).to_string()
         }
         names::MAX_CONNECTIONS => {
+            // Client connections may use only their share of the process's file descriptors.
             let descriptors = Shares::current().clients();
             layers(None).connection_limits().0.min(descriptors).to_string()
         }
