@@ -1,7 +1,8 @@
 //! The administrative messages that Purlin adds to Kafka's API.
 //!
 //! Most travel as JSON in the tagged fields of [`tags`]. Brokers, the commands and the console
-//! share these types, and the rules that they must agree on, such as [`lag`] and [`losses`].
+//! share these types, and the rules that they must agree on, such as how a group's lag is computed
+//! ([`lag`]) and which config changes can lose records ([`losses`]).
 //!
 //! Invariant: a node and a tool may be of different releases, so a field that is added to a message
 //! needs a default.

@@ -18,8 +18,10 @@ const TOKEN_BYTES_MAX: usize = 48 * 1024;
 /// because the old rules may still have a deleted user.
 pub type CurrentRules<'a> = &'a (dyn Fn() -> Option<Arc<Rules>> + Sync);
 
+/// Why the sender of a request was not accepted.
 #[derive(Debug)]
 pub enum LoginError {
+    /// The credentials are missing, wrong or no longer valid. The text says which.
     Unauthenticated(String),
     /// Too many logins from this address have failed.
     Throttled,
@@ -41,8 +43,10 @@ pub struct Login {
     validity: Validity,
 }
 
+/// How long a login stays valid.
 #[derive(Debug, Clone)]
 enum Validity {
+    /// This node never ends the login.
     Unlimited,
     /// The login ends when its token or certificate expires, in milliseconds since 1970.
     Until(i64),
@@ -56,8 +60,11 @@ enum Validity {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Voucher {
     user: String,
+    /// The user groups that the login's bearer token listed.
     groups: TokenGroups,
+    /// When the login's token or certificate expires, in milliseconds since 1970.
     end_ms: Option<i64>,
+    /// For a login by password, a digest of the user's credentials, which shows a later change.
     password_digest: Option<Vec<u8>>,
 }
 
@@ -108,7 +115,9 @@ pub struct Guard {
     pub mapping: Option<MappingRules>,
     /// Present if the SCRAM users may log in with their passwords.
     pub passwords: Option<BasicLogins>,
+    /// Present if clients may log in with a bearer token.
     pub tokens: Option<Arc<TokenValidator>>,
+    /// Whether a request without a login is refused, rather than served as the anonymous user.
     pub needs_login: bool,
     /// Whether a port with TLS also serves plain HTTP, as during a migration.
     pub allows_plaintext: bool,
@@ -191,6 +200,7 @@ impl Guard {
         Login { session: Session::new(principal, address, self.name.into()), validity }
     }
 
+    /// The message that tells a client which kinds of login this port accepts.
     fn login_hint(&self) -> String {
         let methods = [
             self.passwords.as_ref().map(|_| "the name and password of a user"),

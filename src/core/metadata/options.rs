@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of leases after which a metadata write is overdue, and a heartbeat or poll is
-/// abandoned.
+/// The number of lease periods (`RaftTiming::election_ms_max`) after which a metadata write is
+/// overdue, and a heartbeat or poll is abandoned.
 const OVERDUE_LEASES: u32 = 5;
 
 /// How a member starts, which decides what an empty directory means.
@@ -31,8 +31,9 @@ pub enum StartAs {
 pub struct RaftTiming {
     /// Milliseconds between two heartbeats of the leader.
     pub heartbeat_ms: u64,
-    /// The shortest election timeout. A follower stands after the lease plus this time. A candidate
-    /// retries after a random time between the two timeouts, which doubles with each attempt.
+    /// The shortest election timeout. A follower stands for election after the lease plus this
+    /// time. A candidate retries after a random time between the two timeouts, which doubles with
+    /// each attempt.
     pub election_ms_min: u64,
     /// The longest election timeout, which is also the lease: for this long after hearing its
     /// leader, a member votes for no other candidate.

@@ -2,9 +2,9 @@
 //! variables, the `KAFKA_*` variables of Kafka's images, a TOML or properties file, `node.toml` in
 //! the data directory, and the defaults of Purlin's container image.
 //!
-//! This module turns text into a [`NodeConfig`]. The addresses and the identity are Purlin's own
-//! settings. All others have Kafka's broker config names, such as `num.partitions`, which the
-//! caller passes in as a list.
+//! This module turns text into a [`NodeConfig`]. The settings for the node's addresses and identity
+//! have Purlin's own names. All others have Kafka's broker config names, such as `num.partitions`.
+//! The caller passes in the list of those names.
 //!
 //! Invariants:
 //! - No unknown key is ignored silently. A misspelled one is an error with a suggestion, in every
@@ -195,8 +195,8 @@ pub struct NodeConfig {
     /// The failure domain that this node is in.
     pub rack: Option<String>,
     /// The rpc addresses of nodes of the cluster to join. For `node init`, they are the other nodes
-    /// of the new cluster. None of them may be in a cluster yet, and those that answer that they
-    /// are not must form a majority together with this node.
+    /// of the new cluster. None of them may be in a cluster yet, and those that confirm this must
+    /// form a majority together with this node.
     pub seeds: Vec<HostPort>,
     /// Settings under Kafka's broker config names.
     pub broker: BrokerConfig,

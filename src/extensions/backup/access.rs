@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The name that a backup's manifest lists in `requires` if it holds any of these, so that a
-/// release that cannot restore them refuses the backup.
+/// The name that a backup's manifest lists in `requires` if the backup holds any users,
+/// memberships, ACLs or quotas, so that a release that cannot restore them refuses the backup.
 pub(super) const EXTENSION: &str = "access";
 /// The entry in `requires` for memberships. If a restore skipped them, the Deny ACLs of their
 /// groups would match nobody.
@@ -39,6 +39,7 @@ pub(super) struct Access {
     pub(super) memberships: Vec<Membership>,
 }
 
+/// A user's SCRAM credential for one mechanism, as the backup stores it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Credential {
     user: String,
@@ -54,10 +55,12 @@ impl fmt::Debug for Credential {
     }
 }
 
+/// The quotas of one entity, such as a user or a client id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Quotas {
     /// Names by entity type; null is the default entity.
     entity: BTreeMap<String, Option<String>>,
+    /// The rate of each quota, by its Kafka key.
     values: BTreeMap<String, f64>,
 }
 
@@ -101,7 +104,7 @@ impl Access {
         self.quotas.iter().map(|quotas| quotas.values.len()).sum()
     }
 
-    /// Validates everything, as a broker would.
+    /// Validates everything as a broker would, and converts it to what a restore would add.
     pub(super) fn parse(&self) -> Result<Additions<'_>, String> {
         self.acls.iter().try_for_each(Acl::check)?;
         self.memberships.iter().try_for_each(Membership::check)?;
@@ -138,6 +141,7 @@ impl Credential {
 }
 
 impl Quotas {
+    /// Groups the rates by their entity.
     fn group<'a>(rates: impl Iterator<Item = (&'a Entity, QuotaKind, f64)>) -> Vec<Self> {
         let mut by_entity = BTreeMap::<_, BTreeMap<_, _>>::new();
         for (entity, kind, rate) in rates {

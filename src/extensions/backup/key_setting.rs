@@ -1,6 +1,7 @@
 //! Decides whether a restore gives the target cluster the source's value of
 //! `purlin.http.confluent.bytes.enable`. That setting says how the Confluent-compatible HTTP routes
-//! turn a record's key into bytes, and so decides the key's partition.
+//! turn a record's key into bytes, and so decides the key's partition. The source is the cluster
+//! that was backed up, and a snapshot is one backup of it.
 
 use super::format::Snapshot;
 use super::key_bytes::{KeyBytes, SETTING, broker_configs};
@@ -15,6 +16,7 @@ fn of_source(snapshot: &Snapshot) -> (KeyBytes, bool) {
 
 /// Whether the cluster's value was set by a user, rather than stored by an upgrade.
 fn is_chosen(configs: &Described) -> bool {
+    // `kept::listed` names the settings whose earlier defaults an upgrade has stored.
     configs.own.contains_key(SETTING) && !kept::listed(configs).iter().any(|name| name == SETTING)
 }
 
@@ -27,8 +29,9 @@ pub(super) async fn plan(
     warnings: &mut Vec<String>,
 ) -> Result<Option<Change>, Error> {
     let (wanted, was_set) = of_source(snapshot);
-    // An older release's backup of a new cluster lacks the value, so a restore into the same
-    // cluster leaves the setting alone.
+    // If no config in the snapshot set the value, `wanted` may be wrong: an older release did not
+    // record it, even when it backed up a newer cluster. A restore into that same cluster therefore
+    // leaves the setting alone.
     if wanted == KeyBytes::Unknown || (!was_set && snapshot.cluster == target_cluster) {
         return Ok(None);
     }

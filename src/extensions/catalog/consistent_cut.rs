@@ -39,7 +39,9 @@ type ShardEndOffsets = BTreeMap<i32, Offset>;
 /// The group offsets and partition offsets of one consistent cut.
 #[derive(Default)]
 pub(super) struct CutOffsets {
+    /// The offsets that the groups have committed.
     pub(super) groups: Positions,
+    /// The offsets of the topics' partitions.
     pub(super) poll: OffsetPoll,
     pub(super) transaction_ends: ShardEndOffsets,
 }
@@ -48,8 +50,11 @@ pub(super) struct CutOffsets {
 /// afterwards.
 #[derive(PartialEq)]
 pub(super) struct Leaders {
+    /// The leaders of the partitions whose records the cut includes.
     partitions: PartitionsByLeader,
+    /// The leaders of the partitions of `__transaction_state`.
     transactions: PartitionsByLeader,
+    /// The leaders of the partitions of `__consumer_offsets`.
     groups: PartitionsByLeader,
     /// The topics that cannot be saved for now. The cut leaves them out, and they keep their
     /// offsets from an earlier restore point.
@@ -122,7 +127,7 @@ impl Leaders {
     }
 
     /// Pauses transaction commits, and returns the end offset of each shard. It waits for all
-    /// responses, so that no later call overtakes one.
+    /// responses even after an error, so that the call to resume cannot overtake a call to pause.
     async fn pause(
         &self,
         service: &Arc<CatalogService>,
@@ -130,6 +135,8 @@ impl Leaders {
     ) -> Result<ShardEndOffsets, Failure> {
         let calls = self.transactions.iter().map(|(node, partitions)| {
             call(service, *node, move |reply| {
+                // The pause does not wait for commits to the `lag` topics, which the cut leaves
+                // out.
                 Call::PauseBeside(point, partitions.clone(), self.lag.topic_names(), reply)
             })
         });
@@ -215,7 +222,7 @@ async fn notify(
     join_all(nodes.keys().map(|node| call(service, *node, &message))).await.into_iter().collect()
 }
 
-/// Adds to `ties` those of the commits at these offsets of a shard that `node` leads.
+/// Reads the commits at `offsets` of a shard that `node` leads, and adds their ties to `ties`.
 async fn read_ties(
     service: &Arc<CatalogService>,
     node: NodeId,

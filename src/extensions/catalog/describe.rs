@@ -1,5 +1,5 @@
 //! Builds the part of the catalog that comes from the cluster's metadata. The catalog is an object
-//! in the bucket with all that a restore needs besides records.
+//! in the bucket of tiered storage, with all that a restore needs besides records.
 
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_backup::tier::catalog::{Catalog, CatalogReceipt, CatalogTopic};
@@ -22,7 +22,8 @@ use std::collections::BTreeMap;
 /// not change the catalog.
 const COPY_LAG_MS_MAX: i64 = 600_000;
 
-/// Returns a catalog with the topics, configs, users, memberships, ACLs and quotas of `image`.
+/// Returns a catalog with the topics, configs, users, memberships of users in access groups, ACLs
+/// and quotas of `image`. `statics` are the settings with which `node` started.
 pub(super) fn describe(
     image: &Image,
     node: NodeId,
@@ -30,6 +31,7 @@ pub(super) fn describe(
     now: TimestampMs,
 ) -> Catalog {
     let mut catalog = Catalog::default();
+    // `INVENTORY` lists every kind of state that is carried to another cluster.
     for kind in INVENTORY {
         match kind {
             Kind::Rights => catalog.set_access(image.state().access()),
@@ -58,6 +60,7 @@ pub(super) fn describe(
     catalog
 }
 
+/// Describes each topic that is not internal, by its id, with the configs that a restore needs.
 fn topics(
     image: &Image,
     node: NodeId,
@@ -88,6 +91,8 @@ fn topics(
 
     let topics = image.topics().filter(|topic| !INTERNAL_TOPICS.contains(&topic.name.as_str()));
     let topics = topics.map(|source| {
+        // A topic `has_snapshots` if it is not tiered, but is copied to the bucket for restore
+        // points.
         let mut configs = if image.is_tiered(source) {
             &tiered
         } else if image.has_snapshots(source) {
@@ -105,9 +110,12 @@ fn topics(
     topics.collect_tree()
 }
 
+/// Adds the cluster's dynamic configs, except sensitive ones, and the configs of groups and client
+/// metrics.
 fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &StaticConfigs) {
     let state = image.state();
     let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
+    // The kept settings are those whose values an upgrade has stored, and no user has chosen.
     catalog.kept = KEPT_SETTINGS.get(&SingleLayer(Some(&values)));
     if !values.is_empty() {
         let descriptions = image.config_layers(None, node, statics).describe_broker();
@@ -128,9 +136,12 @@ fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &St
     }
 }
 
+/// Describes one topic. `synced_ms` is set only for a mirrored topic that lags, and is when it last
+/// had all records of its source.
 fn topic(topic: &Topic, configs: ConfigMap, synced_ms: Option<TimestampMs>) -> CatalogTopic {
     let tiers =
         topic.partitions().filter_map(|(index, _)| Some((index.0, topic.bounds(index).tier?)));
+    // A partition is retired if its tiering was turned off, so that it points to no manifest.
     let (uploaded, retired): (Vec<_>, Vec<_>) = tiers.partition(|(_, tier)| tier.pointer.is_some());
     CatalogTopic {
         facts: TopicFacts {

@@ -1,6 +1,9 @@
 //! The commands `purlin connect check`, `rewrite` and `delete`. They test a pipeline before it
 //! runs, rewrite the data files of its sink, and delete its stored state. An *instance* is one
-//! process that runs the pipeline.
+//! process that runs the pipeline. A *dead letter* is a bad record that goes to a topic of its own
+//! instead of stopping the pipeline. A route is an `Import` from another system to a topic, an
+//! `Export` from topics to another system, a `Copy` between topics, or a `Post` to an HTTP
+//! endpoint.
 
 use super::connector::{Context, Rewrite, Rewritten};
 use super::error::{Error, shorten};
@@ -57,7 +60,8 @@ pub struct Deleted {
     pub name: String,
     /// State outside the cluster that was removed.
     pub removed: Option<String>,
-    /// State outside the cluster that remains, because only the pipeline file can reach it.
+    /// State outside the cluster that remains, because removing it needs the pipeline file, which
+    /// was not given.
     pub remaining: Option<String>,
 }
 
@@ -101,6 +105,8 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
                     Err(error) => add("source", Err(error)),
                 }
             }
+            // If the sink refuses the sample of records, it is checked again without the records
+            // that a running pipeline would skip.
             let mut found = sink.check(&context).await;
             if matches!(found, Err(Error::Fatal(_)))
                 && sink.applies_deletions()
@@ -276,6 +282,7 @@ pub async fn delete(
     Ok(Some(Deleted { name: name.to_owned(), removed, remaining }))
 }
 
+/// Deletes the state that the source or sink keeps outside the cluster. Returns its description.
 async fn delete_external(pipeline: &Pipeline) -> Result<Option<String>, Error> {
     let context = run::context(pipeline);
     match &pipeline.route {

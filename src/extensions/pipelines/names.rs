@@ -10,7 +10,8 @@ pub(super) fn topic_part(table: &str) -> String {
     table.replace(|character| !is_name_char(character), "_")
 }
 
-/// Checks the name of a pipeline or an instance. The error continues a sentence about the name.
+/// Checks the name of a pipeline or an instance. The error has no subject ("must start with ..."),
+/// so the caller puts one before it.
 pub fn check_name(name: &str) -> Result<(), String> {
     let is_valid = name.len() <= limits::NAME_CHARS_MAX
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())

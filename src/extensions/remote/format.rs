@@ -1,5 +1,6 @@
-//! Names and encodings in the bucket (docs/contributing/FORMAT.md#the-remote-tier). The order of
-//! fields is the format.
+//! Names and encodings in the bucket of tiered storage
+//! (docs/contributing/FORMAT.md#the-remote-tier). The order of the structs' fields is part of the
+//! stored format.
 //!
 //! A *block* is a run of record batches in an object. A partition's *manifest* lists its blocks,
 //! the older ones through *index pages*, and each new manifest has a higher *generation*. A *head*
@@ -78,14 +79,17 @@ impl Home {
         format!("{}/retired/{}/{index}", self.cluster, self.topic)
     }
 
+    /// The name of the head that points to the manifest of this generation.
     pub fn head(&self, index: PartitionIndex, generation: u64) -> String {
         format!("{}/{generation:020}", self.heads(index))
     }
 
+    /// The name of the object that contains the entry's block or page.
     pub fn object(&self, index: PartitionIndex, entry: &Entry) -> String {
         self.name(index, entry.object, entry.is_block())
     }
 
+    /// The name of the object `id`, which holds blocks if `has_blocks`, and otherwise an index.
     pub fn name(&self, index: PartitionIndex, id: ObjectId, has_blocks: bool) -> String {
         let ObjectId { generation, leader_epoch, nonce } = id;
         let kind = if has_blocks { "data" } else { "index" };
@@ -120,6 +124,7 @@ pub struct Entry {
     pub level: u8,
     /// Where the object is stored. `None` means the home of the page that lists the entry.
     pub home: Option<Arc<Home>>,
+    /// The object that contains the block or page.
     pub object: ObjectId,
     /// The bytes within the object, and their checksum.
     pub position: u32,
@@ -127,7 +132,9 @@ pub struct Entry {
     pub crc: u32,
     /// Whether this entry is the last in its object, so that the object expires with it.
     pub ends_object: bool,
+    /// The first offset that the entry covers.
     pub start: Offset,
+    /// The offset after the last one that the entry covers.
     pub end: Offset,
     /// The size of the record batches.
     pub bytes: u64,

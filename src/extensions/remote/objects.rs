@@ -2,7 +2,8 @@
 //! needs and those that are lost.
 //!
 //! A *manifest* lists a partition's *blocks* (runs of record batches), directly or through index
-//! *pages*. A *home* is the bucket, cluster id and topic id under which objects are stored.
+//! *pages*. A *home* is the bucket, cluster id and topic id under which objects are stored. An
+//! *entry* describes one block or page, and a *pointer* says where a manifest is.
 
 use super::block::Block;
 use super::{Entry, Error, Home, Manifest, Store};
@@ -13,7 +14,7 @@ use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Where a partition's manifests are.
+/// A reader of one partition's objects.
 #[derive(Debug, Clone, Copy)]
 pub struct Objects<'a> {
     pub store: &'a Store,
@@ -36,10 +37,12 @@ impl Inventory {
 }
 
 impl Objects<'_> {
+    /// The name of the object that contains the entry's block or page.
     pub fn name(&self, entry: &Entry) -> String {
         entry.home.as_deref().unwrap_or(self.home).object(self.index, entry)
     }
 
+    /// Reads the index page that `entry` describes.
     pub async fn page(&self, entry: &Entry) -> Result<Manifest, Error> {
         self.store.page(self.home, self.index, entry).await
     }
@@ -49,6 +52,7 @@ impl Objects<'_> {
         Ok(self.block(entry).await?.batches)
     }
 
+    /// Reads and decodes the block that `entry` describes.
     pub(super) async fn block(&self, entry: &Entry) -> Result<Block, Error> {
         let block = self
             .store
@@ -67,7 +71,8 @@ impl Objects<'_> {
         self.within(&[Entry::root(pointer)], Offset(i64::MIN)..Offset(i64::MAX)).await
     }
 
-    /// The part of `entries` that overlaps `offsets`.
+    /// The blocks and pages that overlap `offsets`, among `entries` and in the pages that they
+    /// list.
     pub async fn within(
         &self,
         entries: &[Entry],

@@ -1,5 +1,6 @@
-//! Deletes the objects of deleted topics from the tiering bucket, once their grace period is over.
-//! Only the *keeper* does this: the one node that writes the bucket's catalog.
+//! Deletes the objects of deleted topics from the tiering bucket, once their grace period is over:
+//! the time for which those objects are kept, so that the topic can still be restored. Only the
+//! *keeper* does this: the one node that writes the bucket's catalog.
 //!
 //! A *head* is an object that points at a partition's manifest, for restores. A *retired* head is
 //! an earlier one that is kept for the grace period. A *receipt* is the metadata's record of a
@@ -23,8 +24,9 @@ use tokio::time::{Instant, sleep};
 /// finds one without its objects.
 const TOPIC_DIRECTORIES: [&str; 3] = ["heads", "retired", "topics"];
 
-/// Tracks this node's progress in clearing deleted topics. A topic is cleared when it is due, and
-/// again after uploads that were in flight have ended.
+/// Tracks this node's progress in clearing deleted topics. To clear a topic is to delete its
+/// objects. That is done when its grace period ends, and again after a delay, to remove the uploads
+/// that were still in flight.
 #[derive(Default)]
 struct Collector {
     /// When each topic was cleared first and last.
@@ -32,6 +34,7 @@ struct Collector {
 }
 
 impl Tiering {
+    /// Clears deleted topics periodically, and records the latest error. It never returns.
     pub(super) async fn collect_topics(&self, store: &Store) {
         let mut collector = Collector::default();
         loop {
@@ -44,6 +47,8 @@ impl Tiering {
 }
 
 impl Collector {
+    /// Runs one round: starts the grace period of newly deleted topics, forgets old receipts, and
+    /// clears the topics whose grace period is over.
     async fn step(&mut self, tiering: &Tiering, store: &Store, image: &Image) -> Result<(), Error> {
         let settings = tiering.settings(image);
         let clock = &*tiering.host.clock;
@@ -97,10 +102,13 @@ impl Collector {
     }
 }
 
+/// Deletes all objects of the deleted topic `id`.
 async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
     let prefix = image.bucket_prefix();
     let bucket = image.state().bucket();
     let deleted = bucket.deleted().get(&id);
+    // Attached objects are those that a restore took over from another cluster. They are kept if
+    // this cluster is a copy that `has_left` the original, which still runs and owns them.
     if deleted.is_some_and(|topic| topic.deletes_attached) && !bucket.has_left() {
         remove_attached(store, &Home::new(prefix, id)).await?;
     }
@@ -121,8 +129,8 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     let directory = |kind: &str| format!("{}/{kind}/{}", home.cluster, home.topic);
     // Once tiering is turned off, a partition has only retired heads.
     let retired = RetiredHead::list(store, &directory("retired")).await?;
-    // A restore stores each partition's manifest, but its head follows only in the background. So
-    // the partitions are found by listing their objects, and not their heads.
+    // A restore stores each partition's manifest, but writes the head later, in the background. A
+    // partition may therefore lack a head, so the partitions are found by listing their objects.
     let object_sizes = store.list(&directory("topics")).await?;
     let manifest_partitions =
         object_sizes.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());

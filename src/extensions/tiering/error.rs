@@ -5,8 +5,10 @@ use purlin_replication::partition;
 /// Why a partition's tier, its records in the bucket, could not be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// The bucket could not be read or written.
     #[error(transparent)]
     Remote(#[from] purlin_remote::Error),
+    /// The local replica could not be read or changed.
     #[error(transparent)]
     Local(#[from] partition::Error),
     #[error("the controller did not commit the change: {0}")]

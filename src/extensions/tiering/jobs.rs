@@ -1,9 +1,9 @@
 //! The uploads that restore points have ordered from this node, as one job for each topic. A
 //! *restore point*, or *point*, is a state in the bucket to which topics can be restored.
 //!
-//! A job ends with its point, unless the keeper (the node that takes the points) has detached it
-//! for being too slow. It then continues for as long as the keeper polls it, and later points leave
-//! its topic out.
+//! A job is stopped when its point is no longer being taken, unless the keeper (the node that takes
+//! the points) has stopped waiting for it because it is too slow. Such a job continues for as long
+//! as the keeper polls it, and later points leave its topic out.
 
 use crate::limits::POINT_ABANDONED_MS;
 use purlin_base::env::spawn;
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 /// The result of a completed [`UploadOrder`](crate::UploadOrder). It travels between nodes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct UploadResult {
+    /// The partition's entry in the restore point: its offsets, and the records that were copied.
     pub saved: Saved,
     /// Whether compaction had left gaps in the records that this upload added to the partition's
     /// snapshot, the copy of its local records that is made for restore points.
@@ -36,18 +37,21 @@ impl From<Saved> for UploadResult {
 /// What a job has uploaded, in the order of its partitions.
 pub type Outcome = Result<Vec<UploadResult>, String>;
 
+/// The error for a job that this node no longer has.
 const JOB_ABANDONED: &str = "a leader has given it up";
 
+/// The latest job of each topic.
 #[derive(Debug, Default)]
 pub(super) struct Jobs(Mutex<BTreeMap<TopicId, Job>>);
 
 #[derive(Debug)]
 struct Job {
+    /// The number of the restore point that ordered the job.
     point: u64,
     /// When the keeper last polled the job. It is set only for a job that outlasts its point.
     last_polled_at: Option<Instant>,
     upload_started: UploadStarted,
-    /// The job stops when the last receiver is dropped.
+    /// The job's result, once it has ended. The job stops when the last receiver is dropped.
     outcome: watch::Receiver<Option<Outcome>>,
 }
 

@@ -73,6 +73,7 @@ pub struct Coordinators {
     groups: Arc<Runtime<Groups>>,
     transactions: Arc<Transactions>,
     shares: Arc<Shares>,
+    /// Limits how much stored state one user or address may create while memory is short.
     admission: admission::Admission,
 }
 
@@ -86,8 +87,9 @@ pub struct GroupOffset {
 }
 
 impl Coordinators {
-    /// Coordinators of the groups whose partitions this node leads. [`Self::run_shards`] has to run
-    /// beside them. Transactions use default settings, and reach no other node.
+    /// Creates coordinators for the groups whose partitions of the offsets topic this node leads.
+    /// [`Self::run_shards`] has to run beside them. Transactions use default settings, and reach no
+    /// other node.
     #[must_use]
     pub fn new(
         node_id: NodeId,
@@ -220,8 +222,9 @@ impl Coordinators {
         }
     }
 
-    /// As [`Self::call`], for each shard of this node that serves. The call fails if any shard is
-    /// still loading, because the client would take a partial list for a complete one.
+    /// As [`Self::call`], but sends the request to every shard that this node leads. The call fails
+    /// if any shard is still loading, because the client would take a partial list for a complete
+    /// one.
     ///
     /// # Errors
     /// See [`Error`].
@@ -270,6 +273,7 @@ impl Coordinators {
         shards.iter().filter_map(|shard| shard.inspect(txn::TxnShard::open_count)).sum()
     }
 
+    /// The limiter of the state that one user or address may create.
     pub fn admission(&self) -> &admission::Admission {
         &self.admission
     }
@@ -302,7 +306,8 @@ impl Coordinators {
             .is_none_or(|is_nearly_full| self.admit(owner, id.len(), is_nearly_full))
     }
 
-    /// See [`admission::Admission::admit`].
+    /// Charges a new item of `bytes` to `owner` (a user or address), and returns false if it is
+    /// refused. See [`admission::Admission::admit`].
     pub fn admit(&self, owner: &str, bytes: usize, is_nearly_full: bool) -> bool {
         self.admission.admit(owner, bytes, is_nearly_full, self.groups.local.clock.monotonic_ms())
     }

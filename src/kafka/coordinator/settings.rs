@@ -1,4 +1,4 @@
-//! Settings of the coordinators, from those of the node.
+//! The group coordinator's settings, which are read from the node's settings.
 
 use super::group::GroupConfig;
 use super::runtime::topic::{Replicas, TopicSpec};

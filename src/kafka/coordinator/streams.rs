@@ -46,7 +46,8 @@ pub async fn heartbeat(
     }
 }
 
-/// Describes a group. `with_graph` also asks for the description that `set_graph` stored.
+/// Describes a group. `with_graph` also asks for the description of the application's processors,
+/// which `set_graph` stored.
 pub async fn describe(
     coordinators: &Coordinators,
     group: &Str,

@@ -61,14 +61,15 @@ pub(crate) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort
     HostPort { host, port: bound.port() }
 }
 
+/// The machine's host name, or `localhost` if it has none.
 pub(crate) fn machine_name() -> String {
     Some(platform::host_name())
         .filter(|name| !name.is_empty())
         .unwrap_or_else(|| "localhost".to_owned())
 }
 
-/// Tries to connect to the advertised address, and warns when that fails: clients get this address
-/// with their first answer, and cannot go on without it.
+/// Tries to connect to the advertised address, and warns when that fails: clients learn this
+/// address from their first Metadata response, and then connect to it.
 pub(crate) async fn check(advertised: HostPort) {
     let timeout = Duration::from_millis(ADVERTISED_CHECK_MS_MAX);
     let target = (advertised.host.as_str(), advertised.port);
@@ -138,8 +139,8 @@ fn is_same_address(first: &Endpoint, second: &Endpoint) -> bool {
     first.port == second.port && host(first) == host(second)
 }
 
-/// Reports this node's addresses that another live node advertises too. A node that is down does
-/// not count, because its replacement may take over its address.
+/// Reports, as health findings, this node's addresses that another live node advertises too. A node
+/// that is down does not count, because its replacement may take over its address.
 pub(crate) fn findings(handles: &Handles) -> Vec<Finding> {
     let image = handles.metadata.image();
     let node = handles.node;

@@ -52,6 +52,7 @@ impl TransactionalProducer {
         Producer { id: self.producer_id, epoch: self.epoch }
     }
 
+    /// The producer as the transaction coordinator's checks of a write identify it.
     fn writer(&self) -> Writer {
         Writer {
             transactional_id: self.id.as_str().into(),
@@ -168,6 +169,8 @@ impl Services {
         self.operate(transactor, Operation::End { producer, commit, bumps_epoch }, None).await
     }
 
+    /// Sends an operation to the transaction coordinator, and returns the producer with the id and
+    /// epoch of the response.
     async fn operate(
         &self,
         transactor: &TransactionalProducer,
@@ -199,6 +202,8 @@ impl Services {
         let mut guard = writer.guard(partition, Some(sequence)).map_err(Refusal::Partition)?;
         if !guard.is_open() {
             let names = vec![partition.topic_partition().clone()];
+            // `enlist` asks the coordinator, and returns the partitions that are not in the
+            // transaction.
             let missing = self.coordinators.transactions().enlist(&writer, names).await;
             if !missing.map_err(Refusal::Coordinator)?.is_empty() {
                 return Err(Refusal::Coordinator(ErrorCode::TransactionAbortable));
@@ -207,6 +212,7 @@ impl Services {
         let repeats = |stored: &Bytes| {
             purlin_replication::partition::late::have_same_records(&batch, stored, false)
         };
+        // `screen` refuses a write that may be a delayed request of an earlier transaction.
         writer.screen(partition, &mut guard, &repeats).map_err(|why| match why {
             LateRequest::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
             LateRequest::Superseded | LateRequest::Unproven => {

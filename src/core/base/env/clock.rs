@@ -53,6 +53,7 @@ pub trait Clock: Send + Sync + fmt::Debug {
 
 /// When this process first read the monotonic time.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(running_now);
+/// The time since boot when this process first called `elapsed_ms`, which counts from here.
 static ORIGIN_SINCE_BOOT: LazyLock<Duration> = LazyLock::new(since_boot);
 
 /// The monotonic time, less the time for which this process was paused, if pauses are tracked.
@@ -101,6 +102,7 @@ pub struct ManualClock(Arc<ManualTime>);
 struct ManualTime {
     wall_ms: AtomicI64,
     monotonic_ms: AtomicI64,
+    /// The total time passed to `pause`, which `elapsed_ms` includes and `monotonic_ms` does not.
     paused_ms: AtomicI64,
 }
 

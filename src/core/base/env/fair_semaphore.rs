@@ -13,6 +13,7 @@ pub struct FairSemaphore(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
+    /// The number of permits that nobody holds.
     free: usize,
     /// The most permits that one owner may hold.
     per_owner: usize,
@@ -24,6 +25,7 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Owner {
+    /// The number of permits that the owner holds.
     held: usize,
     /// The value of `last_ticket` when the owner arrived or last got a permit. The lowest has
     /// waited longest.
@@ -37,10 +39,12 @@ struct Owner {
 pub struct FairPermit {
     semaphore: FairSemaphore,
     owner: Arc<str>,
+    /// Its key in the owner's `waiting` until it is granted, so that a drop can cancel the wait.
     ticket: u64,
 }
 
 impl State {
+    /// Gives one free permit to the waiter whose turn it is, if there are both.
     fn grant(&mut self) {
         let is_eligible =
             |owner: &&mut Owner| owner.held < self.per_owner && !owner.waiting.is_empty();

@@ -70,6 +70,7 @@ impl<T: TimePoint> Limiter<T> {
         self.balance = self.balance.min(self.capacity());
     }
 
+    /// Charges `amount` units of work, which may put the balance into debt.
     pub fn spend(&mut self, amount: f64, now: T) {
         self.balance = self.balance(now) - amount;
         self.updated_at = self.updated_at.max(now);

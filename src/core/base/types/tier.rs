@@ -1,5 +1,5 @@
-//! What the metadata, the brokers and their clients know of a partition's remote tier (decision
-//! 080).
+//! What the metadata, the brokers and their clients know of a partition's remote tier (design
+//! decision 080).
 //!
 //! The remote tier is the part of the log that was uploaded to an object store (the bucket). A
 //! *manifest* is an object that lists the tier's other objects. An upload is committed when the
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The prefix of the value of `purlin.restore` while a topic is restored from a tier. Nothing is
-/// uploaded meanwhile.
+/// The prefix of the value of the topic config `purlin.restore` while the topic is being restored
+/// from a remote tier. Nothing is uploaded meanwhile.
 pub const ATTACH_MARKER: &str = "tier:";
 
 /// Identifies an object of one partition in the bucket. An id is never reused.
@@ -20,14 +20,17 @@ pub struct ObjectId {
     /// The `Tier::generation` for which the object was written. Only the manifest of that
     /// generation can add the object to the log.
     pub generation: u64,
+    /// The epoch of the leader that wrote the object.
     pub leader_epoch: LeaderEpoch,
+    /// A number that tells apart the objects of one generation and leader epoch.
     pub nonce: u64,
 }
 
 /// Where a partition's manifest is, and what it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Pointer {
-    /// The cluster that wrote it: an earlier one after a forced recovery.
+    /// The id of the cluster that wrote the manifest. After a forced recovery, it can be an earlier
+    /// id than the cluster's current one.
     pub cluster: ClusterId,
     pub manifest: ObjectId,
     /// The manifest's size in bytes.
@@ -118,6 +121,7 @@ pub struct Head {
     pub pointer: Pointer,
     /// The log start offset.
     pub start: Offset,
+    /// When the head was written.
     pub written: TimestampMs,
     pub topic: TopicFacts,
 }
@@ -126,6 +130,7 @@ pub struct Head {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicFacts {
     pub name: String,
+    /// When the topic was created.
     pub created: TimestampMs,
     pub partitions: i32,
     pub replication_factor: i16,

@@ -56,9 +56,12 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
 /// Feeds a [`Driver`] and proposes what it decides.
 #[derive(Debug)]
 pub(crate) struct Rebalancer {
+    /// This node's Raft member, through which the steps are proposed.
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
+    /// What is known of the other nodes, including which network links are broken.
     contacts: Arc<Contacts>,
+    /// This node's replicas and settings, once `attach` has been called.
     node: OnceLock<Arc<dyn LocalNode>>,
     /// The status of self-healing (replacing dead nodes, relieving full disks and spreading
     /// replicas over racks) after its latest step. It is current only on the controller.
@@ -91,12 +94,13 @@ impl Rebalancer {
         let mut pause = LinkPause::default();
         loop {
             coalesced_timer::sleep(Duration::from_millis(STEP_MS)).await;
-            // The node's own settings are not known yet.
+            // No step is taken before `attach`, because the node's own settings are not known yet.
             if self.node.get().is_none() {
                 continue;
             }
             let image = self.proposer.publisher.image();
             let now_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            // An automatic rebalance pauses for a while after a network link between nodes breaks.
             if pause.holds(now_ms, image.state(), &self.contacts.links()) {
                 continue;
             }
@@ -122,6 +126,8 @@ impl Rebalancer {
         }
     }
 
+    /// Commits one change of the rebalancing, and logs it if a rebalance began or changed its
+    /// state.
     pub(super) async fn propose(&self, change: Change) -> Result<ProposalResult, Error> {
         let status = || self.proposer.publisher.image().state().rebalance_status(None);
         let before = status();
@@ -180,8 +186,8 @@ impl Rebalancer {
     }
 
     /// Asks every unfenced broker for its replicas' sizes. That includes brokers that were demoted
-    /// for a bad disk, which may hold a partition's only replica. An active broker that gives no
-    /// sizes yields `None`, and any other an empty report.
+    /// for a bad disk, which may hold a partition's only replica. If a broker gives no sizes, its
+    /// report is `None` if it is active, and empty otherwise.
     async fn size_reports(&self) -> Vec<Option<ReplicaSizes>> {
         let image = self.proposer.publisher.image();
         let mut calls = Vec::new();
@@ -240,6 +246,8 @@ impl Rebalancer {
                 status.healing = self.healing_status();
                 Reply::Status(status)
             }
+            // A pin keeps a partition from being moved automatically. A soft pin stops only
+            // rebalancing, and a hard pin stops other automatic moves too.
             Query::Pins { topic } => {
                 let pins = state.topic_by_name(&topic).into_iter().flat_map(|topic| topic.pinned());
                 Reply::Pins(pins.map(|index| index.0).collect())

@@ -1,5 +1,5 @@
-//! The server side of control calls: routes each call to the part of the controller that handles
-//! it.
+//! The server side of control calls, the requests between nodes about metadata. It routes each call
+//! to the part of the controller that handles it.
 //!
 //! A node that does not lead refuses the controller's calls, and names the controller if it can.
 
@@ -37,16 +37,23 @@ use tokio::sync::{mpsc, oneshot};
 /// Responds to control calls on this node.
 #[derive(Debug)]
 pub(crate) struct Service {
+    /// This node's Raft member, through which entries are proposed.
     proposer: Arc<Proposer>,
+    /// The Raft member's state that its RPC service and background tasks share.
     voter: Arc<Voter>,
+    /// What is known of the other members from their calls and responses.
     contacts: Arc<Contacts>,
     clock: Arc<dyn Clock>,
+    /// The queue of the controller's task, which handles registrations and heartbeats.
     event_loop: mpsc::Sender<Message>,
     /// How recently a majority must have confirmed this controller, for it to tell a broker that it
     /// is not fenced.
     confirmation_age_max: Duration,
+    /// Validates commands one at a time, so that each sees the effect of those before it.
     validator: Arc<Validator>,
+    /// Elects leaders from the replicas' reports on their logs, and serves unclean elections.
     elector: Arc<RecoveryElector>,
+    /// Moves replicas to even out the nodes.
     pub(crate) rebalancer: Arc<Rebalancer>,
 }
 
@@ -94,10 +101,12 @@ impl Service {
         }
     }
 
+    /// The part that drains a partition's leader before a planned change of leader.
     fn handovers(&self) -> &Handovers {
         &self.proposer.handovers
     }
 
+    /// The part that moves the controller's role away from this node.
     pub(crate) fn succession(&self) -> &Succession {
         &self.validator.succession
     }
@@ -160,8 +169,9 @@ impl Service {
             ControlCall::ReportLogs(reports) => {
                 self.elector.report(reports).map(|()| ControlResponse::LogsReported)
             }
-            // Leadership is checked first. A follower may still have an older metadata version, and
-            // would then report an unsupported feature instead of naming the controller.
+            // Leadership is checked before the change is validated. A follower may still have an
+            // older metadata version, and would then report an unsupported feature instead of
+            // naming the controller.
             ControlCall::Rebalance(_) if !self.proposer.leads() => {
                 Err(self.proposer.not_controller())
             }
@@ -177,6 +187,8 @@ impl Service {
             ControlCall::HighWatermarks(partitions) => Ok(ControlResponse::HighWatermarks(
                 self.rebalancer.local_high_watermarks(partitions).await,
             )),
+            // `Approach`, `Collect`, `HandOver` and `PassOn` are steps of a planned change of a
+            // partition's leader. `ControlCall` describes each.
             ControlCall::Approach { applied_count, transfers } => {
                 let serving =
                     self.handovers().serve(applied_count, HandoverRequest::Approach, &transfers);
@@ -219,6 +231,7 @@ impl Service {
                 let serving = self.succession().serve(order, is_dry_run);
                 Box::pin(serving).await.map(ControlResponse::ControllerMoved)
             }
+            // The controller announces that it gives up its role.
             ControlCall::Release(release) => {
                 self.voter.note_release(release);
                 Ok(ControlResponse::ReleaseNoted)
@@ -233,6 +246,7 @@ impl Service {
                 Ok(ControlResponse::Registered { outcome, applied_count })
             }
             ControlCall::Admit(admission) => self.admit(admission).await,
+            // The caller waits until this node has adjusted its replicas to that many entries.
             ControlCall::TakenUp { applied_count } => {
                 let reconciled = self.proposer.publisher.wait_reconciled(applied_count);
                 let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
@@ -240,7 +254,8 @@ impl Service {
                 waited.map_err(|_| Error::Timeout(CONTROL_CALL_MS_MAX))?;
                 Ok(ControlResponse::TakenUp)
             }
-            // The other calls each carry an entry that needs no validation here.
+            // The other calls each carry an `Extension`, a command that was added after metadata
+            // version 1. These need no validation here.
             call => match call.into_extension().filter(|_| self.proposer.leads()) {
                 Some(entry) => self.write(entry).await,
                 None => Err(self.proposer.not_controller()),

@@ -8,8 +8,8 @@
 //! 20  payload          begins with its own version byte
 //! ```
 //!
-//! Invariant: once [`replace`] has returned, a power cut leaves the new content; before, the old or
-//! the new one, never a mixture.
+//! Invariant: once [`replace`] has returned, a power cut leaves the new content. Before that, it
+//! leaves the old content or the new, but never a mixture.
 
 use super::super::state::codec::CodecError;
 use crate::limits::METADATA_SNAPSHOT_BYTES_MAX;
@@ -119,7 +119,7 @@ pub(super) fn frame(magic: Magic, payload: &[u8]) -> Vec<u8> {
     [&header(magic, payload), payload].concat()
 }
 
-/// The payload of the valid frame at the start of `bytes`.
+/// The inverse of `frame`: the payload at the start of `bytes`, if its header and checksum fit.
 pub(super) fn unframe(magic: Magic, bytes: &[u8]) -> Option<&[u8]> {
     let (head, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let length = u64::from_le_bytes(head[8..16].try_into().ok()?);

@@ -4,7 +4,7 @@
 //!
 //! [`save_vote`] returns only once the vote survives a power loss, and a candidate gets its
 //! response only after that. The purge mark is written before any entry is purged. The flush mark
-//! never lies beyond what is flushed and meant to stay.
+//! never covers an entry that is not flushed, or that is being truncated.
 
 use super::super::state::codec;
 use super::checked_file::{self, FileError, Magic};
@@ -14,14 +14,19 @@ use purlin_base::env::disk::{Disk, OpenMode};
 use std::io;
 use std::path::Path;
 
+/// The name of the vote's file.
 pub(super) const VOTE: &str = "vote";
 pub(super) const VOTE_MAGIC: Magic = *b"PURLVOTE";
+/// The name of the purge mark's file.
 const PURGED: &str = "purged";
 pub(super) const PURGED_MAGIC: Magic = *b"PURLPURG";
+/// The name of the flush mark's file.
 const FLUSHED: &str = "flushed";
 pub(super) const FLUSHED_MAGIC: Magic = *b"PURLFLSH";
+/// The name of the commit mark's file.
 const COMMITTED: &str = "committed";
 pub(super) const COMMITTED_MAGIC: Magic = *b"PURLCOMM";
+/// The format version of the value in each of these files.
 pub(super) const VERSION: u8 = 1;
 
 /// Writes the vote durably, in the format that every release reads.
@@ -35,7 +40,8 @@ pub(super) fn read_vote(disk: &dyn Disk, dir: &Path) -> Result<Option<Vote>, Fil
     read_vote_named(disk, dir, VOTE)
 }
 
-/// Reads a vote file, which is either a plain checked file or in the format of `vote_slots`.
+/// Reads a vote file, which is either one checksummed value (`checked_file`), or has slots that are
+/// overwritten in place (`vote_slots`).
 pub(super) fn read_vote_named(
     disk: &dyn Disk,
     dir: &Path,
@@ -67,8 +73,9 @@ pub(super) fn read_flushed(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, F
     read_as(disk, dir, FLUSHED, FLUSHED_MAGIC)
 }
 
-/// Raises the flush mark in place, without a sync. After a kill it is then exact, which tells
-/// corruption from a torn tail. After a power loss or a failed write it may be lower or torn.
+/// Raises the flush mark in place, without a sync. If only the process is killed, the mark is
+/// exact, so recovery can tell corrupt durable entries from a torn tail. After a power loss or a
+/// failed write, the mark may be lower or torn.
 pub(super) fn advance_flushed(disk: &dyn Disk, dir: &Path, end: u64) {
     let bytes = checked_file::frame(FLUSHED_MAGIC, &codec::encode(VERSION, &end));
     let written = match disk.open(&dir.join(FLUSHED), OpenMode::Write) {
@@ -88,8 +95,8 @@ pub(super) fn flushed_hint(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, s
     }
 }
 
-/// Notes the last committed entry in place, without a sync. It is exact after a kill, while the
-/// state store may lag or be lost.
+/// Notes the last committed entry in place, without a sync. If only the process is killed, the mark
+/// is exact, whereas the stored state machine may lag or be lost.
 pub(super) fn save_committed(disk: &dyn Disk, dir: &Path, committed: LogId) -> io::Result<()> {
     let bytes = checked_file::frame(COMMITTED_MAGIC, &codec::encode(VERSION, &committed));
     let file = disk.open(&dir.join(COMMITTED), OpenMode::CreateOrWrite)?;

@@ -1,11 +1,14 @@
-//! Whom a voter waits for after a start, and which terms it skips. Pure: `cold_start` acts on it.
+//! Decides which members a metadata voter waits for before it campaigns after a start, and which
+//! terms it skips. This module does no I/O; `cold_start` acts on its decisions.
 //!
-//! A replaced voter does not know that it was replaced, and a rolled-back one has forgotten it.
-//! Together they look like a quorum. Only the other nodes can tell them otherwise.
-//! A quorum of voters that stopped cleanly has forgotten nothing, and need not wait for them.
+//! A replaced voter does not know that it was replaced, and a voter whose disk was rolled back to
+//! an old copy has forgotten the replacement. Together the two can look like a quorum. Only the
+//! other nodes can tell them that they are not. A quorum of voters that stopped cleanly has
+//! forgotten nothing, and need not wait for the other nodes.
 //!
 //! A voter is in its cold start from its own start until it has seen the quorum work. A member is
-//! silent if it has not responded to this voter's queries.
+//! silent if it has not responded to this voter's queries, which are called its poll. A `Mutant` is
+//! a deliberate bug that only a test can switch on.
 
 use super::clean_stop::CleanStop;
 use super::rules::{self, PollResponses, Voters};
@@ -62,16 +65,20 @@ pub(super) struct Learner {
 #[derive(Debug)]
 pub(super) struct Responses<'a> {
     pub(super) local_id: u64,
+    /// The last entry in this voter's log.
     pub(super) last: Option<LogId>,
+    /// The last entry that this voter has applied.
     pub(super) applied: Option<LogId>,
     /// The entry of the last membership change in this voter's log.
     pub(super) change: Option<LogId>,
     pub(super) voters: &'a Voters,
+    /// The responses of the other voters, by node id.
     pub(super) poll: &'a PollResponses,
     /// The nodes that were live brokers when this node stopped.
     pub(super) serving: &'a BTreeSet<u64>,
     /// Whether a voter in the poll is past its cold start.
     pub(super) has_running_voter: bool,
+    /// The reports of the learners that responded.
     pub(super) learners: Vec<Learner>,
     pub(super) silent_learners: Vec<u64>,
     /// The voters whose cold start follows a clean stop, which may include this one.
@@ -145,7 +152,7 @@ impl Responses<'_> {
 struct VoteCheck {
     /// Voters with a longer log.
     longer: Vec<u64>,
-    /// Whether a learner with a later log has other members.
+    /// Whether a learner has a later log than this voter, with a different last membership change.
     is_contradicted: bool,
     /// Whether the group kept running with a voter that is now silent, after one of the responding
     /// voters had stopped.
@@ -180,13 +187,12 @@ impl VoteCheck {
 /// then, which Raft would take for the new ones. Asking all voters does not rule that out, because
 /// the voters may have changed since. Nor does having followed or led since the start.
 ///
-/// If its directory is an old copy, a member may know a run with the same terms and leaders, whose
-/// entries Raft would take for the new ones. Asking all voters does not rule that out: the voters
-/// may have changed since the copy, or since that run. Nor does having followed or led.
+/// Skipping to a term that was never used keeps the old entries and the new ones apart.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TermSkip {
     pub(super) local_id: u64,
     pub(super) vote: Vote,
+    /// Whether the candidate is still in its cold start.
     pub(super) is_cold: bool,
     /// Whether a member has not reported its term.
     pub(super) misses_a_term: bool,

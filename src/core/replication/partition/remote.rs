@@ -8,12 +8,14 @@ use purlin_base::types::Offset;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-/// Holds a node's reader. It is empty at first, because partitions open before tiering starts.
+/// Holds the reader of the remote tier that all partitions of a node share. It is empty at first,
+/// because partitions open before tiering starts.
 pub(super) type ReaderSlot = OnceLock<Box<dyn RemoteReader>>;
 
 /// A partition's access to the remote tier.
 #[derive(Debug, Default)]
 pub struct RemoteTierAccess {
+    /// The node's slot for the reader, once the partition has been given it.
     pub(super) remote: OnceLock<Arc<ReaderSlot>>,
     fault: Mutex<Option<Box<Fault>>>,
 }

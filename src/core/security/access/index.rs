@@ -13,9 +13,10 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
+/// The principal by which an ACL applies to every user.
 const EVERYONE: &str = "User:*";
 
-/// The ACLs of one pattern, by principal.
+/// The ACLs of one pattern, by principal. Each ACL maps to the parsed form of its host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Pattern(Map<Arc<str>, Map<Arc<Acl>, Hosts>>);
 
@@ -45,8 +46,8 @@ impl Pattern {
         )
     }
 
-    /// The ACLs of groups, by name. Decisions iterate over these, because a pattern has few groups
-    /// while a token may list hundreds.
+    /// The ACLs of groups, by group name. A decision iterates over these rather than over the
+    /// caller's groups, because a pattern has few groups while a login token may list hundreds.
     fn group_acls(&self) -> impl Iterator<Item = (&str, &Map<Arc<Acl>, Hosts>)> {
         let from_prefix = self.0.range::<str, _>((Included(GROUP_PREFIX), Unbounded));
         from_prefix.map_while(|(name, acls)| Some((name.strip_prefix(GROUP_PREFIX)?, acls)))
@@ -56,6 +57,7 @@ impl Pattern {
 /// A set of ACLs whose clones share their structure. No inner map is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Acls {
+    /// The ACLs by resource type and pattern type, and then by the pattern's name.
     patterns: Map<(ResourceType, PatternType), Map<Arc<str>, Pattern>>,
     count: usize,
     /// How many of the ACLs are for groups.
@@ -133,6 +135,8 @@ impl Acls {
         }
     }
 
+    /// Applies `change` to the ACLs with the same pattern and principal as `acl`, and drops the
+    /// maps that become empty.
     fn change<T>(&mut self, acl: &Acl, change: impl FnOnce(&mut Map<Arc<Acl>, Hosts>) -> T) -> T {
         update(&mut self.patterns, (acl.resource_type, acl.pattern_type), |names| {
             update(names, acl.name.as_str().into(), |pattern| {

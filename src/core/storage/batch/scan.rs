@@ -29,6 +29,7 @@ pub(crate) struct Scanner<'a> {
     file: &'a dyn DiskFile,
     /// Where the next batch begins.
     next: u64,
+    /// The position in the file at which the scan ends.
     end: u64,
     buffer: Vec<u8>,
     /// The position in the file of the buffer's first byte.

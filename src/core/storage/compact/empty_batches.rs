@@ -1,7 +1,7 @@
 //! Removes from a consumer's Fetch response the batches that compaction has left without records.
 //!
-//! Only followers, and clients that copy the log, need them. kafka-go crashes on several in a row,
-//! and kafkajs and Sarama before 1.46 never get past a response that ends with one.
+//! Only followers, and clients that copy the log, need empty batches. kafka-go crashes on several
+//! in a row, and kafkajs and Sarama before 1.46 never get past a response that ends with one.
 
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
@@ -11,6 +11,7 @@ use std::ops::Range;
 /// The kind of client that fetches, which decides which empty batches it gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReaderKind {
+    /// An ordinary consumer, which needs no empty batch.
     Consumer,
     /// A client that copies the log, and so also needs the empty batches that hold the idempotency
     /// keys of HTTP writes.

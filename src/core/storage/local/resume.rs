@@ -1,8 +1,9 @@
 //! `recovery-checkpoint`: what recovery would learn from a segment's batches up to an offset, so
 //! that it can begin there instead of at the segment's start.
 //!
-//! The file is a hint, overwritten in place and never synced. It counts only if its offset is known
-//! to be durable, and the batch before it, the indexes and the aborted transactions still match.
+//! The file is a hint, overwritten in place and never synced. Recovery uses it only if its offset
+//! is known to be durable, and if the batch before that offset, the indexes and the aborted
+//! transactions still match.
 
 use super::txn_index;
 use crate::batch::scan::{Scanner, Step};
@@ -44,10 +45,11 @@ struct Content {
     indexes: [(u64, Option<Offset>); 2],
     /// The checksum of the segment's aborted transactions that end before `offset`.
     aborted_crc: u32,
+    /// The state of the partition's producers at `offset`.
     producers: StoredProducers,
 }
 
-/// `None` if the file would be too large to be read again.
+/// Returns the file's bytes, or `None` if the file would be too large to be read again.
 fn encode(content: &Content) -> Option<Vec<u8>> {
     let length = binary::encoded_bytes(content, FIXINT);
     if length as u64 > SMALL_FILE_BYTES_MAX - 8 {
@@ -82,7 +84,8 @@ fn aborted_before(
     Some((entries, crc))
 }
 
-/// The file's content for the end of the active segment, whose indexes must be written.
+/// Builds the file's bytes for the end of the active segment, and notes that position in
+/// `checkpoints`. The segment's indexes must already be written.
 pub(super) fn capture(
     segments: &Segments,
     producers: &Producers,
@@ -109,13 +112,15 @@ pub(super) fn capture(
     encode(&content)
 }
 
-/// The checkpoint in `segment`, if it matches the segment and is not beyond `recovery_point`.
+/// The checkpoint in `segment`, if it matches the segment and is not beyond `recovery_point`, the
+/// offset below which the log is known to be durable.
 pub(crate) fn read(
     dir: &LogDir,
     segment: &Segment,
     recovery_point: Offset,
 ) -> Result<Option<RecoveryCheckpoint>, Error> {
     let bytes = dir.read_optional_file(&dir.join(FILE))?;
+    // A `Mutant` is a deliberate bug that only a test can switch on.
     let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
         content.segment == segment.base()
             && content.position <= segment.size

@@ -1,7 +1,8 @@
 //! Derives leader epochs from batches, whose epoch field no checksum covers.
 //!
-//! A wrong start of an epoch makes two different logs look equal. So a replica with peers never
-//! guesses: a batch whose epoch is unverified counts as corrupt, and is fetched again.
+//! If an epoch's start offset is wrong, that can make two different logs look equal. So a replica
+//! with peers never guesses: a batch whose epoch is unverified counts as corrupt, and is fetched
+//! again.
 //!
 //! The evidence is the neighbouring batches, `leader-epoch-checkpoint`, and two checksummed files:
 //! `epoch-starts` records the first batch of each recent epoch, and `durable-offsets` records the
@@ -15,9 +16,10 @@ use purlin_base::types::{LeaderEpoch, Offset};
 
 /// A batch whose epoch could not be verified, and which is therefore treated as a hole.
 pub(crate) struct UnverifiedBatch {
+    /// The base offset of the batch's segment.
     pub(crate) segment: Offset,
     pub(crate) hole: Hole,
-    /// Whether a crash before the batch's first flush explains it.
+    /// Whether a crash before the batch's first flush explains why its epoch is unverified.
     pub(crate) is_torn: bool,
 }
 
@@ -30,10 +32,12 @@ pub(crate) struct ContradictedEpochs {
     pub(crate) upto: Offset,
 }
 
-/// A batch that waits for its successor to be read.
+/// A batch whose epoch is decided only once the next batch has been read.
 struct PendingBatch {
+    /// The base offset of the batch's segment.
     segment: Offset,
-    /// The batch, and the gap before it.
+    /// The hole that the batch becomes if its epoch is unverified: its bytes, and its offsets
+    /// together with any gap in offsets before it.
     span: Hole,
     base: Offset,
     epoch: LeaderEpoch,
@@ -55,12 +59,15 @@ enum InferredEpoch {
 pub(crate) struct EpochReader {
     /// The epochs as they were loaded from the checkpoint file.
     in_file: Epochs,
+    /// The result so far: the verified part of `in_file`, and the epochs of the batches since.
     epochs: Epochs,
     /// The offset below which `in_file` is known to be right.
     verified_upto: Offset,
+    /// The content of `durable-offsets`, if it has the last flushed batch's epoch.
     durable: Option<DurableOffsets>,
     /// The log's entries in `epoch-starts`.
     starts: EpochsByOffset,
+    /// A discarded checkpoint with which the batches are compared too. It is empty by default.
     contradicted: ContradictedEpochs,
     /// The offset from which peers can supply batches, or `None` without peers.
     repairable: Option<Offset>,
@@ -109,6 +116,7 @@ impl EpochReader {
         Self { contradicted, ..self }
     }
 
+    /// Takes the log's next batch or hole. `segment` is the base offset of its segment.
     pub(crate) fn observe(&mut self, segment: Offset, item: &Item) {
         match item {
             Item::Batch { position, header } => {
@@ -239,6 +247,7 @@ impl EpochReader {
         std::mem::take(&mut self.unverified)
     }
 
+    /// Returns the epochs of the log, which ends at `end`.
     pub(crate) fn finish(mut self, end: Offset) -> Epochs {
         self.epochs.truncate_from_end(end);
         self.epochs.mark_saved_if_equal(&self.in_file);

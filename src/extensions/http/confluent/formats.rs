@@ -20,6 +20,7 @@ pub(super) fn dialect(host: &dyn Host) -> Dialect {
     if host.has_confluent_bytes() { Dialect::Confluent } else { Dialect::Native }
 }
 
+/// An embedded format of version 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     Binary,
@@ -66,7 +67,8 @@ impl Format {
         }
     }
 
-    /// Appends the record's key or value. `decoder` must be a [`Decoder::standard`] one.
+    /// Appends the record's key or value. `decoder` must come from [`Decoder::standard`], so that
+    /// it prints values as Confluent's API does.
     pub(super) async fn write(
         self,
         decoder: &Decoder,
@@ -112,7 +114,7 @@ impl Format {
 }
 
 /// Appends a JSON value. In Confluent's dialect it is parsed and printed again, as their proxy
-/// does. A value that a double cannot hold stays as it is.
+/// does. JSON with a number that does not fit a double is appended unchanged.
 fn write_json(json: &[u8], dialect: Dialect, out: &mut Vec<u8>) {
     let printed = match dialect {
         Dialect::Confluent => str::from_utf8(json)

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
+/// The bytes of records that a stream asks for in one fetch.
 const FETCH_BYTES: usize = 128 * 1024;
 
 /// A chunk ends with the event that takes it beyond this.
@@ -51,6 +52,7 @@ fn error_chunk(error: &Error) -> Bytes {
     }
 }
 
+/// Formats a `position` event with the scan's current cursor.
 fn position(scan: &Scan) -> Bytes {
     format!("event: position\nid: {}\ndata: {{}}\n\n", scan.cursor()).into()
 }
@@ -60,7 +62,8 @@ pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Erro
     // The channel has room for the first position, one chunk, and the reason for the end.
     let (chunks, mut body) = mpsc::channel(3);
     // The first position is queued before the task starts, so that it is sent even if the node
-    // stops at once. A browser that has no event id would reconnect at a later end of the log.
+    // stops at once. Without an event id, a browser would reconnect at the log's new end, and miss
+    // the records in between.
     _ = chunks.try_send(position(&scan));
     let caller = caller.clone();
     let task = async move {
@@ -69,6 +72,7 @@ pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Erro
         let error = tokio::select! {
             biased;
             () = chunks.closed() => None,
+            // This completes if the caller loses its login or these rights, or the node stops.
             error = caller.ended(&rights) => Some(error),
             result = stream.run() => result.err(),
         };
@@ -83,6 +87,7 @@ pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Erro
 /// Bytes of a stream. Dropping them tells the stream that the connection is done with them.
 struct Chunk {
     bytes: Bytes,
+    /// Its drop wakes the stream's task.
     _sent: oneshot::Sender<()>,
 }
 
@@ -95,7 +100,9 @@ impl AsRef<[u8]> for Chunk {
 struct Stream<'a> {
     caller: &'a Caller,
     query: &'a Query,
+    /// The channel to the response's body.
     chunks: &'a mpsc::Sender<Bytes>,
+    /// The reader of the topic's records, which also keeps the cursor.
     scan: Scan,
 }
 
@@ -150,6 +157,7 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// Appends events for already fetched records to `out`, up to one chunk or `records_left`.
     async fn fill(&mut self, records_left: &mut usize, out: &mut Vec<u8>) -> Result<(), Error> {
         let mut next = self.scan.reader.peek_fetched()?;
         while let Some(record) = next.filter(|_| *records_left > 0 && out.len() < CHUNK_BYTES) {
@@ -167,6 +175,8 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// Sends a chunk, and waits until the connection has taken it. If that takes long, the fetched
+    /// records are freed meanwhile.
     async fn send(&mut self, bytes: Bytes) {
         let (sender, mut sent) = oneshot::channel();
         _ = self.chunks.send(Bytes::from_owner(Chunk { bytes, _sent: sender })).await;

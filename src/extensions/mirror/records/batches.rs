@@ -13,8 +13,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Digest {
     pub(crate) offset: Offset,
+    /// The hash of the key, if the record has one.
     pub(crate) key: Option<u64>,
     pub(crate) is_tombstone: bool,
+    /// The hash of the timestamp, value and headers.
     contents: u64,
 }
 

@@ -1,8 +1,10 @@
-//! Copies users' memberships of ACL groups from a Purlin source. As with ACLs, it removes only
-//! those that it has added, and reports any other that the source has revoked.
+//! Copies users' memberships of ACL groups from a Purlin source. As with ACLs, the mirror removes
+//! only the memberships that it has added itself. If the source revokes any other, the mirror only
+//! reports that.
 //!
-//! An `Item` is one line of the mirror's readiness report, and a *gap* is an item that the source
-//! has and this cluster lacks. `Notes` are maps that the mirror stores in the cluster's metadata.
+//! The mirror's readiness report lists what still differs from the source. An `Item` is one line of
+//! it, and a *gap* is an item that the source has and this cluster lacks. `Notes` are maps that the
+//! mirror stores in the cluster's metadata.
 
 use crate::api::Command;
 use crate::api::items::Item;
@@ -46,10 +48,12 @@ pub(crate) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
 
 /// This cluster's side of the comparison with the source's memberships. It does no I/O.
 pub(crate) struct Target<'a> {
+    /// The memberships that this cluster has now.
     pub(crate) local: &'a Memberships,
     /// The keys of the memberships that the mirror has added.
     pub(crate) added: &'a Notes,
-    /// The names of the items that both clusters have had.
+    /// The names of the items that both clusters had at some time. If the source lacks one of them
+    /// now, it has revoked it.
     pub(crate) shared: &'a Notes,
     /// The groups that administer this cluster, whose members the source must not choose.
     pub(crate) administrators: BTreeSet<&'a str>,

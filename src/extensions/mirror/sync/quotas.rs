@@ -1,5 +1,6 @@
 //! Compares the client quotas of a mirror's source cluster with this cluster's. A mirror copies no
-//! quota, because a default quota would also throttle this cluster's own clients.
+//! quota, because a default quota would also throttle this cluster's own clients. The *readiness
+//! report* lists what still differs before the *cut-over*, at which clients move to this cluster.
 
 use crate::api::items::{Item, ItemState};
 use crate::error::Result;

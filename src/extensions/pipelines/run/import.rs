@@ -2,7 +2,9 @@
 //! one transaction (KIP-618).
 //!
 //! Only one process may read the source. This *owner* stores a random token in the state topic, and
-//! fences earlier owners through the pipeline's transactional id.
+//! fences earlier owners through the pipeline's transactional id. An *instance* is one process that
+//! runs the pipeline. A *position* is a key and value that says how far the source has read. An
+//! *attempt* is a run of the pipeline that lasts until the next outage.
 
 use super::attempt::Attempt;
 use super::runner::Runner;
@@ -24,7 +26,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Batches that a source reads ahead of the producer.
+/// The most batches that a source reads ahead of the producer.
 const READ_AHEAD_BATCHES: usize = 4;
 /// An idle source commits this often, to find out whether it is fenced.
 const FENCE_CHECK_MS: u64 = 3_000;
@@ -36,9 +38,10 @@ const SUCCESSOR_WAIT_MS: u64 = CLIENT_RETRY_MS;
 ///
 /// Each attempt to run the pipeline starts a new producer. A retry presents the previous producer's
 /// epoch, so that the coordinator refuses an instance that was replaced. The stored token is
-/// checked too: it changes later than the epoch, but is still there after the transactional id has
-/// expired.
+/// checked too: a successor replaces the token only after it has raised the epoch, but unlike the
+/// epoch, the token outlasts the expiry of the transactional id.
 pub(super) struct Ownership {
+    /// The random value that identifies this process as the owner.
     token: String,
     /// Whether this process has stored `token` as the owner.
     is_stored: bool,
@@ -57,14 +60,16 @@ impl Ownership {
         if stored.owner.as_ref() == Some(&self.token) { Ok(()) } else { Err(Error::Fenced) }
     }
 
+    /// Opens the producer of this attempt. Fails if another instance has become the owner.
     async fn open_writer(&self, attempt: &Attempt<'_>) -> Result<Writer, Error> {
         let id = store::client_name(&attempt.runner.context.pipeline);
         match Writer::open_after(attempt, id.clone(), self.producer).await {
             Err(Error::Fenced) => {}
             result => return result,
         }
-        // A refusal does not prove a live successor: it may have died at its start, or the
-        // coordinator may have dropped the epoch after a transaction timeout.
+        // The refusal of the previous epoch does not prove that a successor is running. The
+        // successor may have died at its start, or the coordinator may have dropped the epoch after
+        // a transaction timeout.
         let deadline = Instant::now() + Duration::from_millis(SUCCESSOR_WAIT_MS);
         loop {
             let is_last = Instant::now() >= deadline;
@@ -111,6 +116,8 @@ async fn run_as_owner(
     let stored = store::load(cluster, name, View::Complete).await?;
     ownership.is_stored = true;
     let (committed, positions) = watch::channel(stored.positions);
+    // `captures` gives a PostgreSQL source access to the stored record of which pipelines have sent
+    // which tables to the topic.
     let captures = context.sink_topic.as_ref().map(|topic| Captures::new(cluster, name, topic));
     let context = Context { registry: Some(attempt.steps.registry()), captures, ..context.clone() };
     let source = connector.open(&context, positions).await?;
@@ -157,13 +164,17 @@ async fn read_ahead(mut source: Box<dyn Source>, batches: mpsc::Sender<Result<Ba
     }
 }
 
+/// The state of the owner's loop, which writes the source's batches and commits them.
 struct Import<'a> {
     attempt: Attempt<'a>,
+    /// The topics that the sink writes to.
     targets: Targets<'a>,
     writer: &'a mut Writer,
+    /// Tells the source which positions are committed.
     committed: watch::Sender<Positions>,
     /// The positions of the open transaction.
     changes: PositionChanges,
+    /// This process's token as the owner.
     token: &'a str,
 }
 
@@ -206,6 +217,7 @@ impl Import<'_> {
                 self.commit(std::mem::take(&mut has_work)).await?;
                 self.attempt.set_running();
             }
+            // `rest` says whether the source has input that it has not sent yet.
             match rest {
                 _ if !is_empty || !runner.options.exit_at_end => {}
                 HeldBackInput::Soon => {}
@@ -217,6 +229,8 @@ impl Import<'_> {
         }
     }
 
+    /// Writes a batch into the open transaction. If a record stops the pipeline, the records before
+    /// it are committed, provided that the source can give their positions.
     async fn deliver(&mut self, batch: Batch) -> Result<(), Error> {
         let mut input = VecDeque::from(batch.records);
         let stop = self.writer.deliver(&mut self.attempt, &mut self.targets, &mut input).await?;
@@ -231,7 +245,8 @@ impl Import<'_> {
         Err(error)
     }
 
-    /// Commits the records and the positions. Without work, it only tests whether it is fenced.
+    /// Commits the records and the positions. Without work, it only stores the owner's token again,
+    /// which fails if this instance is fenced.
     async fn commit(&mut self, has_work: bool) -> Result<(), Error> {
         let context = &self.attempt.runner.context;
         let name = &context.pipeline;

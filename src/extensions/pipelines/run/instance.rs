@@ -20,7 +20,7 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// The `given` name, or the host's name with the lowest number that is free on this host.
+    /// Takes the `given` name, or the host's name with the lowest number that is free on this host.
     pub(super) fn claim(pipeline: &str, given: Option<&str>) -> Result<Self, Error> {
         if let Some(name) = given {
             return Ok(Self { name: name.to_owned(), _lock: None });
@@ -30,6 +30,7 @@ impl Instance {
         })
     }
 
+    /// Locks the lowest instance number that no process of this pipeline holds on this host.
     fn claim_number(pipeline: &str) -> io::Result<Self> {
         let host = platform::host_name();
         let host: String = host.chars().filter(|character| is_name_char(*character)).collect();

@@ -55,6 +55,7 @@ impl Fields {
         Self(message)
     }
 
+    /// Reads one byte that says what kind of message or item follows.
     pub fn tag(&mut self) -> Option<u8> {
         self.0.try_get_u8().ok()
     }
@@ -63,10 +64,12 @@ impl Fields {
         self.0.try_get_i64_le().ok()
     }
 
+    /// Reads a list that `put_offsets` wrote.
     pub fn offsets(&mut self) -> Option<Vec<u32>> {
         (0..self.0.try_get_u32_le().ok()?).map(|_| self.0.try_get_u32_le().ok()).collect()
     }
 
+    /// Reads a field that `put` wrote. The inner `None` is a null field.
     pub fn field(&mut self) -> Option<Option<Bytes>> {
         match self.0.try_get_u32_le().ok()? {
             NULL => Some(None),

@@ -13,10 +13,10 @@ pub(crate) const RETRY_MS_MAX: u64 = 40_000;
 /// Milliseconds before the first retry.
 pub(crate) const BACKOFF_MS: u64 = 100;
 
-/// Bytes of one HTTP response.
+/// The most bytes of one HTTP response.
 pub(crate) const RESPONSE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Requests in flight while a listing or an import reads many subjects.
+/// The most requests in flight while a listing or an import reads many subjects.
 pub const READS_MAX: usize = 8;
 
 const _: () = assert!(REACH_MS_MAX < ATTEMPT_MS_MAX && 2 * ATTEMPT_MS_MAX < RETRY_MS_MAX);

@@ -64,8 +64,8 @@ impl Registry {
     /// The cluster's registry, or [`Error::Absent`].
     pub async fn of_cluster(cluster: &Arc<Cluster>) -> Result<Self, Error> {
         let registry = Self::through(cluster);
-        // A missing URL does not show whether there is a registry, so a schema is read. Even a
-        // refusal proves that there is one.
+        // A cluster may have a registry without advertising a URL for it, so a schema is requested
+        // as a test. Even a refusal proves that the registry exists.
         if registry.url().await?.is_none() {
             match registry.source(SchemaId::Id(0)).await {
                 Ok(_) | Err(Error::Refused { .. }) => {}
@@ -75,7 +75,8 @@ impl Registry {
         Ok(registry)
     }
 
-    /// As [`Self::of_cluster`], but only the first request finds out whether there is one.
+    /// As [`Self::of_cluster`], but it sends nothing. If the cluster has no registry, the first
+    /// request fails.
     pub fn through(cluster: &Arc<Cluster>) -> Self {
         Self::new(Backend::Kafka(kafka::Kafka::new(Arc::clone(cluster))))
     }
@@ -113,8 +114,8 @@ impl Registry {
     ) -> Result<(Schema, usize), Error> {
         let mut known: BTreeMap<Reference, Source> = BTreeMap::new();
         let mut missing_references = source.references.clone();
-        // The parser runs after each round of fetches, because it bounds the number and size of
-        // references.
+        // The parser runs after each round of fetches, rather than once at the end, because it
+        // enforces the limits on the number and size of references, and so stops endless fetching.
         loop {
             for reference in std::mem::take(&mut missing_references) {
                 let version = Selector::Number(reference.version);

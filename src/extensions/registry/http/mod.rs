@@ -1,4 +1,4 @@
-//! The registry's HTTP port.
+//! The schema registry's HTTP port.
 
 use super::Registry;
 use super::body::{body_too_large, reply};
@@ -32,7 +32,9 @@ const TRANSFER_MS_MAX: u64 = 10_000;
 /// An HTTP connection closes after this long without a response.
 const IDLE_MS_MAX: u64 = 120_000;
 
+/// The media type of a response, unless the client accepts only another of `MEDIA_TYPES`.
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+/// The media types that a response may have, in order of preference.
 const MEDIA_TYPES: [&str; 3] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
 
@@ -40,6 +42,7 @@ const MEDIA_TYPES: [&str; 3] =
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
     connection: close\r\n\r\n{\"error_code\":400,\"message\":\"This port requires TLS; use https.\"}";
 
+/// The state that all requests on the port share.
 struct Port {
     registry: Arc<Registry>,
     /// The port's TLS and login settings.
@@ -96,7 +99,8 @@ fn render(Reply { status, body }: Reply, media_type: &'static str) -> Response {
 }
 
 /// Whether the response to a read grows with the registry, so that building it needs a permit.
-/// Other reads return at most one schema, and the limit on calls to the leader already bounds them.
+/// Other reads need none: they return at most one schema, and a separate limit bounds how many
+/// calls to the registry's leader run at once.
 fn is_listing(request: &Request) -> bool {
     let route = Route::parse(&request.method, &request.path);
     route.is_ok_and(|route| matches!(route.op, Op::List(_) | Op::Export))
@@ -110,6 +114,7 @@ impl Port {
         media_type: &'static str,
     ) -> Result<Response, Error> {
         let (session, request, slot) = self.receive(peer, request).await?;
+        // The memory of a response is charged to its `owner`: the caller's name and address.
         let owner = purlin_http_server::owner(session.principal.name(), session.address);
         let responses = &self.registry.responses;
         if request.method != "GET" {
@@ -150,7 +155,8 @@ impl Port {
         })
     }
 
-    /// Authenticates a request, and only then reads its body.
+    /// Authenticates a request, and only then reads its body. For a write it also returns the
+    /// permit from `bodies`, which the caller keeps while it handles the request.
     async fn receive(
         &self,
         peer: &Peer,
@@ -186,6 +192,7 @@ impl Port {
     }
 }
 
+/// Converts a failed login to the registry's error.
 fn refusal(error: LoginError) -> Error {
     match error {
         LoginError::Unauthenticated(cause) => {

@@ -7,7 +7,7 @@ use crate::shape::{Shape, ShapeBuilder};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A set of JSON's types, as bits. Null has none, since every shape allows it.
+/// A set of JSON's types, as bits. Null has no bit, since every shape allows it.
 type Types = u8;
 
 const BOOLEAN: Types = 1;
@@ -25,7 +25,8 @@ impl JsonSchema {
 }
 
 impl Graph {
-    /// The shape of a value that all of `ids` apply to.
+    /// The shape of a value that must satisfy all the subschemas `ids`. Each subschema is a `Node`
+    /// of the graph, and `TRUE` and `FALSE` are the ids of those that allow everything and nothing.
     fn shape(&self, mut ids: Vec<NodeId>, builder: &mut ShapeBuilder) -> Shape {
         let types = ids.iter().fold(ANY, |types, id| types & self.types(*id));
         let mut always_applied = BTreeMap::new();
@@ -45,6 +46,7 @@ impl Graph {
                 }
             }
         }
+        // A node's `time` is the shape of its strings, if its `format` is a date or a time.
         always_applied.retain(|_, node| node.has_own_keywords() || node.time.is_some());
         let nodes: Vec<&Node> = always_applied.values().copied().collect();
         let has_properties = nodes.iter().any(|node| !node.map("properties").is_empty());
@@ -72,6 +74,8 @@ impl Graph {
         })
     }
 
+    /// The shape of an object, with a field for each property that one of `nodes` declares and none
+    /// forbids.
     fn record(&self, nodes: &[&Node], builder: &mut ShapeBuilder) -> Shape {
         let mut properties: BTreeMap<&String, Vec<NodeId>> = BTreeMap::new();
         for (name, id) in nodes.iter().flat_map(|node| node.map("properties")) {
@@ -105,10 +109,12 @@ impl Graph {
     }
 }
 
+/// The subschemas that `nodes` have under `keyword`, except those that allow everything.
 fn subschemas(nodes: &[&Node], keyword: &str) -> Vec<NodeId> {
     nodes.iter().map(|node| node.single(keyword)).filter(|id| *id != TRUE).collect()
 }
 
+/// The types that one name in the keyword `type` stands for.
 fn named(name: &Value) -> Types {
     match name.as_str() {
         Some("boolean") => BOOLEAN,

@@ -25,10 +25,12 @@ use prost_reflect::{FileDescriptor, MessageDescriptor};
 /// A linked `.proto` file.
 pub(super) struct Protobuf {
     file: FileDescriptor,
+    /// The required fields of each message that has any.
     required: payload::RequiredFields,
     /// The map entry messages that affect the indexes of nested messages.
     layout: Layout,
-    /// The texts with `map<>` for every map, if they differ from the stored ones.
+    /// The schema's texts with every map printed as a `map<>` field. It is `None` unless the stored
+    /// texts declare the entry of some map as a message instead.
     with_map_fields: Option<StoredTexts>,
 }
 
@@ -39,8 +41,8 @@ pub(super) fn imports(text: &str) -> Vec<String> {
 }
 
 impl Protobuf {
-    /// Parses source text, or a `FileDescriptorProto` in base64. Unless `strict`, what only protoc
-    /// would refuse passes.
+    /// Parses source text, or a `FileDescriptorProto` in base64. Returns the schema and the texts
+    /// to store for it. Unless `strict` is set, it accepts mistakes that only protoc would refuse.
     pub(super) fn parse(
         text: &str,
         dependencies: &[Dependency],
@@ -99,7 +101,8 @@ impl Protobuf {
         Vec::from_iter(self.layout.warning())
     }
 
-    /// Refuses a message for which no path means the same to Java and to other clients.
+    /// Refuses the message at `path` (see `message`) if Confluent's Java client would take that
+    /// path for another message. That client does not count the entry messages that maps imply.
     pub(super) fn check_path(&self, path: &[u32]) -> Result<(), Error> {
         let message = self.message(path)?;
         if self.layout.java_agrees(&self.file, path, &message) {

@@ -1,5 +1,7 @@
-//! Whether one Protobuf file reads all data of another. Messages correspond by name, and fields
-//! by number.
+//! Whether one Protobuf file reads all data of another. Messages correspond by name, and fields by
+//! number. The *reader* is the schema that reads, and the *writer* is the one that the data was
+//! written with. An *alteration* is a compatible difference that changes values, and gets a
+//! warning.
 
 use super::encode::integer_range;
 use super::messages;
@@ -39,6 +41,7 @@ pub(super) fn can_read(
     }
     // The queue also reaches imported messages, which can differ between versions of a reference.
     while let Some((reader, writer)) = rules.queue.pop_front() {
+        // `spend` charges the comparison's budget of work, and returns false once that is used up.
         if !rules.comparison.spend(1 + reader.fields().len() + writer.fields().len()) {
             return false;
         }
@@ -49,9 +52,12 @@ pub(super) fn can_read(
     compatible
 }
 
+/// The state of one comparison of two files.
 struct Rules<'a> {
     comparison: &'a mut Comparison,
+    /// The pairs of a reader's and a writer's message that are still to be compared.
     queue: VecDeque<(MessageDescriptor, MessageDescriptor)>,
+    /// The full names of all pairs that were ever queued, so that each is compared once.
     seen: BTreeSet<(String, String)>,
 }
 
@@ -99,12 +105,13 @@ fn local_name(message: &MessageDescriptor) -> &str {
     message.full_name()[message.package_name().len()..].trim_start_matches('.')
 }
 
+/// The lowest and the highest value of an integer or boolean type.
 fn range(kind: &Kind) -> Option<(i128, i128)> {
     if *kind == Kind::Bool { Some((0, 1)) } else { integer_range(kind) }
 }
 
-/// The end of a warning, if two fields have the same encoding but the reader sees other values than
-/// were written.
+/// For two fields with the same encoding, describes how the values that the reader sees can differ
+/// from those that were written. The text becomes the end of a warning.
 fn alteration(
     field: &FieldDescriptor,
     written: &FieldDescriptor,
@@ -156,6 +163,7 @@ impl Rules<'_> {
         }
     }
 
+    /// Whether the fields of two messages are compatible.
     fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
@@ -190,6 +198,7 @@ impl Rules<'_> {
         compatible
     }
 
+    /// Whether the reader's `field` can read `written`, the writer's field with the same number.
     fn field(&mut self, field: &FieldDescriptor, written: &FieldDescriptor) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
@@ -237,6 +246,7 @@ impl Rules<'_> {
         }
     }
 
+    /// Whether the oneofs of two messages are compatible.
     fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;

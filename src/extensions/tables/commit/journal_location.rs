@@ -1,15 +1,15 @@
 //! Where the `parquet` sink keeps its journal (its log of commits) and its staged files (uploads
 //! that readers must not see yet). The *folder* is the directory of the sink's Parquet files.
 //!
-//! Polars takes every file below a folder for data, unless it is empty. So a new journal is beside
-//! the folder, in `_FOLDER.purlin/PIPELINE`, which readers of the parent directory skip because its
-//! name starts with an underscore. Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it
-//! also goes if the other location cannot be used.
+//! Polars reads every non-empty file below a folder as data, and would fail on a journal there. So
+//! a new journal is beside the folder, in `_FOLDER.purlin/PIPELINE`, which readers of the parent
+//! directory skip because its name starts with an underscore. Release 0.1.3 kept it in
+//! `FOLDER/_purlin/PIPELINE`, where it also goes if the other location cannot be used.
 //!
-//! The instance that creates `v1.json` inside the folder decides the location. If that file is
-//! empty, it is a *marker*, and the journal is beside the folder. The marker is created after that
-//! journal, and is deleted with the folder. Release 0.1.3 refuses a marker, instead of writing
-//! every row again.
+//! The pipeline process that creates `v1.json` inside the folder decides the location. If that file
+//! is empty, it is a *marker*, and the journal is beside the folder. The marker is created after
+//! that journal, and is deleted with the folder. Release 0.1.3 fails on a marker, which keeps it
+//! from starting a new journal and writing every row again.
 
 use super::WriterInstance;
 use crate::store::{Store, is_bucket};
@@ -34,6 +34,7 @@ impl JournalLocations {
         }
     }
 
+    /// The URL of the `v1.json` inside the folder, which is a marker if it is empty.
     pub(super) fn marker(&self) -> String {
         format!("{}/v1.json", self.inside)
     }

@@ -1,5 +1,6 @@
 //! A writer's view of a table: the metadata that it last read or wrote, the live files, and the
-//! pipeline's *position*, which is its offsets and the epoch of the instance that may write.
+//! pipeline's *position*, which is its offsets and the epoch of the instance (the pipeline process)
+//! that may write.
 
 use super::catalog::{Catalog, CommitOutcome};
 use super::contents::SnapshotContents;
@@ -16,6 +17,7 @@ pub(super) const POSITION_PREFIX: &str = "purlin.pipeline.";
 pub(super) struct TableAccess {
     pub(super) catalog: Box<dyn Catalog>,
     pub(super) store: Store,
+    /// This process's identity as a writer.
     pub(super) instance: WriterInstance,
     /// The table's name in messages, as in `table shop.orders`.
     pub(super) name: String,
@@ -54,17 +56,20 @@ impl TableAccess {
     }
 }
 
+/// One writer's cached state of an existing table.
 pub(super) struct TableView {
     pub(super) access: TableAccess,
     metadata: Metadata,
     position: Position,
+    /// The live files of the current snapshot.
     contents: SnapshotContents,
     /// The id and the contents of the snapshot in the last attempt to commit, which may yet turn
     /// out to have succeeded.
     attempted: Option<(i64, SnapshotContents)>,
     /// Whether the fields above may lag what the catalog has returned. Nothing is committed then.
     is_stale: bool,
-    /// The commit whose rollback was reported last.
+    /// The id of the last commit for which a warning said that the table was rolled back, so that
+    /// the warning is not repeated.
     rolled_back: i64,
 }
 
@@ -98,6 +103,7 @@ impl TableView {
         self.metadata.string("location").trim_end_matches('/').to_owned()
     }
 
+    /// The generator of names for the files that this instance writes in `epoch`.
     pub(super) fn names(&self, epoch: u64) -> FileNames {
         FileNames::new(
             &self.access.pipeline,
@@ -124,6 +130,7 @@ impl TableView {
         self.directory("metadata") + self.access.catalog.manifest_subdirectory()
     }
 
+    /// Reads the table's current metadata from the catalog, and updates the view.
     pub(super) fn reload(&mut self) -> Reply<'_, ()> {
         Box::pin(async {
             self.is_stale = true;
@@ -190,6 +197,7 @@ impl TableView {
         Ok(())
     }
 
+    /// Deletes old metadata files.
     pub(super) fn prune(&mut self) -> Reply<'_, ()> {
         self.access.catalog.prune(&self.metadata)
     }

@@ -4,7 +4,8 @@
 //! After an alteration, the source sends a truncation event, and then all rows again. A truncation
 //! *covers* the events that precede it in the source. No row survives it, so any column can be
 //! dropped. If the settings contradict the new columns, the pipeline stops, and tells the user what
-//! to change.
+//! to change. An event's source position is a sequence number within a *generation*, and only
+//! positions of the same generation can be compared.
 
 use super::options::Options;
 use crate::types::{Field, ReservedColumn, Schema, Type};
@@ -15,7 +16,8 @@ use purlin_pipelines::events::{Event, Object, SourcePosition};
 /// What the sink knows of its table that decides how the truncations in a write are handled.
 #[derive(Clone, Copy)]
 pub(super) struct TruncationStatus<'a> {
-    /// Whether an applied truncation covers a record, which is then dropped.
+    /// Tells whether a truncation that was already applied covers a record. Such a record is
+    /// dropped.
     pub(super) is_obsolete: &'a (dyn Fn(&Record) -> bool + Sync),
     /// Whether rows of other writers outlast a truncation, and so need their columns.
     pub(super) is_shared: bool,
@@ -26,11 +28,13 @@ impl TruncationStatus<'_> {
     pub(super) const NEW: Self = Self { is_obsolete: &|_| false, is_shared: false };
 }
 
-/// The truncation after which a table has new columns.
+/// A truncation event with which the source begins to send an altered table's rows again.
 pub(super) struct SourceReload<'a> {
     /// The index of the truncation among the records of the write.
     pub(super) index: usize,
+    /// How the table's columns have changed.
     pub(super) alteration: Alteration,
+    /// The truncation's place in the order of the source's events.
     source_position: SourcePosition<'a>,
 }
 

@@ -1,9 +1,10 @@
-//! Evolves a table's schema. It is the union of all the record schemas that were written to it,
-//! whose fields are matched by name. The *wanted* columns are those that one record schema and the
-//! setting `columns` call for.
+//! Evolves the schema of a table that a pipeline writes. That schema is the union of all the record
+//! schemas that were written to it, whose fields are matched by name. The *wanted* columns are
+//! those that one record schema and the setting `columns` call for.
 //!
-//! Fields are only added or widened, so the order in which versions arrive changes no type.
-//! A field that another engine has renamed is matched by its former names too.
+//! Fields are only added or widened, so the order in which versions arrive changes no type. A field
+//! that another engine (a program such as Spark that also writes the table) has renamed is matched
+//! by its former names too.
 
 use super::wanted::check_names;
 use super::{Field, IncompatibleSchema, ReservedColumn, Schema, Type, WantedColumns, path_of};
@@ -103,7 +104,10 @@ fn set_former_names(fields: &mut [Field], names: &mut BTreeMap<i32, Vec<String>>
     }
 }
 
+/// Why a wanted field cannot be merged into the table's schema.
 enum Conflict {
+    /// The column at `path` has the type `stored`, which can neither hold `new` nor be widened to
+    /// it.
     Type {
         path: String,
         stored: Type,
@@ -141,6 +145,7 @@ fn add(
     Ok(())
 }
 
+/// Adds to `field`, or widens it, so that it also holds the values of `new`.
 fn merge_field(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
     let path = path_of(parent, &field.name);
     match (&mut field.kind, &new.kind) {
@@ -186,6 +191,7 @@ fn holds_values_of(stored: &Type, new: &Type) -> bool {
         || matches!((stored, new), (Type::Uuid, Type::String) | (Type::Fixed(_), Type::Binary))
 }
 
+/// Whether Iceberg allows a column of type `from` to be promoted to `to`.
 fn widens(from: &Type, to: &Type) -> bool {
     match (from, to) {
         (Type::Int, Type::Long) | (Type::Float, Type::Double) => true,

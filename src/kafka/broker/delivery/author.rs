@@ -15,8 +15,9 @@ use purlin_security::access::{
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The author that was stored for a super user before `Feature::NamedAuthors`. That user may no
-/// longer be a super user.
+/// The empty text that was stored as the author, in place of a super user's name, before
+/// `Feature::NamedAuthors`. With that feature it counts as no author, because the unknown user may
+/// no longer be a super user.
 const UNNAMED: &str = "";
 
 /// Whether the stored author `text` names nobody, so that letters have only anonymous rights.
@@ -66,6 +67,7 @@ impl Author {
         serde_json::json!([address, principal.name(), groups]).to_string()
     }
 
+    /// Parses the stored form that `encode` writes.
     fn decode(text: &str) -> Option<Session> {
         let parse_plain = || {
             let (address, user) = text.split_once(' ')?;

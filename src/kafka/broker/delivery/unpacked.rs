@@ -18,13 +18,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A smaller batch is always sent whole.
 const TRIMMED_BYTES_MIN: usize = 512;
-/// Batches that one share-partition keeps unpacked, because it delivers them in parts.
+/// The most batches that one share-partition keeps unpacked, because it delivers them in parts.
 const UNPACKED_BATCHES_MAX: usize = 64;
 /// How long an unpacked batch stays cached. A record that compaction has removed may still be
 /// delivered from the cache during that time.
 const UNPACKED_MS_MAX: i64 = 5_000;
 
-/// The acquired offsets of a batch, if they are few enough to send them alone.
+/// The acquired offsets of a batch, if trimming is worthwhile: they are at most half of its
+/// offsets, and its size, `bytes`, is not too small.
 pub(super) fn ranges_to_trim_to(
     batch: &Range<Offset>,
     bytes: usize,
@@ -45,6 +46,7 @@ pub(super) struct UnpackedBatch {
     /// The batch as the log has it.
     stored: Bytes,
     header: BatchHeader,
+    /// The batch's records, decompressed.
     records: Bytes,
     /// Each record's offset delta, and its position in `records`.
     index: Vec<(i32, u32)>,
@@ -75,7 +77,8 @@ impl UnpackedBatch {
         self.stored.clone()
     }
 
-    /// An uncompressed batch with these offsets, or the stored one if that is no larger.
+    /// Builds an uncompressed batch with only the records in `part`. Returns the stored batch
+    /// instead if it is no larger than that.
     pub(super) fn trimmed(&self, part: &[Range<Offset>]) -> Result<Bytes, BatchError> {
         let index_of = |offset: Offset| {
             self.index
@@ -112,7 +115,9 @@ struct CachedBatch {
     batch: UnpackedBatch,
     /// The isolation level under which the batch is deliverable.
     isolation: Isolation,
+    /// The time from which `UNPACKED_MS_MAX` counts.
     since_ms: i64,
+    /// The batch's share of the node's memory budget, which is returned on drop.
     _memory: OwnedSemaphorePermit,
 }
 

@@ -3,7 +3,9 @@
 //!
 //! A job is a record to deliver, and is finished once it is acknowledged or archived. Its (dead)
 //! letter is the copy that goes to a dead-letter topic if the group gives up on it. A partition
-//! leader claims a share-partition to become its owner, the only writer of its state.
+//! leader claims a share-partition to become its owner, the only writer of its state. A shard is
+//! the part of the coordinator that stores a group's state. The start offset is the
+//! share-partition's first offset that may be unfinished.
 
 use super::ranges::Ranges;
 use bytes::Bytes;
@@ -18,7 +20,7 @@ pub(crate) const RANGE_BYTES: usize = 32;
 /// The approximate bytes of a range in the store's packed form, including overhead.
 pub(crate) const STORED_RANGE_BYTES: usize = 6;
 
-/// Bytes of an operation or a row, besides its group's name and its ranges.
+/// Bytes of an operation or of one item of an outcome, besides its group's name and its ranges.
 pub(crate) const ROW_BYTES: usize = 128;
 
 /// A share-partition: one group's view of one partition.
@@ -34,7 +36,7 @@ pub struct Key {
 pub enum RecordState {
     Available,
     Acknowledged,
-    /// Its dead letter is not known to be written yet.
+    /// The group has given up on the record, and its dead letter is not known to be written yet.
     Archiving,
     Archived,
     /// Locked to the member whose id has this hash.
@@ -60,6 +62,7 @@ impl RecordState {
         }
     }
 
+    /// The inverse of `number`. `member` supplies the holder's bytes for the two locked states.
     pub(crate) fn of_number(number: u8, member: impl FnOnce() -> Option<[u8; 8]>) -> Option<Self> {
         Some(match number {
             0 => Self::Available,
@@ -88,7 +91,7 @@ pub struct Range {
     pub first: Offset,
     pub last: Offset,
     pub state: RecordState,
-    /// Not kept for finished records.
+    /// How often each record has been delivered. It is not kept for finished records.
     pub deliveries: u16,
 }
 
@@ -104,7 +107,7 @@ pub struct DeadLetterMark {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     pub offset: Offset,
-    /// Whether no further dead letter may be written there.
+    /// Whether no further dead letter may be written to that partition.
     pub is_sealed: bool,
 }
 
@@ -124,6 +127,7 @@ pub struct ClaimedState {
     pub start: Option<Offset>,
     /// Sorted, disjoint and at or above the start. An offset in no range was never delivered.
     pub ranges: Ranges,
+    /// The position from which to search for dead letters that earlier owners wrote.
     pub mark: Option<DeadLetterMark>,
 }
 
@@ -156,6 +160,7 @@ pub struct Write {
 /// interpret its bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexPage {
+    /// The first offset that the page covers, which identifies the page.
     pub first: Offset,
     /// The content, or empty bytes to delete the page.
     pub bytes: Bytes,
@@ -210,12 +215,15 @@ pub enum Operation {
         group: Arc<str>,
         topics: Vec<TopicId>,
     },
-    /// Replaced by `Load`. It keeps its index, and is refused.
+    /// This obsolete operation is refused; `Load` replaces it. It stays to keep the variants'
+    /// indexes.
     Claim {
         key: Key,
         leader_epoch: LeaderEpoch,
     },
+    /// Applies the owner's change.
     Write(Write),
+    /// Checks that `token` still owns the share-partition, and changes nothing.
     Check {
         key: Key,
         token: Token,
@@ -236,13 +244,15 @@ pub enum Operation {
         group: Arc<str>,
         after: Option<PartitionId>,
     },
-    /// Replaced by `DueLettersIn`. It keeps its index, and is refused.
+    /// This obsolete operation is refused; `DueLettersIn` replaces it. It stays to keep the
+    /// variants' indexes.
     DueLetters {
         key: Key,
         token: Token,
         topic: TopicId,
     },
-    /// Reads the shard's `Holds`. It belongs to no group.
+    /// Reads the offsets from which the shard needs dead-letter topics to be kept (`Holds`). This
+    /// operation belongs to no group.
     Holds,
     /// Claims a share-partition: reads its state, and fences its earlier owner.
     Load {
@@ -272,7 +282,7 @@ pub enum Operation {
     /// A write that also replaces the count of expired records.
     Expire(Write, ExpiredCount),
     /// Like `Expire`, and replaces pages of the job index too. [`Outcome::Unfinished`] means that
-    /// some had no space.
+    /// some pages did not fit.
     WriteIndex(Write, ExpiredCount, Vec<IndexPage>),
     /// Reads a bounded number of job index pages, from an offset on.
     ReadIndex {
@@ -280,7 +290,7 @@ pub enum Operation {
         token: Token,
         from: Offset,
     },
-    /// Reads the partition's leader epoch from when the group first read its topic.
+    /// Reads the leader epoch that the partition had when the group first read its topic.
     InitialEpoch {
         key: Key,
     },
@@ -295,13 +305,18 @@ pub enum Outcome {
     Unfinished,
     /// No operation has this outcome. It keeps the indexes of the later ones.
     ClaimedState,
+    /// A page of the group's progress, for `Describe` or `Summarize`.
     Described {
         rows: Vec<Progress>,
         is_last: bool,
     },
+    /// The ranges whose dead letters the owner may write now.
     DueLetters(Vec<Range>),
+    /// The offsets from which dead-letter topics must be kept.
     Holds(Holds),
+    /// The state that `Load` claimed.
     Loaded(ClaimedState, ExpiredCount),
+    /// Pages of the job index. If more pages follow, `next` is the offset to read from.
     Index {
         pages: Vec<IndexPage>,
         next: Option<Offset>,

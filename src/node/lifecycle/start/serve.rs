@@ -24,11 +24,17 @@ use tokio::sync::watch;
 
 /// The handles of the work that begins once the node is ready.
 pub(super) struct PeriodicWork {
+    /// What the node's services share, such as the metadata, the coordinators and the peers.
     pub(super) handles: Arc<Handles>,
+    /// Compares the replicas of partitions, to find one that has diverged.
     pub(super) auditor: Arc<Auditor>,
+    /// Delivers records to share groups from the partitions that this node leads.
     pub(super) delivery: Arc<Delivery>,
+    /// The last measurement of the consumer groups' lags.
     pub(super) lags: Arc<Lags>,
+    /// Limits the stored state of partitions and coordinators when memory is short.
     pub(super) memory: Arc<MemoryMonitor>,
+    /// The state from which the health probes are answered.
     pub(super) readiness: Arc<Readiness>,
     /// Setting this to true lets `waiting_tasks` run. If it is dropped first, they end without
     /// having run.
@@ -125,6 +131,8 @@ impl PeriodicWork {
         .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
         let auditing = Arc::clone(&self.auditor).run(stop.clone());
         parts.tasks.push(startup.spawn_control("replica audit", auditing));
+        // This task publishes the node's default settings and the state of its storage in the
+        // metadata.
         let publishing = defaults::maintain(
             Arc::clone(&parts.reconciler),
             parts.metadata.clone(),

@@ -1,9 +1,10 @@
 //! The replica audit: a partition's replicas compare digests of what a consumer would see, to find
 //! one that has silently diverged.
 //!
-//! A partition's leader runs each audit (`compare`), in the background or for `cluster verify`
-//! (`requests`). Each in-sync replica pauses its cleaner (`sessions`) and hashes its log step by
-//! step (`replica`, `digest`). `tally` decides who is in the minority.
+//! The names in parentheses are submodules. A partition's leader runs each audit (`compare`), in
+//! the background or for `cluster verify` (`requests`). Each in-sync replica pauses its cleaner
+//! (`sessions`) and hashes its log step by step (`replica`, `digest`). `tally` decides who is in
+//! the minority.
 //!
 //! Invariants:
 //! - A log is discarded only if a majority of all replicas agrees on every compared range, and the
@@ -45,23 +46,34 @@ const OUTVOTED_NOTICE_MS: i64 = 24 * 3_600_000;
 /// This node's part in audits, as a leader and as a replica.
 #[derive(Debug)]
 pub(crate) struct Auditor {
+    /// The component that opens and closes this node's replicas. It supplies the node's id, clock
+    /// and config.
     reconciler: Arc<Reconciler>,
+    /// The node's metadata and its connections to other nodes.
     host: Arc<Handles>,
+    /// The audits for which a replica on this node has paused its cleaner.
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) counts: Counts,
+    /// The audits that `cluster verify` has requested.
     requests: requests::Requests,
     /// What audits found wrong, with at most one entry for each partition of this node.
     issues: Mutex<BTreeMap<PartitionId, ReplicaIssue>>,
+    /// The counter that numbers the audits which this node leads.
     last_number: AtomicU64,
 }
 
 /// Counters for `/metrics`.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
+    /// The bytes read to compare replicas.
     pub(crate) bytes: Count,
+    /// The completed background audits of all partitions that this node leads.
     pub(crate) passes: Count,
+    /// The audits led by this node that found the replicas equal or different.
     pub(crate) partitions: Count,
+    /// The audits led by this node that could not compare everything.
     pub(crate) incomplete: Count,
+    /// The replicas on this node that differed from the majority.
     pub(crate) diverged: Count,
 }
 
@@ -70,7 +82,8 @@ pub(crate) struct Counts {
 pub(crate) enum ReplicaIssue {
     /// The replicas differ, without a majority.
     Disputed,
-    /// The replica was told to copy its log again, at this monotonic time.
+    /// The replica differed from the majority, and was told to copy its log again at this monotonic
+    /// time.
     Outvoted { at_ms: i64 },
 }
 
@@ -123,8 +136,9 @@ impl Auditor {
         self.issues.lock()
     }
 
-    /// Audits a partition. `None` if this node does not lead it, or lost the leadership before
-    /// there was a result.
+    /// Audits a partition at the rate that `pacer` allows. `is_requested` is false for a background
+    /// audit. Returns `None` if this node does not lead it, or lost the leadership before there was
+    /// a result.
     async fn audit(
         self: &Arc<Self>,
         PartitionId { topic_id: topic, partition }: PartitionId,
@@ -164,6 +178,7 @@ impl Auditor {
         Some(outcome)
     }
 
+    /// Sends one call of an audit to the replica on `node`, which may be this node.
     async fn call(self: &Arc<Self>, node: NodeId, id: AuditId, call: Call) -> CallResult {
         let deadline = Duration::from_millis(CALL_MS);
         let no_response =
@@ -177,6 +192,7 @@ impl Auditor {
         response.map_err(|error| no_response(error.to_string()))?
     }
 
+    /// Serves one call of an audit from this node's replica.
     async fn call_here(self: &Arc<Self>, id: AuditId, call: Call) -> CallResult {
         let this = Arc::clone(self);
         let step = spawn::blocking("audit step", move || this.respond(id, call));

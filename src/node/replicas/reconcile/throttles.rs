@@ -1,10 +1,12 @@
 //! Decides how fast this node's replicas may catch up.
 //!
 //! `kafka-reassign-partitions --throttle` sets a rate on the brokers, lists the moving replicas on
-//! their topics, and leaves both until someone runs `--verify`. So while any topic lists replicas,
-//! the rate slows only those. Without a list it slows every replica.
+//! their topics, and leaves both until someone runs `--verify`. A rate that was left behind must
+//! not slow other replicas, so while any topic lists replicas, the rate applies only to the listed
+//! ones. Without a list it applies to every replica.
 //!
-//! The throttle of `purlin partition reassign` is a further limit, and changes no other rate.
+//! A *move* is the reassignment of one partition. Its throttle, from `purlin partition reassign`,
+//! is a further limit, and changes no other rate.
 
 use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::Image;
@@ -20,14 +22,21 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Where a rate is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RateOrigin {
+    /// The throttle of one partition's move.
     Move,
+    /// The throttle of the cluster's rebalancing.
     Rebalance,
+    /// This broker's dynamic config.
     Broker,
+    /// The dynamic default for all brokers.
     Cluster,
+    /// The static settings with which the node started.
     NodeSettings,
+    /// The built-in default.
     Default,
 }
 
+/// A limit on how fast a replica copies from its leader, and where that limit is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CopyRate {
     pub(crate) bytes_per_second: u64,
@@ -39,6 +48,8 @@ pub(crate) struct CopyRate {
 pub(crate) struct Throttles {
     /// The rate of the replicas that are not listed.
     pub(super) general: CopyRate,
+    /// This node's replicas that topics list as throttled, with their rate and its origin. It is
+    /// `None` if no topic has such a list.
     pub(super) listed: Option<(ListedReplicas, RateOrigin)>,
     /// The new replicas of throttled moves, by rate.
     pub(super) moves: Vec<ListedReplicas>,

@@ -25,6 +25,7 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     others.extend(
         later_seeds.split(',').filter(|seed| !seed.is_empty() && !is_own(seed)).map(str::to_owned),
     );
+    // The pods from the variable may not exist yet, so they do not count towards the majority.
     let seed_policy =
         SeedPolicy { waits_indefinitely: true, uncounted: others.len() - configured_count };
     let launch = Launch { seed_policy, ..new.launch() };

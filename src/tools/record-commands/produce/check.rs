@@ -23,10 +23,12 @@ const CLI_CHECK_THREADS_MAX: usize = 4;
 /// The limits of the producer and the topic, against which records are checked before sending.
 #[derive(Debug)]
 pub(super) struct RecordLimits {
+    /// The size of the largest record that the producer accepts.
     buffer_bytes: usize,
     compression: Compression,
     /// The topic's `max.message.bytes`.
     message_bytes_max: Option<usize>,
+    /// The topic's number of partitions, if it is known.
     partitions: Option<usize>,
     /// Whether the topic is compacted, and so refuses records without a key.
     needs_key: bool,
@@ -195,7 +197,7 @@ pub(super) fn files(
     // a worker refused comes earlier in the input.
     let worker_failure = first_failure().take();
     // If the whole input is one record, the worker's failure is dropped and the cluster validates
-    // it, because refusing it cannot leave the input half sent.
+    // the record, because a refusal by the cluster then cannot leave the input half sent.
     let worker_failure =
         worker_failure.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
     worker_failure.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)

@@ -104,6 +104,7 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
     if !args.replace && names.contains(&args.name) {
         return Err(Failure::new(format!("context '{name}' already exists"), "add --replace"));
     }
+    // These client settings still know their sources, such as a file or environment variables.
     let unmerged = args.config.read()?;
     if let Some(address) =
         args.bootstrap.clone().or(unmerged.bootstrap().map(|bootstrap| bootstrap.value))

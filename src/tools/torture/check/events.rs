@@ -32,6 +32,7 @@ pub(crate) type Row = (i64, u64, u64, bool);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Source {
+    /// A follower, read from its log start offset.
     Follower,
     /// A follower of a tiered partition, read from the first offset that is still on its disk.
     Local,
@@ -48,7 +49,9 @@ pub(crate) struct Reading {
     pub(crate) observer: String,
     pub(crate) source: Source,
     pub(crate) place: PartitionIncarnation,
+    /// When the reading began.
     pub(crate) began: i64,
+    /// When the reading ended.
     pub(crate) ended: i64,
     /// The log start offset, where reading began.
     pub(crate) start: i64,
@@ -63,6 +66,7 @@ pub(crate) struct TierOffsets {
     pub(crate) place: PartitionIncarnation,
     pub(crate) node: i32,
     pub(crate) leader_epoch: i32,
+    /// When the client began to request the offsets.
     pub(crate) began: i64,
     pub(crate) log_start: i64,
     /// The first offset that is still on the leader's disk.
@@ -81,12 +85,14 @@ pub(crate) struct TierOffsets {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
+    /// A partition was created with these retention settings.
     Created {
         place: PartitionIncarnation,
         /// Set if the topic is compacted.
         delete_retention_ms: Option<i64>,
         retention_ms: Option<i64>,
     },
+    /// A client sent a record, which `id` identifies in later events.
     Sent {
         place: PartitionIncarnation,
         id: u64,
@@ -94,13 +100,16 @@ pub(crate) enum Event {
         tombstone: bool,
         transaction: Option<u64>,
     },
+    /// The record `id` was acknowledged at `offset`.
     Acknowledged {
         id: u64,
         offset: i64,
     },
     /// A client asked to commit the transaction with this number.
     Committing(u64),
+    /// The transaction with this number is known to have committed.
     Committed(u64),
+    /// The transaction with this number is known to have aborted.
     Aborted(u64),
     /// A client asked to delete the records before `offset`.
     Deleting {
@@ -132,7 +141,9 @@ pub(crate) enum Event {
         offset: i64,
         transaction: Option<u64>,
     },
+    /// The offset commit with this id was acknowledged.
     OffsetAcknowledged(u64),
+    /// A group's committed offset was read between the times `began` and `ended`.
     OffsetRead {
         observer: String,
         group: String,
@@ -141,8 +152,11 @@ pub(crate) enum Event {
         ended: i64,
         offset: Option<i64>,
     },
+    /// A replica's committed records were read.
     Read(Reading),
+    /// A replica was read with `read_uncommitted`, so the reading may include aborted records.
     ReadUncommitted(Reading),
+    /// The leader of a tiered partition reported its offsets.
     Tier(TierOffsets),
     /// A look-up by timestamp that returned the offset `found`. It is checked against `records`,
     /// which are offsets with their timestamps.
@@ -158,7 +172,7 @@ pub(crate) enum Event {
         /// Whether the snapshot claims to hold each transaction wholly or not at all.
         atomic: bool,
         readings: Vec<Reading>,
-        /// The ids of the visible records after those ends.
+        /// The ids of the records that are visible after the end of each reading.
         later: Vec<u64>,
     },
 }

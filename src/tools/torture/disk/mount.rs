@@ -21,10 +21,10 @@ use std::time::{Duration, UNIX_EPOCH};
 /// through the kernel.
 const CACHE_TTL: Duration = Duration::from_secs(3600);
 
-/// How often a hung sync checks whether it was released.
+/// How often a sync that a test has made hang checks whether the test has ended the hang.
 const HANG_POLL: Duration = Duration::from_millis(10);
 
-/// What statfs calls a block.
+/// The block size in bytes that `statfs` reports.
 const BLOCK: u64 = 4096;
 
 /// The capacity that a disk without a limit says it has.
@@ -40,7 +40,10 @@ pub(super) struct FuseAdapter {
 
 #[derive(Default)]
 struct DirectoryListings {
+    /// The file handle that was last given to an opened directory.
     next: u64,
+    /// The entries of each open directory, by file handle: name, inode number, and whether the
+    /// entry is a directory.
     open: HashMap<u64, Vec<(OsString, u64, bool)>>,
 }
 

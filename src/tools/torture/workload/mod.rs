@@ -1,8 +1,10 @@
-//! What clients do to the cluster.
+//! The workloads of the torture tests: what clients do to the cluster while faults are injected.
 //!
 //! Each workload consists of a few kinds of processes, which are simulated clients. They share one
-//! history and the same keys (the history's numbers for partitions), so any workloads can run
-//! together. A process does one thing at a time, and after a crash it continues under a new number.
+//! history (the record of all operations, which is checked afterwards) and the same keys (the
+//! history's numbers for partitions), so any workloads can run together. A process does one thing
+//! at a time, and after a crash it continues under a new process number. A routine run performs
+//! maintenance instead of injecting faults.
 //!
 //! | where | what |
 //! |---|---|
@@ -29,7 +31,8 @@
 //!
 //! Invariant: an operation is recorded before it starts, and its outcome after it ends.
 //!
-//! A workload never retries by itself what may have taken effect; the client under it does that.
+//! A workload never retries an operation that may have taken effect. Only the client library that
+//! it uses does that.
 
 pub(super) mod applications;
 pub(super) mod canary;

@@ -2,8 +2,8 @@
 //! default. Such a combination is called a pair.
 //!
 //! A routine run is a torture run that performs maintenance instead of injecting faults. These
-//! topics are numbered after its applications' topics. Even partitions are written with `acks=1`,
-//! and odd ones with `acks=all`.
+//! topics get the numbers that follow those of the run's ordinary topics, which its test
+//! applications use. Even partitions are written with `acks=1`, and odd ones with `acks=all`.
 
 use super::World;
 use crate::history::Key;
@@ -46,6 +46,7 @@ pub(crate) struct PairPartition {
 }
 
 impl World {
+    /// Each pair with the number of its topic. There are none unless this is a routine run.
     fn numbered_pairs(&self) -> impl Iterator<Item = (u32, ReplicationSettings)> {
         (self.load.topics..).zip(PAIRS).filter(|_| self.load.is_routine)
     }
@@ -83,6 +84,7 @@ impl World {
         self.numbered_pairs().flat_map(of_topic).collect()
     }
 
+    /// The history keys of the pairs' partitions that are written with `acks`.
     pub(super) fn pair_keys(&self, acks: Acks) -> Vec<Key> {
         self.pair_partitions()
             .iter()

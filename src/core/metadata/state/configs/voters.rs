@@ -1,9 +1,11 @@
 //! How many members of the metadata quorum shall vote.
 //!
-//! The number is a hidden config of the cluster. So a request that replaces all configs keeps it,
-//! and no backup carries it into a cluster of another size.
+//! The number is stored as a cluster config that is hidden from clients. Because it is hidden, a
+//! request that replaces all configs keeps it, and a backup does not carry it into a cluster of
+//! another size.
 //!
-//! Invariant: no node's own setting lowers the number of voters.
+//! Invariant: no node's own setting lowers the number of voters. A `Mutant` is a deliberate bug
+//! that only a test can switch on.
 
 use super::super::{Command, State};
 use super::{ConfigResource, defaults};

@@ -15,12 +15,15 @@ use std::collections::BTreeMap;
 /// What each broker holds of one topic, while partitions are added to it.
 pub(super) struct EvenPlacement<'a> {
     loads: Vec<BrokerLoad<'a>>,
+    /// The replicas of each partition that the topic already had.
     earlier: &'a [Vec<NodeId>],
 }
 
 /// How many of the topic's replicas one broker holds and leads.
 struct BrokerLoad<'a> {
+    /// The broker, which is eligible for new replicas.
     candidate: &'a Candidate,
+    /// A hash of the placement's seed and the broker's id, which breaks ties between brokers.
     seed: u64,
     replicas: u64,
     leaders: u64,
@@ -63,11 +66,13 @@ impl<'a> EvenPlacement<'a> {
             *brokers += 1;
         }
         self.loads.sort_by_cached_key(|load| {
-            // The emptier rack goes first, or the last brokers of a round could all be in one rack.
+            // Among brokers with equally many replicas, those in the rack with the lower mean go
+            // first. Otherwise the least loaded brokers could end up all in one rack, where a
+            // partition cannot use them all.
             let mean =
                 racks.get(&load.rack()).map(|(replicas, brokers)| (replicas << 10) / brokers);
-            // This spreads topics that have few partitions, and varies which brokers share a
-            // partition.
+            // The remaining ties are broken pseudo-randomly. This spreads topics that have few
+            // partitions, and varies which brokers share a partition.
             let jitter = fingerprint(&load.seed.to_le_bytes(), &load.replicas.to_le_bytes());
             (load.replicas, mean, jitter)
         });

@@ -4,7 +4,8 @@
 //! *optional* move is any that does not rebuild a lost replica.
 //!
 //! A disk is *crowded* once its usage has passed its threshold. To *shed* is to move replicas off
-//! it.
+//! it. The *threshold* is a usage in percent that each node sets. `state.healing` is the metadata
+//! of self-healing, which stores the nodes' last disk reports.
 
 use super::super::State;
 use super::sizes::Sizes;
@@ -30,7 +31,8 @@ const SHARE_MAX: u64 = 1_000;
 
 impl Disk {
     /// A measurement of the disk of node `id`. `threshold` is its setting in percent, and a
-    /// negative one turns shedding off. The caller fills in `log_bytes`.
+    /// negative one turns shedding off. The caller fills in `log_bytes`, the size of the node's
+    /// replicas.
     pub fn measured(
         state: &State,
         id: NodeId,
@@ -119,13 +121,15 @@ pub(in crate::state) fn shares(
     sizes.into_iter().map(|(id, size)| (id, share(size.unwrap_or(median)))).collect_tree()
 }
 
-/// The usage of each disk once the copies in flight are complete.
+/// The usage of each disk once the replicas that are being moved have been copied.
 ///
 /// It is the size of the other files at the time of the report, plus the replicas' current sizes.
-/// So it holds however far the copies have got, and however old the report is.
+/// Partly copied replicas count in full, so the result depends neither on how far the copies have
+/// got, nor on the report's age.
 #[derive(Debug)]
 pub(super) struct Usage<'a> {
     state: &'a State,
+    /// The total size of the replicas that are assigned to each node.
     replica_bytes: BTreeMap<NodeId, u64>,
 }
 

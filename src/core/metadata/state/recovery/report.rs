@@ -1,7 +1,9 @@
 //! A replica's description of its log, and how two of them compare. The controller uses these
 //! reports to elect a leader once a partition's ISR is empty.
 //!
-//! Reports travel between nodes, so the order of fields and variants is a format.
+//! Reports travel between nodes, so the order of fields and variants is part of the wire format.
+//! The *leaderless epoch* is the partition's current leader epoch, in which it has no leader. A
+//! *lost tail* is a run of durable records at the log's end that was found corrupt.
 
 use purlin_base::types::bounds::Commit;
 use purlin_base::types::mutant::Mutant;
@@ -24,7 +26,8 @@ pub struct LogReports {
 pub enum Trust {
     /// This process has been in the ISR, so the log was not replaced since.
     Continuous,
-    /// The log looks intact, but so would an old copy that was restored.
+    /// The node has restarted since it was in the ISR. The log looks intact, but it could be an old
+    /// copy that was restored.
     Restarted,
     /// The log has lost durable records, or the disk was rolled back.
     Incomplete,
@@ -58,6 +61,7 @@ pub struct Inspection {
     pub leader_epoch: LeaderEpoch,
     pub start: Offset,
     pub end: Offset,
+    /// The offset below which the log is durable.
     pub flushed: Offset,
     pub high_watermark: Offset,
     /// The epochs that have records, oldest first, each with its first offset.
@@ -75,6 +79,7 @@ impl Inspection {
     /// power loss could take back.
     pub fn report(self, trust: Trust) -> Option<LogReport> {
         let Self { leader_epoch, start, end, high_watermark, mut epochs, lost_tail, .. } = self;
+        // A `Mutant` is a deliberate bug that only a test can switch on.
         if self.flushed < end && !Mutant::UnflushedLogReported.is_active() {
             return None;
         }
@@ -118,8 +123,9 @@ impl LogReport {
             }
     }
 
-    /// Whether this log lacks the records of `commit`, in which a leader committed records of an
-    /// older epoch. A log that has reached that leader's epoch never does.
+    /// Whether this log lacks records that `commit` covers. A `Commit` is the metadata's note that
+    /// a leader committed records of an older epoch. A log that has reached that leader's epoch
+    /// never lacks them.
     pub(super) fn lacks(&self, commit: Commit) -> bool {
         let differs = self.epoch_before(commit.end).is_some_and(|epoch| epoch != commit.last_epoch);
         self.last_epoch() < Some(commit.leader_epoch)

@@ -4,8 +4,9 @@
 //! [`ReplicaServer::fetch`] waits for changes in between.
 //!
 //! Sessions are pipelined: several requests of one follower wait at once, and the oldest gets the
-//! next changes. A `Part` is one partition's share of a response. Its records are *cold* if they
-//! still have to be read from disk.
+//! next changes. A request is *displaced* when newer ones push it out of the session's queue, and
+//! then responds at once. A follower *lists* a partition by naming it in a request. A `Part` is one
+//! partition's share of a response. Its records are *cold* if they still have to be read from disk.
 //!
 //! Invariants:
 //! - After a response for a partition, the next one either continues its records, or waits until
@@ -54,17 +55,20 @@ const REPLICA_SESSIONS_MAX: usize = METADATA_BROKERS_MAX;
 /// Serves the followers of this node's partitions.
 #[derive(Debug)]
 pub struct ReplicaServer {
+    /// This node's partitions.
     table: Arc<Table>,
     clock: Arc<dyn Clock>,
     sessions: Mutex<Sessions>,
     /// Wakes the requests that arrived out of order, whenever a session has accepted one.
     request_accepted: Notify,
+    /// Reads the cold records of responses from disk.
     cold: ColdReads,
 }
 
 #[derive(Debug, Default)]
 struct Sessions {
     by_replica: BTreeMap<NodeId, Arc<Mutex<Session>>>,
+    /// The counter from which the newest session's id was made.
     last_id: i32,
 }
 
@@ -72,6 +76,7 @@ struct Sessions {
 #[derive(Debug)]
 pub struct PendingFetch {
     session: Arc<Mutex<Session>>,
+    /// The session's partitions that may have something to send, and the wake-up for its requests.
     ready: Arc<ReadyQueue>,
     session_epoch: i32,
     bytes_max: usize,
@@ -377,6 +382,7 @@ impl ReplicaServer {
     }
 }
 
+/// Ends a session, and wakes its waiting requests so that they fail.
 fn close(session: &Mutex<Session>) {
     let mut session = lock(session);
     session.closed = true;

@@ -1,12 +1,13 @@
-//! Refuses the security settings among the `KAFKA_*` variables of Kafka's images that Purlin lacks.
-//! Ignoring one would leave a node unprotected while its user believes that it is secured.
+//! Refuses security settings that Purlin lacks, when they are given as the `KAFKA_*` environment
+//! variables of Kafka's container images. Ignoring one would leave a node unprotected while its
+//! user believes that it is secured.
 
 use crate::broker::names::LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP;
 use crate::config::Error;
 use crate::config::layer::{Layer, Setting};
 use crate::entries as items;
 
-/// The prefixes of Kafka's keys for security. The last ones are Bitnami's own.
+/// The prefixes of Kafka's keys for security. The last four exist only in Bitnami's image.
 const SECURITY_PREFIXES: &[&str] = &[
     "alter.config.policy.",
     "authorizer.",

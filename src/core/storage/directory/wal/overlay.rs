@@ -20,8 +20,9 @@ pub(crate) struct Overlay {
     entries: Vec<StoredEntry>,
 }
 
-/// The segment of the log in `dir` that replay would change. It also updates `durable`, the log's
-/// recorded flushed offset, as replay would.
+/// Returns an overlay for the segment that replay would change in the partition log in `dir`, if
+/// there is one. `log_entries` are the write-ahead log's entries for that partition. It also
+/// updates `durable`, the log's recorded flushed offset, as replay would.
 pub(crate) fn overlaid(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -36,6 +37,7 @@ pub(crate) fn overlaid(
     Ok(Some(Overlay { entries: intact.cloned().collect(), path: plan.segment, segment }))
 }
 
+/// The position in the segment just after the entry's bytes.
 fn end_of(entry: &StoredEntry) -> u64 {
     entry.in_segment().end
 }

@@ -1,5 +1,5 @@
-//! Writes the audit lines of an *action*, a web console request that changes the cluster, and
-//! translates its errors. An action gets one line for each *subject*, a thing that it changes.
+//! Writes the audit log's lines for an *action*, a web console request that changes the cluster,
+//! and translates its errors. An action gets one line for each *subject*, a thing that it changes.
 
 use crate::api::call::Call;
 use crate::error::Error;
@@ -9,9 +9,11 @@ use purlin_base::protocol::ErrorCode;
 /// The audit lines of one action. The console writes them itself, with the browser's address. They
 /// are written on drop, so that a caller cannot avoid them by disconnecting.
 struct AuditEntry<'a> {
+    /// The caller's permissions, which know the user and address, and write the lines.
     permissions: &'a Permissions,
     action: &'a str,
     subjects: &'a [String],
+    /// The result that the lines report. It says "unknown" until the change has returned.
     outcome: &'a str,
 }
 

@@ -43,11 +43,13 @@ const SEARCH_PROGRESS_MS: u64 = 250;
 /// The most lines that are buffered for a slow reader. Beyond that, the search waits.
 const SEARCH_LINES_MAX: usize = 8;
 
+/// Starts a search, and returns the response that streams its lines.
 pub(in crate::api) async fn start(
     call: &Call<'_>,
     topic: &str,
     body: Body,
 ) -> Result<Response, Error> {
+    // This refuses a caller to whom the console must not show the contents of records.
     call.check_exposure()?;
     topics::find(call, topic).await?;
     call.permissions.require(Operation::Read, Resource::topic(topic), "read this topic")?;
@@ -73,6 +75,8 @@ pub(in crate::api) async fn start(
     Ok((kind, [("x-accel-buffering", "no")], body).into_response())
 }
 
+/// Runs a search to its end, and sends its matches and progress to `lines`. `turn` is the permit to
+/// search, which is given up early if another user is waiting for one.
 async fn run(
     query: &Query,
     local: &Local,

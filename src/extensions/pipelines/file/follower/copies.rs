@@ -3,7 +3,9 @@
 //!
 //! A *live* file is one that has not been rotated. A `Mark` is an offset with checksums, by which
 //! the same content is recognised in another file. `new` has the files that a scan has found and
-//! that are not followed yet.
+//! that are not followed yet. A *tail* is a followed file with its position. A *pattern* is an
+//! entry of the setting `paths`. `SkippedHistory::All` marks the pipeline's first scan, which skips
+//! the files that were rotated earlier.
 
 use super::{Follower, SkippedHistory, position_at_end};
 use crate::error::Error;
@@ -67,8 +69,9 @@ impl Follower {
         Ok(())
     }
 
-    /// Leaves out the files that are being moved by copying, as `renamecopy` does. Once the
-    /// original is deleted, the copy takes its place.
+    /// Returns `new` without the files that are being moved by copying, as `renamecopy` does. Once
+    /// the original is deleted, the copy is followed from the original's position. `listed` has all
+    /// files that this scan found.
     pub(super) fn without_moved(
         &mut self,
         new: Vec<DiscoveredFile>,
@@ -129,8 +132,8 @@ impl Follower {
         kept
     }
 
-    /// Leaves out the files that look like a copy by `copytruncate`, until the original is
-    /// truncated.
+    /// Returns `new` without the files that look like a copy by `copytruncate`. Such a copy is not
+    /// followed until the original is truncated.
     pub(super) fn without_copies(
         &mut self,
         new: Vec<DiscoveredFile>,
@@ -150,8 +153,8 @@ impl Follower {
     }
 
     /// Whether `discovered` was copied from a file that has been renamed since, and is read under
-    /// that name. A new log file may start with the same lines, but it is not created before the
-    /// last write to the rotated one.
+    /// that name. The content alone does not show this, because a new log file may start with the
+    /// same lines. But only a copy is created before the last write to the rotated file.
     fn is_copy_of_rotated(&self, discovered: &DiscoveredFile) -> io::Result<bool> {
         let size = discovered.metadata.len();
         let mut originals = self.tails.values().filter(|tail| {

@@ -28,8 +28,11 @@ pub(crate) const DEFINITION_PREFIX: &str = "table:";
 /// The setting `on_alter`: what to do when an alteration has made the published rows wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnAlter {
+    /// Copy the table again.
     Copy,
+    /// Stop the pipeline with an error.
     Stop,
+    /// Log a warning and continue.
     Ignore,
 }
 
@@ -40,6 +43,7 @@ pub(super) struct Alterations(Arc<BTreeMap<String, Arc<Entry>>>);
 /// What is stored about one table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
+    /// The definition under which the table's rows were published.
     definition: Definition,
     /// All changes of the table's columns since its first copy.
     history: Alteration,
@@ -48,6 +52,7 @@ struct Entry {
     /// Whether an alteration was ignored since the last copy began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ignored: bool,
+    /// Whether the published rows may be wrong, so that the table needs a new copy.
     is_stale: bool,
     /// The changes to the table's partitions that are not verified yet. The field keeps this name
     /// because it is part of the stored JSON.
@@ -60,6 +65,7 @@ struct Entry {
 }
 
 impl Alterations {
+    /// Loads the entries from the source's stored positions.
     pub(super) fn stored(positions: &Positions) -> Result<Self, serde_json::Error> {
         let mut entries = BTreeMap::new();
         for (key, json) in positions {
@@ -177,7 +183,8 @@ impl Alterations {
         self.0.get(label)?.copy
     }
 
-    /// Marks every table as stale, and drops the transaction ids, which may be another server's.
+    /// Prepares for a new replication slot. It marks every table as stale, and forgets the
+    /// unverified partition changes, because their transaction ids may come from another server.
     pub(super) fn start_new_generation(&mut self) {
         for entry in Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut) {
             entry.is_stale = true;
@@ -241,8 +248,9 @@ impl Alterations {
         Ok(cause)
     }
 
-    /// Compares a table with the catalog. Returns the cause if it has become stale. All
-    /// transactions before `horizon` had ended at the last comparison.
+    /// Compares a table's stored definition with `now`, its definition in PostgreSQL's catalog.
+    /// Returns the cause if it has become stale. All transactions before `horizon` had ended at the
+    /// last comparison.
     pub(super) fn compare_with_catalog(
         &mut self,
         label: &str,
@@ -262,8 +270,8 @@ impl Alterations {
         Ok(cause)
     }
 
-    /// Compares a table with its description in the stream. Returns the cause if it has become
-    /// stale.
+    /// Compares a table with the columns that the replication stream has `sent` for it. Returns the
+    /// cause if it has become stale.
     pub(super) fn compare_with_stream(
         &mut self,
         label: &str,
@@ -278,8 +286,9 @@ impl Alterations {
         }
     }
 
-    /// Takes over a table from a release that stored no definitions. `altered` is a column that may
-    /// have changed since. Returns the cause if the table is stale.
+    /// Creates the entry of a table that was published by an older Purlin release that stored no
+    /// definitions. `altered` is a column that may have changed since. Returns the cause if the
+    /// table is stale.
     pub(super) fn adopt_without_definition(
         &mut self,
         label: &str,

@@ -20,6 +20,7 @@ impl Salt {
         Self(system_identifier.chars().filter(char::is_ascii_digit).collect())
     }
 
+    /// Hashes a row, given the text form of its key columns, or of all columns if it has no key.
     pub(super) fn digest<'a>(&self, texts: impl Iterator<Item = &'a [u8]>) -> Digest {
         let mut hash = Context::new(&SHA256);
         hash.update(self.0.as_bytes());

@@ -18,19 +18,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The location of the simulated Iceberg table.
 pub(super) const URL: &str = "file:///table";
 
 /// The faults of one run. The rates are per thousand requests.
 #[derive(Debug)]
 pub(super) struct Faults {
     rng: Mutex<Seeded>,
+    /// The rate of requests that fail.
     failures: u64,
+    /// The rate of requests that are delayed by up to two seconds.
     pauses: u64,
     /// The URLs of the numbered version files (`vN`) that any request has named so far.
     versions: Mutex<BTreeSet<String>>,
 }
 
 impl Faults {
+    /// Draws a random number below `bound`.
     pub(super) fn below(&self, bound: u64) -> u64 {
         self.rng.lock().below(bound)
     }
@@ -66,6 +70,8 @@ fn lossy() -> Variables {
     vec![Default::default()]
 }
 
+/// The behaviour of the faulty client: half of its requests fail without effect, and a write that
+/// gets through is stored but reports an error.
 impl Script for Faults {
     fn admit(&self) -> Option<Duration> {
         (self.below(2) == 0).then_some(Duration::ZERO)
@@ -108,11 +114,15 @@ impl CatalogState {
     }
 }
 
+/// The simulated object store and catalog that the writers of one run share.
 #[derive(Clone)]
 pub(super) struct World {
     pub(super) faults: Arc<Faults>,
+    /// Whether faults are injected into requests.
     is_faulty: bool,
+    /// The object store.
     objects: Server,
+    /// The REST catalog, or `None` if the table is committed through version files in the store.
     catalog: Option<Arc<Mutex<CatalogState>>>,
 }
 
@@ -133,7 +143,7 @@ impl World {
         }
     }
 
-    /// A copy of this moment, without faults.
+    /// Copies the store and the catalog as they are now. The copy injects no faults.
     pub(super) fn frozen(&self) -> Self {
         let catalog =
             self.catalog.as_ref().map(|catalog| Arc::new(Mutex::new(catalog.lock().clone())));
@@ -157,13 +167,14 @@ impl World {
         if self.is_faulty { store.with_vendor(self.faults.clone()) } else { store }
     }
 
-    /// A new process. Its clock is up to two days off, so some processes expire every snapshot that
-    /// they may.
+    /// Creates the identity of a new writer process. Its clock is up to two days off, so to some
+    /// processes every snapshot looks old enough to expire.
     pub(super) fn instance(&self) -> WriterInstance {
         let clock = ManualClock::at(TimestampMs(self.faults.below(2 * 86_400_000) as i64));
         WriterInstance::new(self.faults.below(u64::MAX), Arc::new(clock))
     }
 
+    /// The catalog and store through which one writer of `pipeline` reaches the table.
     pub(super) fn access(&self, pipeline: &str, instance: &WriterInstance) -> TableAccess {
         let store = self.store();
         let catalog: Box<dyn Catalog> = if self.has_catalog() {

@@ -1,5 +1,6 @@
-//! A sorted set in blocks. It takes little more memory than its entries, where a B-tree takes up to
-//! twice as much, and a summary of each block lets a search skip it.
+//! A sorted set that is stored as a list of blocks, each a sorted vector. It takes little more
+//! memory than its entries, where a B-tree takes up to twice as much, and a summary of each block
+//! lets a search skip it.
 
 use std::fmt::Debug;
 
@@ -8,6 +9,7 @@ const BLOCK_ENTRIES_MAX: usize = 256;
 /// Entries by which a block's allocation grows.
 const GROWTH: usize = 8;
 
+/// An element of the set. No two entries have the same sort key.
 pub(super) trait Entry: Copy {
     type Key: Ord + Copy + Debug;
     /// A summary of a block's entries. It may still cover entries that were removed.
@@ -15,6 +17,7 @@ pub(super) trait Entry: Copy {
 
     fn sort_key(&self) -> Self::Key;
 
+    /// Extends a block's summary to cover this entry.
     fn add_to(&self, _summary: &mut Self::Summary) {}
 }
 
@@ -53,6 +56,7 @@ impl<T: Entry> Default for Blocks<T> {
 }
 
 impl<T: Entry> Blocks<T> {
+    /// The index of the block in which `key` belongs, or the number of blocks if it is beyond all.
     fn block_index(&self, key: T::Key) -> usize {
         self.0.partition_point(|block| block.bound < key)
     }
@@ -65,6 +69,7 @@ impl<T: Entry> Blocks<T> {
         })
     }
 
+    /// Each block's summary and entries, in order.
     pub(super) fn summaries(&self) -> impl Iterator<Item = (&T::Summary, &[T])> {
         self.0.iter().map(|block| (&block.summary, &*block.entries))
     }
@@ -144,7 +149,8 @@ impl<T: Entry> Blocks<T> {
             if self.0[block_index].entries.capacity() > len + 2 * GROWTH
                 && block_index + 1 < self.0.len()
             {
-                // Shrinking in place would leave a hole that is too small for another block.
+                // The entries are cloned, because shrinking in place would leave a gap in the heap
+                // that is too small for another block.
                 self.0[block_index].entries = self.0[block_index].entries.clone();
             }
             return true;

@@ -38,6 +38,7 @@ pub(in crate::kafka) async fn handle(
     let roles = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|row| Role::by_name(&topic.name, row.partition_index))
     });
+    // This waits while this node is about to become the leader of any of the partitions.
     broker.context.roles().hold(roles).await;
     let image = image_for_deletion(broker).await;
     let deadline = topics::admin_deadline(request.timeout_ms);
@@ -51,6 +52,8 @@ pub(in crate::kafka) async fn handle(
     let checked = join_all(checks).await;
     let mut valid: Vec<_> = checked.iter().flatten().flatten().collect();
     let removals = valid.iter().map(|deletion| deletion.removal()).collect();
+    // Unsaved records are those that are not uploaded to the bucket yet. `after_saving` uploads
+    // what it can. With `UNSAVED_TAG`, the caller asks for a refusal if any remain.
     let keeps_unsaved = request.unknown_tagged_fields.get(UNSAVED_TAG).is_some();
     let unsaved =
         &UnsavedRecords::after_saving(broker, removals, request.timeout_ms, keeps_unsaved).await;
@@ -97,16 +100,19 @@ pub(in crate::kafka) async fn handle(
 /// A valid deletion whose new log start is not committed yet.
 struct Deletion {
     partition: Arc<Partition>,
+    /// The new log start offset.
     upto: Offset,
     leader_epoch: LeaderEpoch,
 }
 
 impl Deletion {
+    /// Describes the records that will be removed, so that they can be uploaded first.
     fn removal(&self) -> Removal {
         let index = self.partition.topic_partition().partition;
         Removal { topic: self.partition.topic_id(), index, upto: Some(self.upto) }
     }
 
+    /// The partition's offsets as the metadata records them, including its committed log start.
     fn bounds(&self, image: &Image) -> Option<LogBounds> {
         let topic = image.topic_by_id(self.partition.topic_id())?;
         Some(topic.bounds(self.partition.topic_partition().partition))
@@ -118,6 +124,7 @@ fn protection(image: &Image, topic: &str) -> Option<Refusal> {
     image.state().deletion_refusal(&image.topic_by_name(topic)?.name)
 }
 
+/// Validates the request for one partition, and deletes nothing yet.
 fn check(
     broker: &Broker,
     image: &Image,
@@ -137,8 +144,10 @@ fn check(
     Ok(Deletion { partition, upto, leader_epoch })
 }
 
-/// Waits until the records may be deleted, if they are in a dead-letter topic. A share group still
-/// needs a dead letter until it has stored that the letter was written, to avoid writing it twice.
+/// Waits until the records may be deleted, if they are in a dead-letter topic. A dead letter is the
+/// copy of a record that a share group has given up on. The group holds back its deletion until it
+/// has stored that the letter was written, because a new leader looks for the letter to avoid
+/// writing it twice.
 async fn wait_for_dead_letter_holds(
     broker: &Broker,
     checked: Result<Deletion, ErrorCode>,

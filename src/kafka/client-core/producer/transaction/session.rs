@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 /// The feature whose finalized level says which protocol versions a cluster offers.
 const FEATURE: &str = "transaction.version";
 
-/// The longest string of the protocol.
+/// The longest transactional id, which is the longest string that the protocol can carry.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Partitions by topic.
@@ -41,13 +41,14 @@ pub(in crate::producer) struct Transaction {
     pub(in crate::producer) failure: Option<Error>,
 }
 
-/// One transactional id, shared by the producer and its sender.
+/// The state of one transactional id. The producer shares it with the task that sends its batches.
 #[derive(Debug)]
 pub(in crate::producer) struct Session {
     pub(in crate::producer) version: TransactionVersion,
     coordinator: Coordinator,
     /// The coordinator of the group whose offsets were sent last.
     group: Mutex<Option<Arc<Coordinator>>>,
+    /// The transaction timeout.
     timeout_ms: i32,
     /// Whether the next transaction needs a new producer epoch, because a request of this epoch may
     /// still reach a broker, or a failed batch left a gap in the sequence numbers.

@@ -1,11 +1,12 @@
-//! Bounds of one streams group. They keep an assignment within one batch, and its computation
-//! short.
+//! Bounds of one streams group. They ensure that the group's assignment fits in one record batch,
+//! and is quick to compute.
 
 pub(super) const MEMBERS_MAX: usize = 1_000;
 pub(super) const SUBTOPOLOGIES_MAX: usize = 1_000;
 /// The most topic names in a topology, counting repeats.
 pub(super) const TOPICS_MAX: usize = 5_000;
 pub(super) const TASKS_MAX: usize = 10_000;
+/// The most standby tasks of all members together.
 pub(super) const STANDBYS_MAX: usize = 20_000;
 /// The most input and changelog partitions of all tasks.
 pub(super) const PARTITIONS_MAX: usize = 100_000;
@@ -23,7 +24,8 @@ pub(super) const TAGS_MAX: usize = 8;
 pub(super) const TASK_BYTES: usize = 80;
 /// The shortened heartbeat interval of a member that waits for tasks.
 pub const QUICK_HEARTBEAT_MS: i32 = 500;
-/// How long after an assignment the group's balance is checked again. Members that took over tasks
-/// as standbys may have more than their share, and the check moves the excess. During the delay,
-/// the members that will get those tasks restore their state as standbys.
+/// How long after an assignment the group's balance is checked again. A member that got active
+/// tasks because it had their standbys may have more than its share, and the check moves the excess
+/// to other members. During the delay, those members run the tasks as standbys, to restore their
+/// state.
 pub(super) const BALANCE_CHECK_DELAY_MS: i64 = 60_000;

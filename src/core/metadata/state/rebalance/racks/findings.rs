@@ -1,7 +1,8 @@
 //! The health findings about racks, which the controller reports.
 //!
-//! Only a rack that is down degrades the cluster. A layout can be the operator's choice, so its
-//! risks are warnings.
+//! Only a rack that is down degrades the cluster. A risky placement of replicas or voters may be
+//! the operator's choice, so it is only a warning. *Self-healing* is the controller's automatic
+//! repair, such as replacing the replicas of dead nodes.
 
 use super::super::super::State;
 use super::super::super::election::insync_min_of;
@@ -89,6 +90,7 @@ fn shared_rack_findings(progress: &Progress) -> Vec<Finding> {
 /// The racks whose loss would stop writes or the quorum, even with all other nodes up and in sync.
 fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding> {
     let availability = NodeAvailability::of(state);
+    // Each builder adds up which partitions would be affected if one rack's nodes stopped.
     let mut stops: Vec<StopCostBuilder<'_>> =
         racks.members.values().map(|ids| StopCostBuilder::new(ids, availability.clone())).collect();
     for topic in state.topics() {
@@ -135,6 +137,7 @@ fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -
     all
 }
 
+/// The advice for a quorum that would not survive the loss of one rack.
 fn quorum_remedy(voters: &[NodeId]) -> &'static str {
     match voters.len() {
         ..RACKS_MIN => "run `purlin quorum set-voters 3`",
@@ -143,6 +146,7 @@ fn quorum_remedy(voters: &[NodeId]) -> &'static str {
     }
 }
 
+/// Describes the writes that losing a rack would stop, with some of their topics.
 fn stopped_writes(cost: &Cost) -> String {
     // Users' own topics come before the internal ones.
     let (internal, user_topics): (Vec<&str>, Vec<&str>) =
