@@ -21,6 +21,7 @@ impl<K: Ord, V> Tree<(K, V)> for BTreeMap<K, V> {}
 
 impl<T: Ord> Tree<T> for BTreeSet<T> {}
 
+/// Adds `collect_tree` to every iterator.
 pub trait CollectTree: Iterator + Sized {
     /// As `collect`, for a B-tree, without compiling a sort.
     fn collect_tree<T: Tree<Self::Item>>(self) -> T {

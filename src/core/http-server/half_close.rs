@@ -1,8 +1,9 @@
 //! Lets a client close its sending side after a request, as `nc` and `socat` do.
 //!
-//! hyper takes that for a client that has left, and drops the request. Dropping is right for a long
-//! poll, so hyper's `half_close` option, which would keep every request running, is not used. For
-//! other requests, the end of the input is hidden from hyper until the response is written.
+//! hyper takes such a half-close for a client that has left, and drops the request. Dropping is
+//! right for a long poll, so hyper's `half_close` option, which would keep every request running,
+//! is not used. For other requests, the end of the input is hidden from hyper until the response is
+//! written.
 
 use purlin_base::env::sync::Mutex;
 use std::task::{Context, Waker};
@@ -13,6 +14,7 @@ pub(super) struct HalfClose(Mutex<State>);
 
 #[derive(Default)]
 struct State {
+    /// Whether the end of the input is hidden from hyper at present.
     hides_eof: bool,
     /// Wakes the connection's task. It is set once a read has met the end of the input and was told
     /// to wait.

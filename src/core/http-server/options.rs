@@ -1,4 +1,4 @@
-//! How the owner of a port configures it: its limits and its TLS.
+//! The options of one HTTP port: its limits and its TLS.
 
 use rustls::ServerConfig;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use std::time::Duration;
 /// not here.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Gives the connection limit. Each new connection calls it, because the limit of open files
-    /// can change.
+    /// Returns the most connections that may be open. It is called for each new connection, because
+    /// the process's limit of open files can change.
     pub connections: fn() -> usize,
     /// The most bytes of the request line and the headers.
     pub head_bytes: usize,

@@ -1,6 +1,7 @@
 //! Passes each rpc call that arrives from another node to its handler.
 //!
-//! Invariant: a process without a node id can make only two control calls, `identify` and `admit`.
+//! Invariant: a process without a node id can make only two control calls: `identify`, which asks
+//! which node this is, and `admit`, which asks to join the cluster.
 
 use super::connect::relay::Relay;
 use super::handlers::Declined;
@@ -32,12 +33,14 @@ impl<H> Clone for Calls<H> {
 }
 
 impl<H> Calls<H> {
+    /// Fails unless the caller has a node id, which makes it a member of the cluster.
     fn check_member(&self) -> Result<(), Declined> {
         let refusal = || Declined("a process without a node id may only ask for one".to_owned());
         self.caller.node.map(drop).ok_or_else(refusal)
     }
 }
 
+// The traits `Cluster`, `Raft` and `Replica` define the rpc services, with one method per call.
 impl<C: ControlHandler> Cluster for Calls<C> {
     async fn identify(self, _: Context, _: Call) -> CallResponse {
         Ok(Payload::encode(&*self.local))

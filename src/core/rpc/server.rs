@@ -3,7 +3,8 @@
 //!
 //! A caller first sends a *hello*, which names its node, its *incarnation* (one run of its process)
 //! and the connection's *class*: Raft, control, bulk (replication) or probe. A probe only asks
-//! which node this is.
+//! which node this is. A connection that is meant for another node is *relayed*: this node passes
+//! its bytes on. A *member* is a node that has joined the cluster.
 //!
 //! Invariants:
 //! - No call is read before the caller's hello and certificate have been checked.
@@ -58,14 +59,18 @@ const RPC_BAD_HELLO_WARNING_MS: u64 = 10_000;
 #[derive(Debug)]
 pub struct Server<R, C, P>(Arc<Inner<R, C, P>>);
 
+/// The state that a server shares with the tasks of its connections.
 #[derive(Debug)]
 struct Inner<R, C, P> {
+    /// This node's outgoing connections, and its table of the incarnations that are connected.
     pool: Pool,
+    /// How this node identifies itself to callers.
     identity: Arc<Identity>,
     handlers: Handlers<R, C, P>,
     /// The runtime for bulk connections, if they have a separate one.
     bulk: Option<runtime::Handle>,
     counts: Mutex<ConnectionCounts>,
+    /// Runs the TLS handshakes, and limits their rate.
     gate: TlsGate,
 }
 
@@ -176,6 +181,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
 struct ConnectionPermit<R, C, P> {
     inner: Arc<Inner<R, C, P>>,
     address: IpAddr,
+    /// Whether the connection still counts among those that have not identified themselves.
     unidentified: bool,
 }
 
@@ -185,8 +191,8 @@ impl<R, C, P> ConnectionPermit<R, C, P> {
         let of_address = counts.by_address.get(&address).copied().unwrap_or_default();
         let share = counts.share.unwrap_or(RPC_CONNECTIONS_MAX);
         // The limit is 1.5 times the share, because pings and relaying need extra connections.
-        // Unidentified callers cannot use up those, because they are limited to half the share
-        // below.
+        // Unidentified callers cannot use up the extra connections, because a check below limits
+        // such callers to half the share.
         if counts.all.open >= share + share / 2 {
             return Err("there are too many connections of nodes");
         }
@@ -222,6 +228,7 @@ impl<R, C, P> Drop for ConnectionPermit<R, C, P> {
 }
 
 impl ConnectionCounts {
+    /// Applies `change` both to the total count and to the count of `address`.
     fn change(&mut self, address: IpAddr, change: impl Fn(&mut Count)) {
         change(&mut self.all);
         let of_address = self.by_address.entry(address).or_default();
@@ -344,6 +351,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     ) {
         let close_signal = CloseSignal::default();
         let handshaking = timeout_at(until, async {
+            // `trust` is set if the nodes use TLS. `peer` is whom the caller's certificate names.
             let passed: Option<AcceptedSocket> = match &self.pool.connection_table.trust {
                 Some(trust) => {
                     let is_refused = |node| self.handlers.control.refuses(node).is_some();
@@ -523,6 +531,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             .map_err(|text| self.refusal(Reason::Duplicate, text))
     }
 
+    /// Serves a connection that has passed the handshake, until it ends. `slot` is its entry in the
+    /// table of live incarnations.
     #[expect(clippy::too_many_arguments, reason = "all that a connection consists of")]
     async fn serve(
         self: Arc<Self>,
@@ -537,8 +547,9 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         let Handlers { raft, control, replica } = self.handlers.clone();
         let local = Arc::clone(&self.identity);
         let relay = Arc::clone(&self.pool.relay);
-        // A joining process has no node id, so its connection gets a time limit. Nothing else would
-        // close it when its certificate is no longer trusted.
+        // With TLS, the connection of a process that is still joining gets a time limit. It has no
+        // node id, and without one nothing would close the connection when its certificate is no
+        // longer trusted.
         let is_temporary = caller.node.is_none() && self.pool.connection_table.trust.is_some();
         let serving = async {
             match class {

@@ -17,6 +17,7 @@ use purlin_client_core::{Cluster, Error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// How long one broker may take to respond before it is left out.
 pub(super) const NODE_WAIT: Duration = Duration::from_millis(NODE_WAIT_MS);
 
 /// One broker's result, unless it fails or takes too long.
@@ -26,6 +27,7 @@ pub(super) async fn within_node_timeout<T>(
     tokio::time::timeout(NODE_WAIT, call).await.ok()?.ok()
 }
 
+/// Sends `request` to one broker. Returns `None` if that fails or takes too long.
 pub(super) async fn send_request<R: Request>(
     cluster: &Cluster,
     node: NodeId,
@@ -60,11 +62,13 @@ impl<T> ByPartition<T> {
 /// The disk space on one node.
 #[derive(Default)]
 pub(super) struct NodeDisk {
+    /// The total size of the node's partition replicas.
     pub(super) log_bytes: i64,
     pub(super) total_bytes: Option<i64>,
     pub(super) free_bytes: Option<i64>,
 }
 
+/// The cluster's use of storage, by node and by partition.
 #[derive(Default)]
 pub(super) struct DiskUsage {
     pub(super) nodes: BTreeMap<NodeId, NodeDisk>,
@@ -74,6 +78,7 @@ pub(super) struct DiskUsage {
     pub(super) tiers: ByPartition<TierUsage>,
 }
 
+/// Asks every broker for its disk usage, with DescribeLogDirs.
 pub(super) async fn disks(cluster: &Cluster) -> DiskUsage {
     let mut request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
@@ -112,6 +117,7 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
+    /// The number of offsets between the bounds, if both are known.
     pub(super) fn len(self) -> Option<i64> {
         Some((self.end? - self.start?).max(0))
     }

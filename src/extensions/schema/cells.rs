@@ -50,6 +50,7 @@ pub(super) enum Kind {
     Decimal,
     Integer,
     Timestamp,
+    /// A date and time without a time zone.
     LocalTimestamp,
     TimeOfDay,
     Boolean,
@@ -59,7 +60,9 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EmptyCell {
     Null,
+    /// The field is left out.
     Absent,
+    /// The cell is the empty string.
     Text,
 }
 
@@ -68,6 +71,7 @@ pub(super) trait Fields {
     /// Describes the field `name`, or the whole value for `None`.
     fn column(&self, name: Option<&str>) -> Option<Column>;
 
+    /// The names of the schema's fields.
     fn names(&self) -> Vec<String>;
 }
 

@@ -57,10 +57,12 @@ pub struct Schema(Arc<ParsedSchema>);
 
 struct ParsedSchema {
     model: Model,
+    /// The schema printed again as a registry stores it, both plain and normalized.
     printed: StoredTexts,
     references: Vec<Reference>,
 }
 
+/// The parsed form of a schema, which depends on its format.
 enum Model {
     Avro(avro::Avro),
     Protobuf(protobuf::Protobuf),
@@ -82,6 +84,7 @@ impl Schema {
         Schema::build(source, lookup, false)
     }
 
+    /// Parses a schema. Unless `strict`, it accepts the invalid schemas that other registries do.
     fn build(source: &Source, lookup: Lookup<'_>, strict: bool) -> Result<Schema, Error> {
         let dependencies = source.dependencies(lookup)?;
         let text = text_without_bom(&source.text);
@@ -160,7 +163,8 @@ impl Schema {
         }
     }
 
-    /// The path of the Protobuf message with this name, which may lack the package.
+    /// The path of the Protobuf message with this name, which may lack the package. A path lists
+    /// the message's index at each level of nesting, as in Confluent's wire format.
     pub fn message_path(&self, name: &str) -> Result<Vec<u32>, Error> {
         match &self.0.model {
             Model::Protobuf(protobuf) => protobuf.message_path(name),
@@ -179,7 +183,7 @@ impl Schema {
         }
     }
 
-    /// Checks that the payload is one whole value of this schema.
+    /// Checks that the payload is one whole value of this schema. Fails if that exceeds `budget`.
     pub fn validate_within(&self, body: &Body<'_>, budget: &WorkBudget<'_>) -> Result<(), Error> {
         let result = match &self.0.model {
             Model::Avro(avro) => avro.validate(body.payload, budget),
@@ -213,8 +217,8 @@ impl Schema {
         Ok(self.decode_within(body, usize::MAX)?.text)
     }
 
-    /// Encodes a value, after the wire prefix with the schema's `id`. `path` selects a Protobuf
-    /// message; an empty path selects the first.
+    /// Encodes a value, after Confluent's wire prefix, which holds the schema's `id`. `path`
+    /// selects a Protobuf message; an empty path selects the first.
     pub fn encode_within(
         &self,
         id: i32,
@@ -379,6 +383,8 @@ pub fn alterations(new: &Schema, old: &Schema, level: Level) -> Vec<String> {
     compare(new, old, level, Policy::Lenient, |comparison, _| comparison.into_alterations())
 }
 
+/// Compares the schemas in each direction of `level`. `report` turns each comparison, and whether
+/// it found them compatible, into messages.
 fn compare(
     new: &Schema,
     old: &Schema,

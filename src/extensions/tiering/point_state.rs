@@ -28,19 +28,23 @@ pub struct LedPartition {
 /// The restore point that is being taken, and this node's latest snapshots.
 #[derive(Debug, Default)]
 pub struct RestorePoints {
+    /// The restore point that is being taken, if there is one.
     pub(crate) current: Mutex<Option<CurrentPoint>>,
     /// The upload tasks of restore points, one for each topic.
     pub(crate) jobs: Jobs,
+    /// The latest snapshot of each partition that this node leads.
     pub(crate) snapshots: Mutex<BTreeMap<LedPartition, CheckedSnapshot>>,
     /// How many points were requested on this node.
     requested: watch::Sender<u64>,
-    /// How many of those have ended, and whether the last succeeded.
+    /// How many of those requests have been served, and whether the last point succeeded.
     served: watch::Sender<(u64, bool)>,
 }
 
+/// This node's part in the restore point that is being taken.
 #[derive(Debug)]
 pub(crate) struct CurrentPoint {
     pub(crate) id: u64,
+    /// When the coordinating node last asked this node about the point.
     pub(crate) requested_at: Instant,
     /// The pauses that keep the cleaner from compacting the polled offsets. `None` once the uploads
     /// have begun.
@@ -50,6 +54,7 @@ pub(crate) struct CurrentPoint {
 /// A partition's latest snapshot, and the result of its last check.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CheckedSnapshot {
+    /// The partition's entry in the restore point, which names the snapshot.
     pub(crate) saved: Saved,
     /// When the snapshot's objects were last known to exist in the bucket.
     pub(crate) checked: Instant,
@@ -58,7 +63,8 @@ pub(crate) struct CheckedSnapshot {
 
 impl RestorePoints {
     /// Parses the topic's name out of an error of [`Self::poll_offsets`] or [`Self::save`]. Their
-    /// RPCs carry only the error's text, and that format is already released.
+    /// RPCs carry only the error's text, and cannot gain a field because released versions use
+    /// them.
     pub fn topic_at_fault(error: &str) -> Option<&str> {
         let (topic, index) = error.split_once(": ")?.0.rsplit_once('-')?;
         index.parse::<u32>().is_ok().then_some(topic)
@@ -125,10 +131,13 @@ impl RestorePoints {
         })
     }
 
+    /// Forgets the restore point with the id `point`, if it is the current one.
     pub fn abandon(&self, point: u64) {
         self.end_if(|current| current.id == point);
     }
 
+    /// Forgets the current point if `is_over` says so, and drops the upload tasks that are no
+    /// longer needed.
     fn end_if(&self, is_over: impl FnOnce(&mut CurrentPoint) -> bool) {
         let mut current = self.current.lock();
         current.take_if(is_over);

@@ -2,6 +2,9 @@
 //! makes it part of a new cluster with its own id, or it takes the place of the node that it was
 //! copied from (its original).
 //!
+//! A `Survivor` is the cluster metadata that was read from the copy's directory. A *seed* is the
+//! rpc address of a running node.
+//!
 //! Invariant: nothing here contacts an address in the copy's metadata.
 
 use super::{Plan, Refused, StoppedNode, refused, unwritable};
@@ -16,14 +19,16 @@ use purlin_storage::{read_small, replace_small};
 use std::collections::BTreeSet;
 use std::io;
 
+/// The advice for a copy that is already separated.
 const START_IT: &str = "start it with its own addresses";
 
 /// The saved settings that would send a separated copy's clients and peers to its original.
 const ADVERTISING: [&str; 3] = ["advertise", "advertise-rpc", "advertised.listeners"];
 
 impl StoppedNode {
-    /// Removes the `barred` file, so that the next start checks for duplicates again. Returns
-    /// whether it existed.
+    /// Lets the copy take the place of its original. This removes the `barred` file, which keeps a
+    /// suspected copy from starting, so that the next start checks for duplicates again. Returns
+    /// whether the file existed.
     pub fn confirm_move(&self) -> Result<bool, Refused> {
         address::remove_start_ban(&*self.disk, &self.root)
             .map_err(|error| unwritable(&self.root, &error))

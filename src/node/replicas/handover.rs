@@ -23,12 +23,15 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long a stopping node waits until others lead what it led.
 const LEAVE_MS_MAX: u64 = 10_000;
 
+/// The longest time for which a stopping node keeps directing producers to the new leaders.
 const REDIRECT_MAX: Duration = Duration::from_secs(2);
+/// The pause between two checks of the stop's progress.
 const POLL: Duration = Duration::from_millis(1);
-/// A handover that takes longer is polled less often, and may well be ended by a kill.
+/// After this time, a handover is polled less often, and prepares for the process to be killed: see
+/// `record_promised`.
 const SLOW_HANDOVER: Duration = Duration::from_secs(1);
 
-/// The stage of a stopping node's last upload to the bucket.
+/// The stage of a stopping node's last upload to the tiered storage bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Upload {
     /// The upload waits for the leaderships to move.
@@ -89,8 +92,9 @@ impl Backlogs {
             let backlog = |missing| Backlog { topic_id: replica.topic_id(), partition, missing };
             match replica.handover().prepare_stop() {
                 Poll::Ready(missing) => *last_backlog = missing.map(Some).map(backlog),
-                // A locked replica keeps its last known backlog, because among many busy ones some
-                // replica is always locked.
+                // A replica whose lock is busy keeps its last known backlog. With many busy
+                // replicas some lock is always taken, so otherwise no poll would ever know all
+                // backlogs.
                 Poll::Pending => {
                     *last_backlog = last_backlog.take().or_else(|| Some(backlog(None)))
                 }
@@ -151,7 +155,7 @@ pub(crate) async fn leave(
     }
 }
 
-/// Lets the upload begin, unless it has.
+/// Lets the last upload to the bucket begin, if it is still held back.
 pub(crate) fn release(upload: &watch::Sender<Upload>) {
     upload.send_modify(|stage| {
         if *stage == Upload::Held {
@@ -161,8 +165,8 @@ pub(crate) fn release(upload: &watch::Sender<Upload>) {
 }
 
 /// Writes the `promised-offsets` file, which lists the records that this leader has acknowledged
-/// but not committed, before the handover ends, because a supervisor may kill the process before
-/// the followers have caught up.
+/// but not committed. It does not wait for the handover to end, because a supervisor may kill the
+/// process before the followers have caught up.
 async fn record_promised(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
     let partitions = backlogs.iter().filter(|backlog| !backlog.is_drained()).count();
     if partitions > 0 {
@@ -173,6 +177,7 @@ async fn record_promised(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
     }
 }
 
+/// If the stop has given up waiting, warns of each partition whose followers all lack records.
 fn warn_of_losses(facts: &StopFacts<'_>, began: Instant) {
     let is_given_up = !facts.has_quorum || began.elapsed() >= Duration::from_millis(STOP_MS_MAX);
     for backlog in facts.backlogs.iter().filter(|_| is_given_up) {

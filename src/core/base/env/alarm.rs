@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::task::Context;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// A timer that is reset only for an earlier deadline or after it has fired, so it may wake its
-/// task too soon.
+/// A timer that stays set when its deadline moves later. It then fires at the old deadline and is
+/// set again, so it may wake its task too soon.
 #[derive(Debug, Default)]
 pub struct Alarm(Option<Pin<Box<Sleep>>>);
 

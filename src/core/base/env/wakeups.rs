@@ -1,4 +1,5 @@
-//! Holds back a thread's wake-ups while it works through a group of partitions.
+//! Holds back the wake-ups of async tasks that a thread issues while it works through a group of
+//! partitions, and delivers them together at the end.
 //!
 //! A task that is woken for the first partition would otherwise run for that partition alone, and
 //! then again for the others.

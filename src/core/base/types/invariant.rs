@@ -6,6 +6,9 @@
 //!
 //! A checker never changes what it looks at, and builds text only for a violation. It knows no
 //! exemptions: where an invariant need not hold, the caller does not call its checker.
+//!
+//! The *ELR* is the set of eligible leader replicas. The *maximal ISR* is the ISR together with the
+//! replicas that the leader has proposed to add. A *lossy stop* is one that can lose unsynced data.
 
 mod checks;
 mod history;

@@ -1,4 +1,5 @@
-//! After an outage, the brokers that it stopped are fenced in one command.
+//! Lets a newly started controller delay fencing until it knows which brokers still run. The
+//! brokers that an outage stopped are then fenced together, in one command.
 //!
 //! Take a partition with three replicas and a minimum ISR of two. If its brokers were fenced one by
 //! one, the first would leave an ISR that still has its minimum size, and so would not become an
@@ -12,6 +13,7 @@ use std::collections::BTreeSet;
 /// The unfenced brokers whose liveness a newly started controller has not confirmed yet.
 #[derive(Debug, Default)]
 pub(super) struct UnconfirmedBrokers {
+    /// The brokers that are not yet known to run or to have stopped.
     awaited: BTreeSet<NodeId>,
 }
 
@@ -30,7 +32,7 @@ impl UnconfirmedBrokers {
         self.awaited.remove(&node);
     }
 
-    /// Ends the wait, and returns the brokers that stayed silent.
+    /// Ends the wait, and returns the brokers that were never confirmed.
     pub(super) fn take_remaining(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.awaited)
     }

@@ -3,10 +3,11 @@
 //! After a start, a voter's files may be an older copy, so it votes only as `rules` permits. A
 //! member stops following for good once a leader contradicts an entry that it has applied.
 //!
-//! The lease is the time after a leader's last call during which a voter refuses to elect another.
-//! A leader's release gives up its role and ends that lease early. The cold start lasts from this
-//! member's start until it has seen the quorum work. Two logs hold different histories if they have
-//! committed different entries.
+//! The *lease* is the time after a leader's last call during which a voter refuses to elect
+//! another. In a *release*, a leader gives up its role and ends that lease early. The *cold start*
+//! lasts from this member's start until it has seen the quorum work. Two logs hold different
+//! *histories* if they have committed different entries. A `Vote` is openraft's: a term and a node,
+//! and it is `committed` once that node leads.
 
 use super::super::state::{State, divergence_advice};
 use super::super::{Image, RaftTiming};
@@ -29,7 +30,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Leases that a restarted voter waits for the other voters before it trusts its own files.
+/// How long a restarted voter waits for the other voters before it trusts its own files, as a
+/// multiple of the lease.
 pub(crate) const RESTART_LEASES: u32 = 8;
 
 /// State shared by the RPC service and the background tasks of one member.
@@ -37,10 +39,15 @@ pub(crate) struct Voter {
     pub(super) id: u64,
     pub(super) raft: Raft,
     pub(super) network: Network,
+    /// How far this member trusts its own files, and what it must catch up to first.
     trust_status: Mutex<TrustStatus>,
     leader_contact: Mutex<LeaderContact>,
+    /// How a leader contradicted the entries that were applied here. Once this is set, the member
+    /// follows no leader.
     divergence: OnceLock<String>,
+    /// What this member waits for before it stands for election during the cold start.
     pub(super) cold_start: ColdStart,
+    /// The voters whose history conflicted with this member's at the last pre-vote.
     pub(super) conflicts: Conflicts,
     /// The last change of members that the log showed to be committed at the start.
     committed: OnceLock<Option<LogId>>,
@@ -155,7 +162,8 @@ impl Voter {
             *self.leader_contact() = LeaderContact { at: Instant::now(), disconnected: false };
             if sender.committed {
                 let leader = node_id(sender.leader_id.node_id);
-                // After a release, the next leader does not wait for any silence.
+                // `silence` is how long the leader must go unheard before an election. It is zero
+                // once the leader has released its role.
                 let silence =
                     if self.is_released() { Duration::ZERO } else { self.timing().lease() };
                 self.network.contacts.follow(leader, silence);
@@ -186,6 +194,8 @@ impl Voter {
         vote.committed && vote.leader_id.node_id == self.id
     }
 
+    /// Whether this member has heard from a leader within the lease, or is itself a leader that
+    /// still works with its quorum.
     pub(super) fn knows_working_leader(&self) -> bool {
         let lease = self.timing().lease();
         if self.is_released() {
@@ -278,9 +288,9 @@ impl Voter {
         self.divergence().map_or(Ok(()), Err)
     }
 
-    /// Stops this member for good if a leader of an earlier term has committed another history.
-    /// That leader's quorum has gone on without this member. Otherwise this member's higher term
-    /// would depose the leader, and the quorum would stop in its place.
+    /// Stops this member for good if a leader of an earlier term has committed another history,
+    /// which means that its quorum has gone on without this member. If this member kept running,
+    /// its higher term would depose that leader, and the quorum would stop instead of this member.
     pub(super) async fn check_earlier_leader(
         &self,
         sender: Vote,
@@ -300,7 +310,7 @@ impl Voter {
         }
     }
 
-    /// Whether the metadata says that this member holds another history.
+    /// Whether the metadata says that the member `id` holds another history.
     pub(super) fn is_known_as_diverged(&self, id: u64) -> bool {
         let image = self.log().image();
         divergence::is_barred(
@@ -402,6 +412,8 @@ impl Voter {
         self.trust_status().trust = restored;
     }
 
+    /// Asks the other voters how far the log reaches, and waits until this member's log has caught
+    /// up. Returns how far its files can then be trusted.
     async fn catch_up(&self) -> Trust {
         loop {
             let voters = self.voters();

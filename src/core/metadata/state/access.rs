@@ -1,4 +1,5 @@
-//! ACLs, users, memberships and quotas in the metadata, and their records.
+//! ACLs, users, the users' memberships in access groups, and quotas: how the metadata holds these
+//! items, and how it stores each as an *access record*.
 //!
 //! A record's value is the change that sets the item. Its key is the change that removes it, which
 //! names the item and holds nothing else.
@@ -18,8 +19,8 @@ impl State {
         &self.access
     }
 
-    /// Carries the identity of user accounts over from `earlier`, when a snapshot replaces that
-    /// state on a running node whose users may have sessions.
+    /// Notes which users of this state are the same accounts as in `earlier`. A running node calls
+    /// this when a snapshot replaces `earlier`, because those users may have open sessions.
     pub(crate) fn continue_accounts(&mut self, earlier: &Self) {
         Arc::make_mut(&mut self.access).continue_from(&earlier.access);
     }
@@ -44,8 +45,8 @@ pub(super) fn visit(state: &State, each: &mut impl FnMut(Vec<u8>, Vec<u8>)) {
     });
 }
 
-/// Appends to `out` the access records that differ between the two states. `Delta` does not track
-/// them.
+/// Appends to `out` the access records that differ between the two states. It compares the states,
+/// because `Delta`, the summary of what has changed, does not list these records.
 pub(super) fn changes(before: &State, after: &State, out: &mut Vec<RecordChange>) {
     if Arc::ptr_eq(&before.access, &after.access) {
         return;

@@ -27,7 +27,8 @@ impl<'a> BrokerFlags<'a> {
         CORDONED_LOG_DIRS.has(&SingleLayer(self.0), "*")
     }
 
-    /// Whether the broker's downtime was announced, so that it is not replaced.
+    /// Whether an operator has announced the broker's downtime (`purlin.maintenance`), so that its
+    /// replicas are not rebuilt on other brokers.
     pub(crate) fn is_in_maintenance(self) -> bool {
         self.is_set(MAINTENANCE)
     }

@@ -1,7 +1,8 @@
 //! Records when partitions were added to a topic, in a config of that topic.
 //!
-//! The retry of an HTTP write must go to the same partitions as its first attempt, whichever node
-//! handles it. So every node must know how many partitions the topic had at that time.
+//! An HTTP write chooses its partitions by the topic's partition count. A retry must choose the
+//! same ones as the first attempt, whichever node handles it. So every node must know how many
+//! partitions the topic had at the time of that attempt.
 
 use super::configs::ConfigResource;
 use super::proposal::Extension;
@@ -10,7 +11,8 @@ use super::{Delta, Refusal, State, Topic, configs};
 use purlin_base::types::TimestampMs;
 use purlin_base::types::idempotency::{GROWTH_CONFIG, Growth};
 
-/// Adds the time to an entry that adds partitions.
+/// Adds the time to a metadata log entry that adds partitions. Other entries are returned
+/// unchanged.
 pub(crate) fn with_timestamp(entry: Extension, now: TimestampMs) -> Extension {
     match entry {
         Extension::AddPartitions(added) => Extension::AddPartitionsAt(now, unpinned(added)),

@@ -3,7 +3,8 @@
 //! A change must lose no `acks=1` write. So the leader *seals* its log: it notes the log end, which
 //! the successor has to reach, and then briefly refuses writes. Records that were acknowledged
 //! before their commit are *promised*. If they must be removed all the same, they are
-//! *quarantined*, which means that a copy is saved outside the log.
+//! *quarantined*, which means that a copy is saved outside the log. A `Drain` says whether the
+//! successor has reached the offset that a step of the change requires.
 
 use super::{Acks, Error, Inner, Partition};
 use crate::replica::seal::Acknowledged;
@@ -66,7 +67,7 @@ impl PlannedHandover<'_> {
         self.poll_handover(stop).map(Option::flatten)
     }
 
-    /// The records that were acknowledged before a planned change, unless they are committed.
+    /// The leader epoch and end offset of the promised records, unless they are committed by now.
     pub fn promised(&self) -> Option<Acknowledged> {
         let inner = self.0.lock();
         inner.handover.promised(&inner.replica)
@@ -114,6 +115,8 @@ impl PlannedHandover<'_> {
         Some((epoch, Duration::from_millis(left_ms)))
     }
 
+    /// As `poll_handover`, but a busy lock counts as `Drain::Pending`, and a failed replica as
+    /// `Drain::Done`.
     fn poll_drain(&self, poll: impl FnOnce(&mut HandoverState, &State, i64) -> Drain) -> Drain {
         match self.poll_handover(|handover, state, now_ms| poll(handover, state, now_ms)) {
             Poll::Pending => Drain::Pending,
@@ -145,6 +148,7 @@ impl PlannedHandover<'_> {
 pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: Offset) -> bool {
     let Some((epoch, end)) = promised else { return false };
     offset < end.min(log.epochs().first_after(epoch).unwrap_or_else(|| log.log_end_offset()))
+        // A `Mutant` is a bug that only a test can switch on.
         && !Mutant::StrandedRecordsDropped.is_active()
 }
 
@@ -157,7 +161,8 @@ pub(super) fn warn_of_loss(log: &Log, from: Offset) {
 }
 
 impl Inner {
-    /// The acknowledgement that a client's write gets in place of `requested`; `None` to refuse it.
+    /// The `acks` level with which a client's write is handled, in place of `requested`. Returns
+    /// `None` if the write must be refused, because a handover has paused writes.
     pub(super) fn effective_acks(&self, requested: Acks) -> Option<Acks> {
         match self.handover.write_admission(&self.replica, || self.clock.monotonic_ms()) {
             WriteAdmission::Open => Some(requested),

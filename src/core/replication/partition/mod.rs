@@ -150,6 +150,7 @@ pub struct Partition {
     topic_id: TopicId,
     node: NodeId,
     inner: Mutex<Inner>,
+    /// The flush results and followers' acknowledgements that have yet to be applied to `inner`.
     inbox: inbox::Inbox,
     /// The tasks that are woken at every change of the high watermark, log start or leadership.
     watchers: Watchers,
@@ -157,7 +158,9 @@ pub struct Partition {
     pub changes: Arc<changes::Changes>,
     /// The followers' fetch sessions that include this partition.
     sessions: Sessions,
+    /// Reads the log from disk ahead of consumers that read old records in order.
     read_ahead: read_ahead::ReadAhead,
+    /// Whether this replica, as a follower, still hears from its leader.
     leader_contact: contact::LeaderContact,
     /// The reader of the records in object storage.
     pub tiers: remote::RemoteTierAccess,
@@ -180,26 +183,34 @@ pub struct Partition {
 struct Inner {
     /// `None` once the partition was closed or deleted.
     log: Option<Log>,
+    /// The state machine of the replication rules.
     replica: replica::State,
+    /// The state of a planned transfer of the leadership to another replica.
     handover: replica::HandoverState,
     /// The effects of the current step. They are kept here so that a step does not allocate.
     effects: Vec<Effect>,
     /// Empty while the lock is free: [`Partition::release`] takes it.
     deferred: DeferredActions,
+    /// The requests that wait for the high watermark to reach an offset.
     waiters: Waiters,
+    /// The same watches as in `Partition::changes`.
     changes: Arc<changes::Changes>,
     /// Where the local log is no reliable evidence of what was committed.
     log_trust: log_trust::LogTrust,
     /// The state that detects delayed writes of transactional producers.
     writers: late::TxnWriters,
-    /// The log start and the compaction horizon that the metadata has decided.
+    /// The log start and the compaction horizon that the metadata has decided. The horizon is the
+    /// offset below which compaction may drop tombstones.
     history: history::History,
     /// Whether the replica has failed, is closing, or must fetch its log again.
     condition: condition::ReplicaCondition,
     /// Whether the partition has had input lately, and so needs ticks.
     activity: activity::Activity,
+    /// The ISR, the eligible leader replicas and the number of replicas, as last assigned.
     replicas: replicas::Replicas,
+    /// The checkpointed recovery point, and any truncation that waits for it to be lowered.
     stored_recovery_point: recovery_point::StoredRecoveryPoint,
+    /// The log start offset that each follower has reported.
     follower_starts: replicas::FollowerStarts,
     /// Times how long writes wait for their commit.
     progress: progress::CommitTimer,
@@ -213,6 +224,7 @@ struct Inner {
 #[derive(Debug, Default, PartialEq)]
 #[must_use]
 struct DeferredActions {
+    /// Whether to request a flush of the log.
     flush: bool,
     /// The size of that flush, if it is known.
     flush_bytes: u64,
@@ -254,15 +266,20 @@ impl DeferredActions {
 /// A change that the state machine requires a follower to make to its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LogAction {
+    /// Appends the fetched records.
     Append,
+    /// Truncates the log so that it ends at `to`. `unclean` says that this removes committed
+    /// records, which only an unclean election causes.
     Truncate {
         to: Offset,
         unclean: bool,
     },
+    /// Drops the log, and starts an empty one at `at`. `unclean` is as for `Truncate`.
     Restart {
         at: Offset,
         unclean: bool,
     },
+    /// Moves the log start offset up, to follow the leader's.
     RaiseStart(Offset),
     /// Restarts the log at `at`, because it ends below the compaction horizon. Unlike `Restart`, it
     /// never saves a copy of the dropped records.
@@ -345,7 +362,8 @@ impl Partition {
         }
     }
 
-    /// Takes the lock without emptying the inbox. The caller must empty it along with its own step.
+    /// Takes the lock without emptying the inbox, which is called delivery. The caller must empty
+    /// it along with its own step.
     fn lock_without_delivery(&self) -> MutexGuard<'_, Inner> {
         self.halt_if_poisoned(spawn::lock_in_place(&self.inner))
     }
@@ -488,6 +506,8 @@ impl Inner {
         }
     }
 
+    /// Carries out the effects of the current step, and defers those that cannot run under the
+    /// lock.
     fn apply(&mut self) {
         let deferred = &mut self.deferred;
         deferred.commit_withheld |= self.replica.withheld().is_some();

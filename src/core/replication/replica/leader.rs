@@ -2,6 +2,8 @@
 //!
 //! Progress counts only in the leader epoch and broker epoch in which it was reported, because a
 //! follower may have truncated or lost its log since an earlier one.
+//!
+//! A `Mutant` is a bug that only a test can switch on, to check that the bug is detected.
 
 use super::catch_up::CatchUp;
 use super::isr::Isr;
@@ -15,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Leader {
     pub(super) epoch: LeaderEpoch,
+    /// The log end offset at the election.
     pub(super) epoch_start: Offset,
     pub(super) isr: Isr,
     /// Every other replica.
@@ -37,10 +40,11 @@ pub struct Progress {
     /// The leader's log end at an earlier fetch of this follower, and the time of that fetch. Once
     /// the follower reaches that offset, it counts as having been caught up at that time.
     last_fetch: Option<(Offset, i64)>,
-    /// The follower fetched from below its earlier end. A report from before that may still arrive,
-    /// so reports are ignored until a fetch has shown progress.
+    /// Whether the follower has fetched from below its earlier log end, which means that it lost
+    /// records. A flush report from before the loss may still arrive, so such reports are ignored
+    /// until a fetch has shown progress.
     fell_back: bool,
-    /// The first tick that saw unflushed records since `flushed` last changed.
+    /// When a periodic check first saw unflushed records, since `flushed` last changed.
     unflushed_since_ms: Option<i64>,
     /// Whether `unflushed_since_ms` is longer ago than `replica.lag.time.max.ms`.
     pub(super) flush_overdue: bool,
@@ -52,7 +56,9 @@ pub struct Progress {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Report {
     pub(super) broker_epoch: BrokerEpoch,
+    /// The follower's log end offset.
     pub(super) end: Offset,
+    /// The offset below which the follower's log is on disk.
     pub(super) flushed: Offset,
     pub(super) now_ms: i64,
     /// Whether it came with a fetch, which the leader has checked against its own log.
@@ -123,6 +129,7 @@ impl Leader {
 }
 
 impl Progress {
+    /// The progress of a follower that has not reported yet.
     fn unknown(broker_epoch: Option<BrokerEpoch>, now_ms: i64) -> Self {
         // A new leader gives everybody the full lag time before it proposes a smaller ISR.
         Self {

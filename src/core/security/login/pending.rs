@@ -31,8 +31,11 @@ struct State {
 /// A guard that counts one connection as unauthenticated until the guard is dropped.
 #[derive(Debug)]
 pub struct PendingLogin {
+    /// The set in which the connection is counted.
     logins: Arc<PendingLogins>,
+    /// The connection's origin and serial number.
     key: (IpAddr, u64),
+    /// Becomes `true` when the connection must close.
     evicted: watch::Receiver<bool>,
 }
 
@@ -61,6 +64,7 @@ impl PendingLogins {
         Arc::new(Self { count_max, state: Mutex::default() })
     }
 
+    /// Counts a new connection from `address`. At the limit, this first evicts another connection.
     pub fn add(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
         let mut state = self.state.lock();
         if state.count >= self.count_max

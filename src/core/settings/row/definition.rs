@@ -65,7 +65,7 @@ pub enum ValidValues {
     /// Either the first number, which is a special value such as -1, or a number from the second to
     /// the third, both included.
     DefaultOrBetween(i64, i64, i64),
-    /// `*`, nothing, or a list of `partition:broker`.
+    /// Kafka's list of throttled replicas: `*`, the empty text, or a list of `partition:broker`.
     ThrottledReplicas,
     /// Nothing, or a list of `partition:rate`.
     PartitionRates,

@@ -46,6 +46,7 @@ pub trait Source<S> {
     /// The value with the highest precedence, unless it is set nowhere.
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>>;
 
+    /// The default that applies if no layer sets the value.
     fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
         row.fixed_default()
     }
@@ -104,7 +105,7 @@ impl<T: Value, S> Key<T, S> {
         self.get(&SingleLayer(None))
     }
 
-    /// Whether the value in force is `entry`, or a list with it. Copies nothing.
+    /// Whether the value in force is `entry`, or is a list that contains it. Case is ignored.
     pub fn has(&self, source: &dyn Source<S>, entry: &str) -> bool {
         let text = source.lookup(self.row).or_else(|| source.fallback(self.row));
         text.is_some_and(|text| entries(&text).any(|listed| listed.eq_ignore_ascii_case(entry)))
@@ -121,11 +122,13 @@ impl<T, S> fmt::Display for Key<T, S> {
 pub trait Value: Sized {
     /// The kind of row that this type can read. `Long` stands for all whole numbers.
     const KIND: ConfigKind;
+    /// Whether the type is an `Option`, as it must be for a row without a default.
     const IS_OPTION: bool = false;
     /// What a key reads as if it is not set and has no default. Only `Option` types have such a
     /// value.
     const UNSET: Option<Self> = None;
 
+    /// Parses a setting's text. Returns `None` if it does not fit the type.
     fn read(text: &str) -> Option<Self>;
 }
 

@@ -10,7 +10,7 @@
 //!
 //! Invariants:
 //! - A row counts only for the batch that it was made from, so a corrupt or missing one only leaves
-//!   that base offset unconfirmed. The scrub writes it again.
+//!   that base offset unconfirmed. The scrub, a background check of the log, rewrites the row.
 //! - Rows are removed durably before another batch takes their position.
 
 use bytes::{Buf as _, BufMut as _};
@@ -159,8 +159,11 @@ pub(crate) struct Writer {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
+    /// Finds the batches that need a row.
     gaps: GapTracker,
+    /// The offset at which the last added batch ended.
     next: Offset,
+    /// The rows that are not written to the file yet.
     rows: Vec<Row>,
 }
 

@@ -2,7 +2,8 @@
 
 use purlin_base::types::version::VersionGate;
 
-/// What the logs of one [`SharedResources`](crate::SharedResources) write, and expect to find.
+/// Which files a log writes, and expects to find. All logs that use the same
+/// [`SharedResources`](crate::SharedResources) have the same layout.
 #[derive(Debug)]
 pub(crate) enum Layout {
     /// The files of the first release, which every release can open. A log reads the newer files

@@ -55,8 +55,10 @@ pub(crate) struct Slots<R: Row> {
     table: Mutex<Table<R>>,
 }
 
+/// The file's contents in memory, and its handle.
 #[derive(Debug)]
 struct Table<R: Row> {
+    /// Whether the file has been read, which happens on first use.
     is_loaded: bool,
     /// Whether the file could not be read, so that the first write has to replace it.
     is_unreadable: bool,
@@ -71,6 +73,7 @@ struct Table<R: Row> {
 }
 
 impl<R: Row> Table<R> {
+    /// Copies a slot's bytes into `image`. This does not write to the file.
     fn set_image(&mut self, slot: usize, bytes: &[u8; ENTRY_BYTES]) {
         let end = (slot + 1) * ENTRY_BYTES;
         self.image.resize(self.image.len().max(end), 0);
@@ -92,6 +95,7 @@ impl<R: Row> Slots<R> {
         Self { disk, dir: dir.to_owned(), table: Mutex::new(table) }
     }
 
+    /// Locks the table, and loads it from the file on first use.
     fn table(&self) -> Result<MutexGuard<'_, Table<R>>, Error> {
         let mut table = self.table.lock();
         if !table.is_loaded {
@@ -114,6 +118,7 @@ impl<R: Row> Slots<R> {
     fn read(&self) -> Result<Option<Vec<u8>>, Error> {
         let read = || access::read_small(&*self.disk, &self.dir.join(R::FILE));
         match read().or_else(|_| read()) {
+            // A shortage of descriptors or memory is no disk fault, so the caller gets that error.
             Err(error) if !error.is_shortage() => {
                 purlin_base::error!(%error, "continuing without this file; check the disk");
                 Ok(None)
@@ -129,6 +134,7 @@ impl<R: Row> Slots<R> {
         Ok(self.table()?.entries.range(keys).map(|(key, (_, entry))| (*key, *entry)).collect())
     }
 
+    /// Returns a function that adds the file's path to an I/O error.
     fn io(&self) -> impl FnOnce(io::Error) -> Error + '_ {
         |source| Error::Io { path: self.dir.join(R::FILE), source }
     }
@@ -193,6 +199,7 @@ impl<R: Row> Slots<R> {
         Ok(slots.len())
     }
 
+    /// Returns the handle for writing, and opens or creates the file on first use.
     fn file(&self, table: &mut Table<R>) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = &table.file {
             return Ok(Arc::clone(file));

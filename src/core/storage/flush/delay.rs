@@ -8,11 +8,12 @@ use crate::limits::wal::FLUSH_DELAY_MICROS;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The steps by which the delay grows and shrinks. With their ratio, at most one sync in five
-/// delays a commit in vain.
+/// The steps by which the delay grows and shrinks. One decrease undoes four increases, so in the
+/// long run at most one sync in five delays a commit without being shared.
 const FLUSH_DELAY_GROWTH_MICROS: u64 = 30;
 const FLUSH_DELAY_DECREASE_MICROS: u64 = 120;
 
+/// The current delay, and the observations by which it is adjusted next.
 #[derive(Debug, Default)]
 pub(crate) struct FlushDelay {
     micros: AtomicU64,

@@ -99,6 +99,7 @@ struct Queue {
     due: Option<RunningInstant>,
     /// Whether the collecting thread is waiting for `due`.
     is_delaying: bool,
+    /// Decides whether a sync waits briefly for a producer's next batches.
     pipelining: Pipelining<RunningInstant>,
     /// Empty lists that replace `requested` and `started` when those are taken, to reuse their
     /// memory.
@@ -109,12 +110,15 @@ struct Queue {
     waiting: VecDeque<(RunningInstant, Target)>,
     /// Small flushes that the collecting thread could not complete, with the step that remains.
     handed_over: VecDeque<(RunningInstant, Step)>,
+    /// The flushes of streams, which the stream threads take.
     streams: StreamQueue<(RunningInstant, Target)>,
     /// Whether the latest step came from `waiting` rather than from `handed_over`.
     prefers_requests: bool,
+    /// Whether some thread is the collecting thread at present.
     is_collecting: bool,
     /// The number of threads that work on `waiting` and `handed_over`.
     syncing: usize,
+    /// Whether the last handle was dropped, so that the threads end once the queue is empty.
     stopped: bool,
 }
 
@@ -139,16 +143,20 @@ impl Queue {
 
 /// The queue and the condition variables that all flusher threads share.
 struct FlusherState {
+    /// When the flusher was created. `Queue::streams` takes times relative to this.
     started: RunningInstant,
     /// The number of threads that may sync segments at once.
     threads: usize,
+    /// Whether the flusher has threads. If not, only `Flusher::flush_waiting` flushes.
     is_threaded: bool,
     queue: Mutex<Queue>,
     work_available: Condvar,
     stream_work_available: Condvar,
+    /// Decides how long a leader's flush may wait to share a sync.
     delay: FlushDelay,
     /// Is notified to end the collecting thread's wait for `Queue::due`.
     urgent_request: Condvar,
+    /// Lets the async runtime wake the tasks that wait for a flush, if it is set.
     batch_waker: OnceLock<Arc<BatchWaker>>,
 }
 
@@ -259,11 +267,14 @@ impl Flusher {
         }
     }
 
-    /// Records whether a leader's flush ended after those of its followers.
+    /// Records whether a leader's flush ended after those of its followers. This tunes how long
+    /// such flushes are delayed.
     pub fn note_leader_flush(&self, was_last: bool) {
         self.0.0.delay.note_leader(was_last);
     }
 
+    /// Queues a flush of each target, which has the given bytes to flush. With `can_wait`, small
+    /// flushes may be delayed to share a sync.
     pub(crate) fn enqueue<'a>(
         &self,
         targets: impl Iterator<Item = (&'a Target, u64)>,
@@ -289,7 +300,7 @@ impl Flusher {
             }
         }
         // A flush that can wait is reported with 0 bytes, so that `pipelining` does not delay it.
-        // `state.delay` does that already.
+        // It already gets the delay from `state.delay`.
         queue.pipelining.note_request(logs, if can_wait { 0 } else { total }, now);
         if !can_wait {
             queue.due = queue.pipelining.due();
@@ -384,7 +395,7 @@ impl FlusherState {
         refused.map(|request| queue.requested.push_back(request)).is_some()
     }
 
-    /// Ends a target's flush, and queues the next if it was asked for.
+    /// Ends a target's flush, and queues another flush if one was requested meanwhile.
     fn end_flush(self: &Arc<Self>, queue: &mut Queue, target: &Target) {
         if let Some(Phase::RunningAgain(bytes)) = queue.phases.remove(&identity(target))
             && self.route(queue, target, bytes, RunningInstant::now())
@@ -393,6 +404,7 @@ impl FlusherState {
         }
     }
 
+    /// The loop of a flusher thread.
     fn serve(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
         loop {
@@ -413,6 +425,7 @@ impl FlusherState {
         }
     }
 
+    /// The loop of a stream thread.
     fn serve_streams(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
         loop {

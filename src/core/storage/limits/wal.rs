@@ -29,7 +29,8 @@ pub(crate) const STREAM_STRAGGLER_WAIT: Duration = Duration::from_millis(20);
 /// The longest time that a sync of the write-ahead log waits for a producer's next batches.
 pub(crate) const PIPELINED_WAIT: Duration = Duration::from_millis(1);
 
-/// How long a leader's flush may wait to share a sync. A shorter wait is not worth its timer.
+/// The range of times for which a leader's flush may wait to share a sync with other flushes. A
+/// wait below this range is not worth its timer.
 pub(crate) const FLUSH_DELAY_MICROS: RangeInclusive<u64> = 100..=2_000;
 
 /// The most files of one write-ahead log. With [`WAL_FILE_BYTES`], this bounds the replay at
@@ -37,8 +38,9 @@ pub(crate) const FLUSH_DELAY_MICROS: RangeInclusive<u64> = 100..=2_000;
 pub(crate) const WAL_FILES_MAX: usize = 16;
 
 /// When the write-ahead log has this many full files, the segments are synced in the background, so
-/// that the files can be reclaimed. One full file is enough if a single segment has a file's worth
-/// of unsynced bytes, because a longer sync could be mistaken for a hung disk.
+/// that the files can be reclaimed. The syncs start after one full file if a single segment has a
+/// file's worth of unsynced bytes. Letting more build up would make that segment's sync so slow
+/// that it could be mistaken for a hung disk.
 pub(crate) const WAL_RECLAIM_FILES: usize = 4;
 
 /// Writes to the write-ahead log are padded to a multiple of this. A partial write of an uncached

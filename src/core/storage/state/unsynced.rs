@@ -27,8 +27,11 @@ pub(crate) struct UnsyncedChanges {
 
 /// The changes that one flush makes durable.
 pub(crate) struct FlushContents {
+    /// The bytes that were appended since the previous flush began.
     pub(crate) bytes: u64,
+    /// Whether the log's entry in `epoch-starts` needs a sync.
     pub(crate) epochs: bool,
+    /// Whether files were created or removed, so that the directory needs a sync.
     pub(crate) dir_changed: bool,
 }
 
@@ -81,6 +84,7 @@ impl UnsyncedChanges {
         std::mem::take(&mut self.files)
     }
 
+    /// Hands the noted changes to a new flush, which covers the log up to `end`.
     pub(crate) fn begin_flush(&mut self, end: Offset) -> FlushContents {
         purlin_base::dev_assert!(
             self.in_flight.is_none() && self.files.is_empty() && !self.rewrite
@@ -97,6 +101,7 @@ impl UnsyncedChanges {
         self.epochs |= epochs;
     }
 
+    /// The highest offset that the flush in flight may report, or `None` if no flush is in flight.
     pub(crate) fn in_flight(&self) -> Option<Offset> {
         self.in_flight
     }

@@ -13,13 +13,15 @@ use purlin_settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
 use serde::Serialize;
 use std::sync::Arc;
 
-/// One request.
+/// One request to the API, with its context.
 pub(super) struct Call<'a> {
     pub(super) console: &'a Console,
     pub(super) caller: &'a AdminCaller,
+    /// The request's method, URI and headers.
     pub(super) head: &'a Parts,
     /// The metadata and config of the node that serves the request.
     pub(super) local: Local,
+    /// What the ACLs allow this caller, at the address of its browser.
     pub(super) permissions: Permissions,
 }
 
@@ -34,6 +36,7 @@ impl Call<'_> {
         self.console.sessions.open(&self.local, self.caller).await
     }
 
+    /// Parses the query string. `known` lists the parameters that the handler accepts.
     pub(super) fn params(&self, known: &[&'static str]) -> Result<QueryParams, Error> {
         QueryParams::parse(&self.head.uri, known)
     }

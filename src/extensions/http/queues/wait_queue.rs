@@ -56,17 +56,26 @@ pub(super) type LeaderPartitions = (Option<NodeId>, Vec<i32>);
 /// acquisition that follows finds out which.
 type Watches = BTreeMap<LeaderPartitions, BoxFuture<'static, ()>>;
 
+/// The state that one caller's receive requests for one share group and topic have in common.
 pub(super) struct WaitQueue {
+    /// The share group and topic that the jobs come from.
     pub(super) source: Source,
+    /// The caller's connections to the partition leaders.
     pub(super) leaders: LeaderConnections,
+    /// Sends the caller's acknowledgements of jobs.
     pub(super) acknowledger: Acknowledger,
+    /// Keeps the caller a member of the share group.
     pub(super) membership: Arc<Membership>,
+    /// The running watches. The requests that wait for this lock form the queue.
     watches: tokio::sync::Mutex<Watches>,
+    /// Limits the requests that acquire jobs at the same time to `ACQUISITIONS_MAX`.
     acquisitions: Arc<Semaphore>,
+    /// How many watches have ended since a job was last found.
     misses: AtomicU32,
 }
 
 impl WaitQueue {
+    /// Returns the caller's wait queue for `source`, and creates it if necessary.
     pub(super) fn of(session: &Session, source: Source, node: NodeId) -> Arc<Self> {
         let wait_queues = session.state::<WaitQueues>();
         let now = Instant::now();

@@ -1,5 +1,5 @@
-//! The columns and key of a table that a pipeline's PostgreSQL source captures, and the JSON Schema
-//! of its change events.
+//! The columns and key of a PostgreSQL table whose changes a pipeline's source copies into a topic,
+//! and the JSON Schema of those change events.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 /// Schema's own types are too few to express the column types.
 const KEYWORD: &str = "purlin.table";
 
-/// A table of the source.
+/// The columns and key of one table in the source database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     /// The columns, in the table's order.
@@ -20,7 +20,8 @@ pub struct Description {
 /// A column of a [`Description`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceColumn {
-    /// `attnum`, which survives a rename. It is 0 if the column was gone before the source saw it.
+    /// PostgreSQL's number of the column (`attnum`), which survives a rename. It is 0 if the column
+    /// was dropped before the source saw it.
     pub number: i16,
     pub name: String,
     #[serde(flatten)]
@@ -37,7 +38,8 @@ pub struct ColumnType {
 }
 
 impl Description {
-    /// Extracts the description from a schema. Returns `None` unless the source has registered it.
+    /// Extracts the description from the text of a JSON Schema. Returns `None` if the schema has
+    /// none, as when it was not registered by a PostgreSQL source.
     pub fn in_schema(text: &str) -> Option<Self> {
         Self::deserialize(serde_json::from_str::<Value>(text).ok()?.get(KEYWORD)?).ok()
     }

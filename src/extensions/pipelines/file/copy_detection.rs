@@ -3,8 +3,9 @@
 //! but reads a new file from its start.
 //!
 //! A copy is made beside its original, and then moved over it. A new file is created after the old
-//! one has gone, and written in place. Their times show which happened, unless all of it fell
-//! within one tick of the file system's clock, or nobody had the original open.
+//! one has gone, and written in place. The two files' timestamps show which happened, unless all of
+//! it fell within one tick of the file system's clock. The original's timestamps can be read only
+//! if the source still has it open.
 
 use super::position;
 use crate::limits::connect::FINGERPRINT_BYTES;
@@ -14,6 +15,7 @@ use std::os::unix::fs::MetadataExt as _;
 /// A file's timestamps, and whether it was deleted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FileTimes {
+    /// When the file was created, if the file system records that.
     born_ns: Option<i128>,
     modified_ns: i128,
     /// The ctime. Writing sets it, and so do renaming, deleting, and setting the mode, the owner or
@@ -51,6 +53,7 @@ impl FileTimes {
     /// with the same `shared_bytes` bytes. `original` is `None` unless that file is still open.
     pub(super) fn is_copy(self, original: Option<Self>, shared_bytes: u64) -> bool {
         let birth_and_deleted_original = self.born_ns.zip(original.filter(|old| old.is_deleted));
+        // A file that was created and written after the original was deleted is new.
         if birth_and_deleted_original.is_some_and(|(born_ns, old)| {
             born_ns >= old.changed_ns && self.modified_ns > old.changed_ns
         }) {

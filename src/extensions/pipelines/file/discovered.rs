@@ -13,6 +13,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(super) struct Handle {
     pub(super) file: Arc<File>,
+    /// The file's entry in the latest directory listing that had it.
     pub(super) entry: Entry,
     /// Whether a pattern in the setting `paths` has matched the file, under its present name or an
     /// earlier one.
@@ -20,7 +21,7 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    /// `None` unless the entry is a regular file by now.
+    /// Opens a listed file. Returns `None` if it is gone, or is not a regular file.
     pub(super) fn open(entry: &Entry) -> io::Result<Option<(FileId, Self)>> {
         let Some((file, metadata)) = open_regular(entry.location())? else { return Ok(None) };
         let handle = Self { file: Arc::new(file), entry: entry.clone(), was_match: entry.is_match };
@@ -36,7 +37,7 @@ pub(super) struct DiscoveredFile {
     pub(super) head_mark: Mark,
     /// The key that identifies the gzip file (archive) with the same content, if one is known.
     pub(super) archive: Option<String>,
-    /// Whether it is a temporary file with that archive's content.
+    /// Whether this is a temporary file into which that archive was decompressed.
     pub(super) is_unpacked: bool,
 }
 
@@ -47,7 +48,8 @@ impl DiscoveredFile {
         Ok(Self { handle, metadata, head_mark, archive: None, is_unpacked: false })
     }
 
-    /// `None` unless the entry is a regular file by now.
+    /// Opens a listed file, and reads its state. Returns `None` if it is gone, or is not a regular
+    /// file.
     pub(super) fn open(entry: &Entry) -> io::Result<Option<Self>> {
         Handle::open(entry)?.map(|(_, handle)| Self::new(handle)).transpose()
     }
@@ -65,9 +67,9 @@ impl DiscoveredFile {
     }
 }
 
-/// `None` unless `path` is a regular file.
+/// Opens `path` for reading. Returns `None` if it is missing, or is not a regular file.
 pub(super) fn open_regular(path: &Path) -> io::Result<Option<(File, Metadata)>> {
-    // Opening a pipe would wait for its writer.
+    // `NONBLOCK` is set, because opening a named pipe would otherwise wait for a writer.
     let opened = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path);
     let file = match opened {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

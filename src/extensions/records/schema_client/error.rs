@@ -2,6 +2,7 @@
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
+    /// The cluster has no schema registry.
     #[error("this cluster runs no schema registry")]
     Absent,
     /// A bad URL or setting.
@@ -10,7 +11,8 @@ pub enum Error {
     /// A later attempt may succeed.
     #[error("the schema registry is unavailable: {0}")]
     Unavailable(String),
-    /// `code` is the registry's `error_code`, whose first three digits are the HTTP status.
+    /// The registry has rejected the request. `code` is its `error_code`, whose first three digits
+    /// are the HTTP status.
     #[error("{message}")]
     Refused { code: u32, message: String },
     /// This schema or record is at fault.
@@ -21,9 +23,12 @@ pub enum Error {
 impl Error {
     pub const SUBJECT_NOT_FOUND: u32 = 40401;
     pub const VERSION_NOT_FOUND: u32 = 40402;
+    /// The code for a new schema that is incompatible with the subject's earlier versions.
     pub const INCOMPATIBLE: u32 = 40901;
     pub const INVALID_SCHEMA: u32 = 42201;
+    /// The code for an operation that the registry does not permit, as in read-only mode.
     pub const NOT_PERMITTED: u32 = 42205;
+    /// The code for a schema that cannot be deleted, because another schema refers to it.
     pub const REFERENCED: u32 = 42206;
 
     pub fn code(&self) -> Option<u32> {

@@ -73,6 +73,7 @@ impl Avro {
         Ok(encoder.finish())
     }
 
+    /// Warnings about parts of the schema that do not have their apparent effect.
     pub(super) fn warnings(&self) -> Vec<String> {
         self.warnings.clone()
     }
@@ -83,6 +84,8 @@ impl Avro {
     }
 }
 
+// `Fields` tells the converter of text cells, such as those of a CSV row, which type each column
+// has in this schema. `branches` yields the members of a union, or else the type itself.
 impl Fields for Avro {
     fn column(&self, name: Option<&str>) -> Option<Column> {
         let (id, has_default) = match name {

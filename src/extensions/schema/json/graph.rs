@@ -35,7 +35,8 @@ pub(super) struct Node {
     /// The keywords in [`CONSTRAINTS`].
     pub(super) constraints: Map<String, Value>,
     pub(super) has_default: bool,
-    /// The type that its strings are converted to, if its `format` is a date or a time.
+    /// The type to which string values are converted, if the subschema's `format` is a date or a
+    /// time.
     pub(super) time: Option<Shape>,
     /// Subschemas by keyword, in order. `$ref` counts as part of `allOf`.
     lists: BTreeMap<&'static str, Vec<NodeId>>,
@@ -219,8 +220,9 @@ impl Graph {
         Ok(())
     }
 
-    /// The most subschemas that apply to one value through one another. Fails if validating a
-    /// value would recurse without end, too deeply, or too often.
+    /// The length of the longest chain of subschemas that apply to the same value, each reached
+    /// from the previous one by `$ref`, `allOf` or the like. Fails if validating a value would
+    /// recurse without end, too deeply, or too often.
     pub(super) fn longest_chain(&self) -> Result<usize, Error> {
         let mut known = vec![None; self.nodes.len()];
         (0..self.nodes.len())
@@ -260,7 +262,7 @@ impl Graph {
     }
 
     /// Returns the length of the longest chain from `id`, and the number of subschemas on all its
-    /// chains.
+    /// chains. `level` is the position of `id` in the chain so far, and `known` caches the results.
     fn measure(
         &self,
         id: NodeId,

@@ -1,4 +1,8 @@
 //! A pipeline's position, and the rules for changing the stored one. This module does no I/O.
+//!
+//! The *position* is how far a pipeline has copied its topics, and is stored in the destination,
+//! such as a table. A *writer* is a running instance of the pipeline. It claims a new epoch before
+//! it commits, which fences the earlier writers.
 
 use super::Bug;
 use purlin_base::ordered::CollectTree as _;
@@ -15,18 +19,23 @@ const FORMAT: u64 = 1;
 /// default, with epoch 0, stands for a pipeline that has never written.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Position {
+    /// The writer's epoch. It grows with each claim, and each time that the offsets are dropped.
     epoch: u64,
+    /// The id of the writer that holds the epoch.
     owner: u64,
     /// The id of the last commit. It is random, so that a commit is recognised even if it moves no
     /// offset.
     commit: i64,
     topics: BTreeMap<TopicId, Topic>,
+    /// What the sink has stored with its offsets.
     state: Value,
 }
 
+/// The progress in one topic.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Topic {
     name: String,
+    /// The offset that was reached, by partition index.
     offsets: BTreeMap<i32, Offset>,
     /// By partition, what was known of the log when the offset was stored, such as its leader
     /// epoch.
@@ -71,6 +80,7 @@ impl Position {
         self.topics.get(&partition.topic_id)?.offsets.get(&partition.index).copied()
     }
 
+    /// The partition's offset, together with what was known of the log when it was stored.
     pub(crate) fn bookmark(&self, partition: &Partition) -> Option<Bookmark> {
         let basis = self.topics.get(&partition.topic_id)?.bases.get(&partition.index).copied();
         Some(Bookmark { offset: self.offset(partition)?, basis })
@@ -83,6 +93,7 @@ impl Position {
 
     /// Whether the writer that committed this position may continue, now that `stored` was read.
     pub(crate) fn check(&self, stored: &Self) -> Result<(), StopReason> {
+        // `Bug` names deliberate bugs, which only tests can enable ("plant").
         if (stored.commit, &stored.topics) == (self.commit, &self.topics)
             || (Bug::IgnoreEpoch.is_planted() && stored.topics == self.topics)
         {
@@ -164,10 +175,13 @@ pub(super) enum Step {
     /// The writer stores this position, on condition that the destination has not changed since it
     /// was read.
     Write(Position),
+    /// Nothing needs to be written, because the proposal has taken effect or has nothing to change.
     Done,
 }
 
 impl Proposal {
+    /// Proposes to apply `advances` to `from`, and to replace the sink's state if `state` is given.
+    /// Fails if an advance does not start at the offset that `from` has.
     pub(crate) fn advance(
         from: &Position,
         commit: i64,

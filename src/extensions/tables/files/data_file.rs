@@ -8,7 +8,9 @@ pub(crate) struct DataFile {
     pub(crate) content: Content,
     /// The file's whole URL.
     pub(crate) path: String,
+    /// The id of the Iceberg partition spec under which the file was written.
     pub(crate) spec_id: i32,
+    /// The values of the spec's partition fields, which all rows of the file share.
     pub(crate) partition: Partition,
     pub(crate) metrics: Metrics,
 }
@@ -18,7 +20,7 @@ pub(crate) struct DataFile {
 pub(crate) enum Content {
     Data = 0,
     PositionDeletes = 1,
-    /// Only other engines write these.
+    /// Deletes rows by their values. Only other engines than Purlin write such files.
     EqualityDeletes = 2,
 }
 
@@ -28,7 +30,7 @@ pub(crate) struct Metrics {
     pub(crate) rows: u64,
     /// The size of the file.
     pub(crate) bytes: u64,
-    /// Readers assume nothing about a column that is not listed.
+    /// The statistics by column. Readers assume nothing about a column that is not listed.
     pub(crate) columns: Vec<ColumnMetrics>,
     /// Where the row groups start.
     pub(crate) split_offsets: Vec<u64>,

@@ -23,9 +23,11 @@ pub(crate) struct Change {
     pub(crate) advances: Vec<Advance>,
     /// The sink's new state, which is stored with the offsets. `None` keeps the old state.
     pub(crate) state: Option<Value>,
-    /// Whether the table's rows stay the same. A rewrite that removes no file merges manifests.
+    /// Whether the change only reorganises files, so that the table's rows stay the same. A rewrite
+    /// that removes no file merges manifests.
     pub(crate) is_rewrite: bool,
-    /// Whether any change of the files by another writer is a conflict. Adding deletes implies it.
+    /// Whether this change conflicts with every change of the files by another writer. A change
+    /// that adds delete files is always treated so.
     pub(crate) exclusive: bool,
 }
 
@@ -59,6 +61,7 @@ impl Change {
         let is_affected = removed.iter().any(|file| {
             changed.iter().any(|other| other.may_apply_to(file) || file.may_apply_to(other))
         });
+        // `Bug` names deliberate bugs, which only tests can enable ("plant").
         paths.is_empty() && (!is_affected || Bug::RewriteDespiteDeletes.is_planted())
     }
 }

@@ -7,6 +7,7 @@
 use purlin_base::encoding::text_without_bom;
 use purlin_schema::shortened;
 
+/// The deepest nesting of arrays and objects that is accepted.
 const DEPTH_MAX: usize = 256;
 /// The most characters of a value that an error message quotes.
 const QUOTED_CHARS_MAX: usize = 60;
@@ -21,6 +22,7 @@ pub(super) enum Kind {
     Object,
 }
 
+/// One JSON value or object key. The tokens of an array's or object's contents follow its own.
 #[derive(Clone, Copy)]
 struct Token {
     kind: Kind,
@@ -33,9 +35,11 @@ struct Token {
     unescaped: (u32, u32),
 }
 
+/// The buffers that hold the tokens of one parsed text.
 #[derive(Default)]
 pub(super) struct Tokens {
     list: Vec<Token>,
+    /// The decoded contents of all strings that have escapes, one after another.
     unescaped: String,
 }
 
@@ -91,6 +95,7 @@ impl<'a> Value<'a> {
         self.token().kind
     }
 
+    /// The value's JSON, exactly as it stands in the text.
     pub(super) fn json(self) -> &'a str {
         let token = self.token();
         &self.text[token.start as usize..token.end as usize]
@@ -121,6 +126,7 @@ impl<'a> Value<'a> {
         })
     }
 
+    /// The keys and values of an object, in pairs.
     pub(super) fn members(self) -> impl Iterator<Item = (Self, Self)> {
         let mut items = self.items();
         std::iter::from_fn(move || Some((items.next()?, items.next()?)))
@@ -140,6 +146,7 @@ impl<'a> Value<'a> {
 struct Parser<'a> {
     text: &'a str,
     bytes: &'a [u8],
+    /// The position of the next byte to read.
     at: usize,
     depth: usize,
     tokens: &'a mut Tokens,
@@ -156,6 +163,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Consumes the next byte if it is `byte`, and returns whether it was.
     fn skip(&mut self, byte: u8) -> bool {
         let is_next = self.at < self.bytes.len() && self.bytes[self.at] == byte;
         if is_next {
@@ -172,6 +180,7 @@ impl Parser<'_> {
         (self.peek()? == byte).then(|| self.at += 1)
     }
 
+    /// Consumes `word`, which must come next.
     fn word(&mut self, word: &str) -> Option<()> {
         self.bytes[self.at..].starts_with(word.as_bytes()).then(|| self.at += word.len())
     }
@@ -299,6 +308,7 @@ impl Parser<'_> {
         Some(letter)
     }
 
+    /// Reads one `\uXXXX` escape.
     fn code_unit(&mut self) -> Option<u16> {
         self.word("\\u")?;
         let digits =

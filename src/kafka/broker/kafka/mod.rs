@@ -131,6 +131,8 @@ async fn serve_unboxed(
             per_second: MAX_CONNECTION_CREATION_RATE.get(&configs).max(1),
         }
     };
+    // Delegated connections are those that are opened on behalf of HTTP callers. The HTTP port's
+    // sockets count against the file descriptors that Kafka clients may use.
     let http = Arc::clone(&hooks.delegated);
     let descriptors = || Shares::current().clients().saturating_sub(http.sockets());
     let options = connection::ConnectionOptions {

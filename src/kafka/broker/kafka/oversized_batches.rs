@@ -1,7 +1,7 @@
 //! Drops the batches of an arriving Produce request that the node has no memory for.
 //!
-//! Invariant: the request stays well-formed, and such a batch keeps its header. So its partition
-//! gets an error of its own, and the other partitions are served.
+//! Invariant: the request stays well-formed, and a dropped batch keeps its header. The Produce
+//! handler can therefore return an error for that partition alone, and serve the other partitions.
 
 use super::batch_size::BatchSizeLimits;
 use crate::limits::memory::FRAME_STEP_BYTES;
@@ -14,7 +14,9 @@ const DROPPED_BYTES_MIN: usize = 2 * FRAME_STEP_BYTES;
 /// The most fields that one search for the arriving batch steps over. Each search starts at the
 /// front of the request.
 const FIELDS_MAX: usize = 16 * 1024;
+/// The first version of Produce with compact lengths and tagged fields.
 const FLEXIBLE_SINCE: i16 = 9;
+/// The first version of Produce that names topics by id.
 const TOPIC_IDS_SINCE: i16 = 13;
 
 /// The size that `batch` had, if only its header was kept.
@@ -31,6 +33,8 @@ pub(super) fn truncate_oversized(
     missing: usize,
     sizes: BatchSizeLimits,
 ) -> Option<usize> {
+    // `sizes` has the largest batch for a partition with several replicas (`replicated`), and for a
+    // partition with one (`single`).
     if frame.len() + missing <= sizes.replicated {
         return None;
     }
@@ -58,6 +62,7 @@ pub(super) fn truncate_oversized(
 struct PartialBatch {
     /// The distance from the start of its length field to the end of the received bytes.
     from_end: usize,
+    /// The batch's full size, as its length field states it.
     bytes: usize,
     /// The bytes of the earlier batches in the request that have at least `DROPPED_BYTES_MIN`.
     /// Smaller ones do not count, or they could make this batch fail on every retry.
@@ -133,6 +138,7 @@ impl FieldCursor<'_> {
         self.skip(bytes)
     }
 
+    /// Skips the tagged fields, which only flexible versions have.
     fn tags(&mut self) -> Option<()> {
         let count = if self.is_flexible { self.varint()? } else { 0 };
         (0..count).try_for_each(|_| {

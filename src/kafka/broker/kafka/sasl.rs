@@ -41,10 +41,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// Kafka's minimum time between two re-authentications.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// The requests of one connection, behind its login.
+/// Handles the SASL login of one connection, and passes its other requests on once they are
+/// allowed.
 #[derive(Debug)]
 pub(super) struct LoginGate<'a> {
+    /// The service that handles the requests which pass the gate.
     requests: Requests,
+    /// The state that connections share, such as the throttle on password guesses.
     port: &'a Arc<PortState>,
     context: &'a Context,
     listener: &'a Listener,
@@ -52,11 +55,12 @@ pub(super) struct LoginGate<'a> {
     state: Mutex<State>,
 }
 
+/// The progress of one connection's login.
 #[derive(Debug, Default)]
 struct State {
     /// The connection's entry among the pending logins, which is held until the first login.
     pending: Option<PendingLogin>,
-    /// Requests before the first login.
+    /// How many requests the connection has sent before its first login.
     early_requests: u32,
     attempt: Option<Box<Attempt>>,
     session: Option<Session>,
@@ -75,6 +79,7 @@ struct State {
 #[derive(Debug)]
 struct Attempt {
     mechanism: Mechanism,
+    /// The state of the mechanism's exchange of messages.
     exchange: Exchange,
     /// Whether SASL messages have a length but no Kafka header, as after SaslHandshake version 0.
     is_raw: bool,
@@ -85,6 +90,7 @@ struct Attempt {
 struct Session {
     mechanism: Mechanism,
     user: String,
+    /// When the session ends unless the client re-authenticates, or `None` if it never does.
     expires: Option<Instant>,
     /// The earliest time at which a re-authentication is served.
     renewable: Instant,
@@ -95,10 +101,13 @@ struct Session {
 
 /// What to tell the client after one of its messages.
 enum Reply {
+    /// The mechanism's next message. `lifetime_ms` is the lifetime of the session that it begins,
+    /// and 0 if the login is not complete or the session does not end.
     Message {
         bytes: Vec<u8>,
         lifetime_ms: u64,
     },
+    /// The login has failed, with this error code and message.
     Refusal(ErrorCode, String),
     /// Close without a response, because clients retry after that, but give up after a refusal.
     Close(&'static str),
@@ -196,8 +205,8 @@ impl<'a> LoginGate<'a> {
             state.closing = Some(message.to_owned());
             state.alters_users
         };
-        // The close is delayed if the user may have deleted itself, so that it gets that response.
-        // It is served nothing else.
+        // If the latest request may be the one that deleted the user, the close is delayed so that
+        // the client still gets the response. No further request is served.
         if has_pending_response {
             sleep(Duration::from_millis(DRAIN_MS_MAX)).await;
         }
@@ -386,6 +395,7 @@ impl<'a> LoginGate<'a> {
         let decoy_key = image.state().access().decoy_key().unwrap_or_default();
         let credential =
             |user: &str, scram| image.state().access().credential(user, scram).cloned();
+        // A proof is the client's final SCRAM message, which shows that it knows the password.
         let proving_user_name = exchange.proving_user().map(str::to_owned);
         let is_proof = proving_user_name.is_some();
         let step = exchange.step(message, credential, &decoy_key.0);
@@ -471,6 +481,7 @@ impl<'a> LoginGate<'a> {
         Ok(lifetime_ms.unwrap_or(0))
     }
 
+    /// Records a failed login in the metrics and in the audit log.
     fn report(&self, mechanism: Option<Mechanism>, rejection: &Rejection) {
         let mechanism = mechanism.map_or("none", Mechanism::name);
         let Rejection { reason, message, user } = rejection;
@@ -492,7 +503,7 @@ impl<'a> LoginGate<'a> {
         sleep(Duration::from_millis(delay_ms).max(penalty)).await;
     }
 
-    /// Reports a failure that gets no response.
+    /// Reports a failure, and returns the outcome that closes the connection without a response.
     fn close(&self, reason: &'static str, message: &str) -> Outcome {
         let mechanism = self.state.lock().session.as_ref().map(|session| session.mechanism);
         self.report(mechanism, &Rejection::new(reason, message));

@@ -1,5 +1,6 @@
 //! Serves `purlin node token` and `purlin node ca`, which issue tokens for joining the cluster and
-//! rotate its certificate authority. The node's trust handler does the work.
+//! rotate its certificate authority (CA). This module checks the caller and writes the audit log.
+//! The node's trust handler, which only a node in secure mode has, does the work.
 
 use super::commands::{Input, Outcome, reply};
 use purlin_base::protocol::ErrorCode;
@@ -13,8 +14,9 @@ pub(super) async fn serve(Input { broker, call, json, .. }: Input<'_>) -> Outcom
                     --secure in docs/securing/SECURITY.md";
         return refuse(ErrorCode::SecurityDisabled, text);
     };
-    // Anonymous clients are refused, because a join token gives lasting access. While a cluster
-    // migrates to access control, they may still be allowed everything else.
+    // Anonymous clients are refused here, because a join token gives lasting access. The ACLs alone
+    // are not enough: while a cluster migrates to access control, they may allow such clients
+    // everything.
     if call.session.principal == Principal::anonymous() {
         let text = "this needs a login; pass --command-config with admin.properties";
         return refuse(ErrorCode::ClusterAuthorizationFailed, text);

@@ -29,7 +29,9 @@ pub enum Resource {
     Topic,
     /// The defaults of all brokers.
     Cluster,
+    /// A consumer group or another kind of group.
     Group,
+    /// A subscription to client metrics (KIP-714).
     ClientMetrics,
 }
 
@@ -88,7 +90,8 @@ impl Resource {
     }
 }
 
-/// The configs by resource name. Topics that do not exist are left out.
+/// Extracts the configs from a DescribeConfigs response, by resource name. Topics that do not exist
+/// are left out.
 pub fn described(
     resource: Resource,
     response: DescribeConfigsResponse,
@@ -129,6 +132,8 @@ impl Bulk {
         for names in names.chunks(RESOURCES_PER_REQUEST) {
             let request = resource.request(names, keys);
             let query = async || described(resource, self.cluster.call_any(&request).await?);
+            // The empty list tells `retrying` that no topic's metadata needs a refresh before a
+            // retry.
             let by_name = self.retrying(Some(&[]), query).await?;
             all.extend(by_name.into_iter().map(|(name, configs)| (name, reduce(configs))));
         }

@@ -25,6 +25,7 @@ const CLIENT_OTHERS_IDLE_MS_MAX: u64 = 60_000;
 /// The time between two checks of what the other members have committed.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
+/// Tracks the whole group's progress towards the ends of its partitions.
 #[derive(Debug)]
 pub(super) struct EndTracker {
     /// The end that each partition had when this member joined, and how far the group has read it,
@@ -32,13 +33,15 @@ pub(super) struct EndTracker {
     partitions: BTreeMap<AssignedPartition, ReadProgress>,
     /// When the group's committed offsets were last fetched.
     last_check: Option<Instant>,
-    /// When something was last read.
+    /// When the group's position in some partition last advanced.
     last_progress: Instant,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ReadProgress {
+    /// The offset up to which the group is known to have read.
     read: Offset,
+    /// The partition's end when this member joined.
     end: Offset,
     topic_id: TopicId,
 }

@@ -3,8 +3,8 @@
 //! it has given it up.
 //!
 //! Invariants:
-//! - One heartbeat is open at a time. After one whose response is lost, the next sends all fields
-//!   again.
+//! - One heartbeat is open (in flight) at a time. If its response is lost, the next heartbeat sends
+//!   all fields again.
 //! - What the application holds is reported to the coordinator only after the application has
 //!   applied it: a partition counts as given up when [`Member::set_held`] leaves it out, never
 //!   before.
@@ -54,7 +54,7 @@ pub(super) struct MemberConfig {
 /// What the application has to do about its assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum MemberStatus {
-    /// Nothing to change.
+    /// The application has nothing to change.
     Waiting,
     /// These partitions are to be held, and no others.
     Wanted(Assignment),
@@ -64,6 +64,7 @@ pub(super) enum MemberStatus {
     Refused(Error),
 }
 
+/// How far the member has come in joining or leaving the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Stage {
     Joining,
@@ -74,6 +75,7 @@ enum Stage {
         is_permanent: bool,
     },
     Left,
+    /// The member has failed permanently, with this error.
     Refused(Error),
 }
 
@@ -82,9 +84,11 @@ enum Stage {
 struct InFlightHeartbeat {
     /// The partitions that it reports as held.
     reported_partitions: Assignment,
+    /// Whether it asks to leave the group.
     is_leave: bool,
 }
 
+/// One consumer's membership in its group.
 #[derive(Debug)]
 pub(super) struct Member {
     config: MemberConfig,
@@ -97,9 +101,11 @@ pub(super) struct Member {
     held: Assignment,
     /// Whether the application has to drop all its partitions.
     lost: bool,
-    /// The last `held` that the coordinator accepted. `None` makes the next heartbeat a full one.
+    /// The last `held` that the coordinator accepted. If it is `None`, the next heartbeat sends all
+    /// fields.
     reported: Option<Assignment>,
     in_flight: Option<InFlightHeartbeat>,
+    /// The time between two regular heartbeats.
     interval_ms: u64,
     /// When the next regular heartbeat is due.
     next_ms: u64,
@@ -200,6 +206,7 @@ impl Member {
         }
     }
 
+    /// The time by which the application must poll again, or lose its partitions.
     fn poll_deadline_ms(&self) -> u64 {
         let since = self.busy_since_ms;
         since.map_or(u64::MAX, |since| since.saturating_add(self.config.poll_interval_ms_max))
@@ -292,7 +299,7 @@ impl Member {
     /// Notes that the open heartbeat got no response of the coordinator.
     pub(super) fn failed(&mut self, now_ms: u64, error: Error) {
         self.in_flight = None;
-        // The coordinator may not have received it, so the next heartbeat is a full one.
+        // The coordinator may not have received this heartbeat, so the next one sends all fields.
         self.reported = None;
         self.not_before_ms = now_ms + self.backoff.step().as_millis() as u64;
         let since = *self.failing_since_ms.get_or_insert(now_ms);

@@ -10,8 +10,9 @@
 //!                                           Batches, Diverged, OutOfRange, or Failed --> Failure
 //! ```
 //!
-//! The rules of the protocol are here. Each caller chooses its connection, how much it buffers,
-//! when it retries, and what it tells its user. Records stay in the buffer of their response.
+//! This module has the rules of the Fetch protocol. Each caller chooses its connection, how much it
+//! buffers, when it retries, and what it tells its user. Records are not copied out of the buffer
+//! of their response.
 
 mod epochs;
 mod failure;

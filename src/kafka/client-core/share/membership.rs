@@ -18,13 +18,15 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The timeout of a heartbeat, short enough to leave a hung coordinator before the session ends.
+/// The timeout of one heartbeat request. It is short enough that the member gives up on a hung
+/// coordinator before its session in the group expires.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The first wait between heartbeats while the member has no partitions. It is short, because the
 /// coordinator often assigns them a moment after the join.
 const UNASSIGNED_MS: u64 = 50;
 
+/// The special member epochs with which a heartbeat asks to join or to leave.
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;
 
@@ -50,11 +52,12 @@ impl Shared {
     }
 }
 
-/// The consumer's handle. Dropping it ends the heartbeats.
+/// A consumer's membership in its share group. Dropping it ends the heartbeats.
 #[derive(Debug)]
 pub(super) struct Membership {
     pub(super) id: Str,
     shared: Arc<Shared>,
+    /// Ends the heartbeat task.
     stop: Trigger,
 }
 
@@ -102,15 +105,18 @@ impl Membership {
     }
 }
 
+/// The state of the task that sends the heartbeats.
 struct Heartbeats {
     shared: Arc<Shared>,
     id: Str,
     topics: Vec<Str>,
+    /// How long a failing heartbeat is retried before that is an error.
     timeout: Duration,
     epoch: i32,
     /// Whether the last heartbeat succeeded. If not, the next one lists the subscribed topics,
     /// which makes the coordinator send the assignment again.
     is_in_sync: bool,
+    /// The time between heartbeats, which the coordinator sets.
     interval: Duration,
 }
 

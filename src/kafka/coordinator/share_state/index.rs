@@ -2,8 +2,9 @@
 //! shard). A job is a record that a share group delivers. The index has the key hashes and delivery
 //! times of waiting jobs, in pages that are keyed by their first offset.
 //!
-//! A page only saves a new leader from reading the log. So pages have a budget of their own, and
-//! one that does not fit is dropped instead of failing the acknowledgements that came with it.
+//! A page only saves a new leader from reading the log, so losing one loses no state. Pages
+//! therefore have a memory budget of their own. A page that does not fit is dropped, instead of
+//! failing the acknowledgements that came with it.
 
 use super::api::{IndexPage, Key, Outcome};
 use super::record::{self, KeyLayout, PageValue};
@@ -16,13 +17,16 @@ use std::collections::BTreeMap;
 /// Memory for the pages of one shard: about ten million jobs with keys and due times.
 const BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Bytes after which a read takes no further page. It leaves space for the other operations of its
-/// call.
+/// A read takes no further page once it has this many bytes. That is half of `STEP_BYTES`, which
+/// leaves space for the other operations in the same call to the shard.
 const READ_BYTES: usize = STEP_BYTES / 2;
 
+/// The index pages of all share-partitions in one shard.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Indexes {
+    /// The pages, by share-partition and first offset.
     pages: BTreeMap<(Key, Offset), IndexPage>,
+    /// The total size of `pages`.
     bytes: usize,
 }
 
@@ -44,7 +48,8 @@ impl Indexes {
         }
     }
 
-    /// Applies a change, and returns its record; `None` if there is no space for it.
+    /// As `set`, and returns the record that stores the change in the shard's log. Returns `None`,
+    /// and changes nothing, if the page does not fit into `BYTES_MAX`.
     pub(crate) fn write(&mut self, key: &Key, page: IndexPage) -> Option<EncodedRecord> {
         let replaced = self.pages.get(&(key.clone(), page.first)).map_or(0, IndexPage::size);
         if !page.bytes.is_empty() && self.bytes - replaced + page.size() > BYTES_MAX {
@@ -59,6 +64,8 @@ impl Indexes {
         })
     }
 
+    /// Returns the pages of a share-partition from the offset `from` on, and where to continue if
+    /// there are more than one read takes.
     pub(crate) fn read(&self, key: &Key, from: Offset) -> Outcome {
         let mut pages = Vec::new();
         let mut bytes = 0;

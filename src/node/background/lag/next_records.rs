@@ -16,12 +16,16 @@ use std::collections::BTreeMap;
 /// and for as many again that tools have asked about.
 const ENTRIES_MAX: usize = 2 * GROUP_LAG_OFFSETS_MAX;
 
+/// The result of one read of the log, with the log's offsets that show when it is outdated.
 #[derive(Debug)]
 struct Entry {
+    /// The record that the read found, if any.
     next: Next,
-    /// `last_stable`, `end` and `compacted` describe the log just before the read.
+    /// The last stable offset just before the read.
     last_stable: Offset,
+    /// The high watermark just before the read.
     end: Offset,
+    /// The offset below which compaction may have removed records, just before the read.
     compacted: Offset,
     /// Whether the entry was stored or asked for since the last `forget_unused`.
     is_used: bool,
@@ -47,6 +51,7 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct NextRecords {
     partitions: BTreeMap<PartitionId, BTreeMap<Offset, Entry>>,
+    /// The number of entries in all partitions.
     count: usize,
 }
 
@@ -92,7 +97,8 @@ impl NextRecords {
         }
     }
 
-    /// The age of the next record; 0 if there is none.
+    /// The age of the next record, or 0 if there is none. Returns `None` if the age is unknown, as
+    /// when the cache has no valid entry.
     pub(super) fn age_ms(
         &self,
         (partition_id, committed): CommittedAt,

@@ -32,8 +32,9 @@ const SCRUB_PAUSE_MS_MIN: u64 = 15_000;
 /// The pause after a scrub pass, as a multiple of the time that the pass took.
 const SCRUB_PAUSE_FACTOR: u32 = 10;
 
-/// Removed partitions are pruned from `durable-offsets` at most once in N syncs, where N is the
-/// number of partitions divided by this.
+/// Spaces out the pruning of removed partitions from `durable-offsets` on large nodes. The file is
+/// synced once per round, and pruned at most once in N rounds, where N is the number of partitions
+/// divided by this.
 const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
 
 /// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have reserved
@@ -41,6 +42,7 @@ const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
 const UNUSED_COUNT_ROUNDS: u64 = 120;
 
 const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
+/// How often a throttled repair checks whether it may continue.
 const THROTTLE_POLL: Duration = Duration::from_millis(20);
 
 /// How many repair intervals to wait after checking this many partitions.
@@ -112,6 +114,7 @@ async fn repair(
     }
 }
 
+/// Replaces the corrupt ranges of one replica with records from its peers, or else from the bucket.
 fn repair_one(
     reconciler: &Reconciler,
     metadata: &purlin_metadata::Handle,

@@ -1,5 +1,5 @@
-//! Watches the disk, reports faults through heartbeats, and disconnects clients once other nodes
-//! have taken over their partitions.
+//! Watches this node's disk, and reports its faults to the controller in the broker's heartbeats.
+//! It also disconnects clients once other nodes have taken over this node's partitions.
 //!
 //! It has a thread of its own and takes no partition lock: a hung disk can block every async worker.
 
@@ -21,6 +21,7 @@ use std::time::Duration;
 /// Milliseconds between two checks of the disk.
 const DISK_CHECK_MS: u64 = 500;
 
+/// The file that a probe writes and removes, to test whether the disk takes writes.
 const PROBE_FILE: &str = "disk-probe";
 
 /// Starts monitoring the data directory `root`, until the shutdown.
@@ -65,15 +66,22 @@ fn probe(disk: &dyn Disk, root: &Path, write: bool) -> io::Result<u64> {
     Ok(disk.space(root).map_or(u64::MAX, |space| space.available_bytes))
 }
 
+/// The state of the monitoring thread.
 struct Monitor {
+    /// Measures the node's disk operations, such as how long its syncs take.
     activity: Arc<Activity>,
+    /// The open client connections, which the monitor can close.
     clients: Arc<ClientSockets>,
     /// Asks the probe thread to measure the free space, and with `true` to test a write first. It
     /// accepts a request only while no probe is in flight.
     requests: mpsc::SyncSender<bool>,
+    /// The result of each probe: the free bytes, or the error of its write.
     results: mpsc::Receiver<io::Result<u64>>,
+    /// Decides from the observations whether the disk has a fault.
     state: DiskState,
+    /// Decides from the sync times whether the disk is slow.
     speed: SyncSpeed,
+    /// The free space at the latest successful probe, or `u64::MAX` before the first.
     available_bytes: u64,
 }
 
@@ -133,8 +141,9 @@ impl Monitor {
             }
         }
 
-        // Clients are disconnected if others now lead their partitions, because requests that wait
-        // here would only time out.
+        // Clients are disconnected if other nodes now lead this node's partitions, and either this
+        // node's metadata does not show that yet or its disk hangs. Their requests would only time
+        // out here.
         let status = readiness.broker.status().borrow().clone();
         let replaced = status.may_stop || !status.unfenced;
         let has_stale_metadata =

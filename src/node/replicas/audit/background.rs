@@ -26,6 +26,8 @@ impl Auditor {
             loop {
                 coalesced_timer::sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
                 self.sessions.expire();
+                // The result is not needed: the call also drops the recorded issues that no longer
+                // apply.
                 self.issues();
                 let interval = Duration::from_millis(self.setting(AUDIT_INTERVAL_MS));
                 if last_pass.elapsed() >= interval && self.pass().await.is_some() {

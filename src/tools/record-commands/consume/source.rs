@@ -1,4 +1,5 @@
-//! Where `consume` reads from: partitions that it assigns itself, or those that a group assigns it.
+//! Where `purlin consume` reads from: partitions that it assigns itself, or those that a group
+//! assigns it.
 
 use super::{CommitWhen, ConsumeArgs};
 use purlin_base::types::Offset;
@@ -66,6 +67,8 @@ impl Source {
         for topic in &args.topics {
             consumer.assign(topic, &args.partition, start).await?;
         }
+        // This lists the partitions that have no leader with a quorum, and are therefore read from
+        // a replica that may lack the newest records.
         let mut read_only = Vec::new();
         for topic in &args.topics {
             let all = consumer.progress();
@@ -103,6 +106,7 @@ impl Source {
         Ok(Self::Standalone(Box::new(consumer)))
     }
 
+    /// Waits for the next records, or for another event such as the end of the input.
     pub(super) async fn next(&mut self) -> Result<Next, Failure> {
         match self {
             Self::Standalone(consumer) => {

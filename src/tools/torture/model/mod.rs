@@ -32,6 +32,7 @@ pub struct Model {
     /// The commits of consumer group offsets, each with its outcome, by id.
     commits: BTreeMap<u64, (Commit, Outcome)>,
     views: Vec<View>,
+    /// The fetches of consumer groups' committed offsets.
     offset_reads: Vec<OffsetRead>,
     /// The partition of each write.
     write_partitions: BTreeMap<u64, Partition>,
@@ -40,7 +41,9 @@ pub struct Model {
 /// The facts about one partition.
 #[derive(Debug, Default)]
 struct PartitionFacts {
+    /// Which of the partition's records the log may remove.
     policy: Policy,
+    /// The writes that were sent to the partition, by id.
     writes: BTreeMap<u64, Entry>,
     /// The write at each offset, from an acknowledgement or else from the first view of it.
     offsets: BTreeMap<i64, u64>,
@@ -70,11 +73,14 @@ struct Entry {
     offset: Option<i64>,
 }
 
+/// What is known about the outcome of one transaction.
 #[derive(Debug, Default, Clone, Copy)]
 struct Transaction {
+    /// When a client first asked to commit.
     commit_sent: Option<Time>,
     /// When a client first knew of the commit, from the response or from a view.
     committed: Option<Time>,
+    /// Whether a client was told that the transaction is aborted.
     aborted: bool,
 }
 
@@ -196,8 +202,8 @@ impl Model {
         conflicts.chain(views).chain(reads).collect()
     }
 
-    /// Whether the view spans an acknowledged tombstone, and shows nothing of its key. Runs count
-    /// this, to prove that tombstones did expire.
+    /// Whether the view's offset range includes an acknowledged tombstone, but the view has no
+    /// record with its key. Test runs count such views, to prove that tombstones did expire.
     pub fn lacks_a_tombstone(&self, view: &View) -> bool {
         let Some(partition_facts) = self.partitions.get(&view.partition) else { return false };
         let spanned = partition_facts.offsets.range(view.start..view.end.max(view.start));

@@ -1,6 +1,11 @@
 //! The reference model's checks of a view, which is the list of records that a reader, a replica or
 //! a backup showed for one offset range of a partition. A view is compared with the writes that
 //! clients sent, and with earlier views.
+//!
+//! A view's `Reach` says how current it must be. `Lagging` and `Local` views are of followers. A
+//! `Prefix` view may stop early. A `Stable` view has all acknowledged writes up to the first
+//! transaction that may be open, and a `Final` view has them all. A key is *live* if its latest
+//! record is not a tombstone.
 
 use super::{Anomaly, Entry, Kind, Model, Outcome, PartitionFacts, Reach, Seen, View};
 use purlin_base::ordered::CollectTree as _;
@@ -113,6 +118,7 @@ impl Model {
                 return None;
             }
             let kind = if offset < view.start { Kind::DeletedEarly } else { Kind::Lost };
+            // `tombstone_life` is how long compaction must keep a tombstone.
             let Some(tombstone_life) = partition_facts.policy.compaction else { return Some(kind) };
             let shown = latest.get(&write.key);
             if shown.is_some_and(|shown| shown.offset > offset) {

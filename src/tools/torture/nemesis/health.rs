@@ -30,11 +30,15 @@ pub(super) const ADVICE_EVERY: Duration = Duration::from_secs(3);
 #[derive(serde::Deserialize)]
 struct Report {
     healthy: bool,
+    /// Why the cluster is not healthy.
     reasons: Vec<String>,
     #[serde(default)]
     warnings: Vec<String>,
+    /// The partitions with too few in-sync replicas, each named `topic-index`.
     below_min_isr: Vec<String>,
+    /// The partitions whose writes with `acks=all` have to wait.
     stalled: Vec<String>,
+    /// The partitions that have no leader.
     offline: Vec<String>,
     quorum: Option<Quorum>,
     #[serde(default)]
@@ -49,6 +53,7 @@ struct Finding {
     message: String,
 }
 
+/// The state of the metadata quorum.
 #[derive(serde::Deserialize)]
 struct Quorum {
     /// How many voters can fail without the loss of the quorum.
@@ -58,8 +63,11 @@ struct Quorum {
 /// A step that health advises, with the id of its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Advice {
+    /// Run `purlin cluster verify`.
     Verify,
+    /// Run `purlin node remove` for this node.
     Remove(i32),
+    /// Restart this node.
     Restart(i32),
 }
 
@@ -79,6 +87,7 @@ fn advice_in(message: &str, node: Option<i32>) -> Vec<Advice> {
 }
 
 impl Testbed {
+    /// Fetches a health report, and returns the steps that it advises.
     async fn advice(&self) -> BTreeSet<Advice> {
         let mut steps = BTreeSet::new();
         let Some(report) = self.health().await else { return steps };
@@ -121,12 +130,14 @@ impl Testbed {
                     ("restarted", true)
                 }
             };
+            // A `REACHED` entry in the history notes that the test run has exercised this case.
             self.recorder.fault(REACHED, format!("{what} as health advised"), true);
             done.extend(has_succeeded.then_some(step));
         }
         Ok(done)
     }
 
+    /// Runs the command, and returns its report if it printed one.
     async fn health(&self) -> Option<Report> {
         let path = self.test_cluster.health_file();
         let output = File::create(&path).ok()?;
@@ -188,7 +199,8 @@ impl Testbed {
 
     /// Waits until every partition accepts writes and the cluster reports itself healthy.
     pub(super) async fn wait_settled(&self) -> Result<(), String> {
-        // Writes come first, because just after a restart the metadata can show the earlier state.
+        // The writes are tried before health is checked, because just after a restart the report
+        // can still show the state from before the restart.
         if !workload::write_all(&self.world, SYNC_MAX).await {
             return Err("a partition accepts no writes".to_owned());
         }

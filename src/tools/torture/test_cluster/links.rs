@@ -1,4 +1,5 @@
-//! The network between the nodes, and its faults. It uses namespaces, or relays on the loopback.
+//! The network between the nodes of the torture test, and the faults that are injected into it. It
+//! uses Linux network namespaces, or TCP relays (proxies) on the loopback interface.
 
 use crate::network::Network;
 use crate::relay::Relays;

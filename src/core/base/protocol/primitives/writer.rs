@@ -27,8 +27,8 @@ fn truncate_to_protocol(text: &str) -> &str {
 /// Payloads of at least this many bytes are shared; smaller ones are cheaper to copy.
 const SHARE_BYTES_MIN: usize = 1024;
 
-/// The initial capacity of a frame's buffer. When the buffer is split and must grow, `BytesMut`
-/// allocates its initial capacity again, but only if that was at least 1 KiB.
+/// The initial capacity of a frame's buffer. It is at least 1 KiB, because only then does
+/// `BytesMut` allocate that capacity again when the buffer has been split and must grow.
 const FRAME_BYTES_USUAL: usize = 1024;
 
 /// Collects one message: small values are copied into buffers of its own, large [`Bytes`] (record
@@ -42,7 +42,9 @@ pub struct Writer {
     bytes_in_pieces: usize,
     /// Whether the first four bytes are reserved for the frame's length.
     framed: bool,
+    /// The distinct error codes that were written into the message.
     errors: Vec<ErrorCode>,
+    /// Is set once `defer` has announced bytes that the sender inserts later.
     deferred: Option<Box<Deferred>>,
 }
 

@@ -19,8 +19,9 @@ const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
 /// Unpacked bytes of one block in Xerial's framing, as Java clients write them.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
-/// No snappy element gives more than 64 bytes for 3. A block that declares a higher ratio is
-/// corrupt, and is refused before memory is allocated for it.
+/// The highest compression ratio that snappy can reach: no element unpacks to more than 64 bytes
+/// from 3. A block that declares a higher ratio is corrupt, and is refused before memory is
+/// allocated for it.
 const SNAPPY_RATIO_MAX: usize = 22;
 
 /// A decoder must lock [`LARGE_WINDOW`] if a snappy block unpacks to more than this, or once it has
@@ -103,7 +104,9 @@ pub(super) struct Unpacker<'a> {
     inner: Codec<'a>,
     /// How many more unpacked bytes the limit allows.
     left: usize,
+    /// How many unpacked bytes were returned so far.
     produced: usize,
+    /// The lock on `LARGE_WINDOW`, once this decoder needs much memory.
     large_window_guard: Option<MutexGuard<'static, ()>>,
 }
 
@@ -248,8 +251,11 @@ fn over_limit() -> io::Error {
 /// Snappy, raw (one block) or in Xerial's framing (blocks with lengths).
 struct Snappy<'a> {
     rest: &'a [u8],
+    /// Whether the input is in Xerial's framing.
     framed: bool,
+    /// The current block, unpacked.
     block: Vec<u8>,
+    /// How many bytes of `block` were already returned.
     at: usize,
 }
 

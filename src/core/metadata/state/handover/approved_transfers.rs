@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 pub struct ApprovedTransfers(BTreeSet<Transfer>);
 
 impl ApprovedTransfers {
-    /// Whether every running leader stays.
+    /// Whether no transfer is approved, so that every running leader stays in place.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -49,7 +49,7 @@ pub struct Transfer {
     pub topic_id: TopicId,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// The epoch that ends.
+    /// The leader epoch that the transfer ends.
     pub leader_epoch: LeaderEpoch,
     /// The replica that needs the leader's whole log.
     pub successor: NodeId,

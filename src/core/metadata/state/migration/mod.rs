@@ -1,4 +1,5 @@
-//! Everything that depends on a metadata version which no longer runs (decision 013).
+//! Migrates a cluster from the old metadata versions, under which this release no longer runs, and
+//! holds all code that depends on those versions (decision 013).
 //!
 //! ```text
 //! versions 1 to 10 ──── Extension::Migrate ────┐
@@ -31,16 +32,17 @@ use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 // versions are fixed, unlike `MetadataVersion::PREVIOUS` and `LATEST`. A release that migrates
 // further needs an entry of its own.
 const MIGRATES_BELOW: MetadataVersion = MetadataVersion(11);
+/// The version to which `Extension::Migrate` raises a cluster below `MIGRATES_BELOW`.
 const MIGRATES_TO: MetadataVersion = MetadataVersion(12);
 
-/// The entry that migrates this state, if it needs that.
+/// The Raft entry to propose if this state's metadata version needs a migration.
 pub(crate) fn entry(state: &State) -> Option<Proposal> {
     state.metadata_version().needs_migration().then(|| Extension::Migrate.into())
 }
 
 /// Applies `Extension::Migrate`. Unlike UpdateFeatures, it ignores the versions that brokers
-/// support, because they all registered under an old release, and a dead broker never registers
-/// again.
+/// support. Their registrations all come from an old release, and a dead broker never renews its
+/// registration, so such a check could block the migration for ever.
 pub(super) fn apply(state: &mut State, delta: &mut Delta) {
     // The version is checked again, because the proposer may not have applied an earlier entry that
     // finalised version 11. A cluster at 11 is left alone: it can still roll back to the previous

@@ -52,15 +52,18 @@ use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 
 impl State {
     /// Whether replicas that left by a controlled shutdown could later elect a leader without the
-    /// current ISR. That is so if they stay in the ELR although the ISR has its minimum, or if the
-    /// ISR is below its minimum and a minority of the replicas. The current leader must then not
-    /// acknowledge records that only it holds.
+    /// current ISR. The current leader must then not acknowledge records that only it holds.
+    ///
+    /// There are two such cases. Either the ELR has members although the ISR has its minimum size.
+    /// Or the ISR is a minority of the replicas, and a member of the ELR has left by a controlled
+    /// shutdown.
     pub fn is_left_in_minority(&self, topic_id: TopicId, index: PartitionIndex) -> bool {
         let has_left = |id| self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown);
         self.is_left_in_minority_by(topic_id, index, has_left)
     }
 
-    /// As [`Self::is_left_in_minority`], for a caller that knows better who has stopped by plan.
+    /// As [`Self::is_left_in_minority`], but `has_left` decides which brokers have left by a
+    /// controlled shutdown.
     pub fn is_left_in_minority_by(
         &self,
         topic_id: TopicId,
@@ -73,6 +76,7 @@ impl State {
         let retains = partition.isr.len() >= self.insync_replicas_min(&topic.name, partition);
         let is_outnumbered = 2 * partition.isr.len() < partition.replicas.len()
             && partition.elr.iter().copied().any(has_left);
+        // A `Mutant` is a bug that only a test can switch on.
         (retains || is_outnumbered) && !Mutant::MinorityAcknowledges.is_active()
     }
 }

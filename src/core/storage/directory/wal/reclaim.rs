@@ -1,6 +1,6 @@
 //! Reclaims the space of the write-ahead log. It syncs the segments that have entries there, and
 //! then releases the sealed (no longer written) files: each is removed, or kept as a spare for
-//! reuse.
+//! reuse. A *member* is a log that writes its flushes to the write-ahead log.
 
 use super::Wal;
 use super::buffer::Buffer;
@@ -17,8 +17,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Background syncs that follow each other within this time use several threads, which is faster
-/// but delays other writes.
+/// A background reclaim that starts within this time of the previous one syncs the segments on
+/// several threads, which is faster but delays other writes.
 const WAL_BUSY_INTERVAL_MS: u64 = 5_000;
 
 /// The outcome of earlier reclaims.
@@ -58,14 +58,14 @@ impl Wal {
         }
     }
 
-    /// Releases all entries. The files are kept for reuse, unless the write-ahead log was idle
-    /// since the last call.
+    /// Syncs the segments, so that no entry is needed any more, and releases all files. They are
+    /// kept for reuse, unless the write-ahead log was idle since the last call.
     pub(crate) fn checkpoint(&self) -> Result<(), Error> {
         let was_used = std::mem::take(&mut self.writer.lock().was_used);
         self.release_all(was_used)
     }
 
-    /// Releases all entries, and removes all files.
+    /// As `checkpoint`, but always removes the files.
     pub(crate) fn clear(&self) -> Result<(), Error> {
         self.release_all(false)
     }
@@ -83,6 +83,7 @@ impl Wal {
         Ok(())
     }
 
+    /// Calls `release_sealed`, and logs a failure unless the previous reclaim failed too.
     fn reclaim(
         &self,
         history: &mut ReclaimHistory,
@@ -102,6 +103,8 @@ impl Wal {
         result
     }
 
+    /// Syncs the members' segments, and then releases the sealed files. With `is_busy`, the syncs
+    /// run in parallel. With `reuses`, the files are kept as spares if the disk has space.
     fn release_sealed(
         &self,
         history: &mut ReclaimHistory,
@@ -117,6 +120,7 @@ impl Wal {
             let members = writer.live.values().filter_map(|live| live.wal_member.clone());
             (writer.sealed.len(), writer.bytes(), members.collect::<Vec<_>>())
         };
+        // A `Mutant` is a bug that only a test can switch on.
         if count > 0 && !Mutant::WalReleasedEarly.is_active() {
             // The logs are sorted, so that a simulation syncs them in a repeatable order.
             members.sort_dyn_by(|left, right| left.name.cmp(&right.name));
@@ -138,9 +142,9 @@ impl Wal {
         writer.spare.pop_back()
     }
 
-    /// Syncs one segment at a time, which leaves the device free for acknowledgements, or many at
-    /// once when that is too slow for the load. `syncfs` would also wait for other programs'
-    /// writes.
+    /// Syncs one segment at a time, which leaves the device free for the flushes that producers
+    /// wait for, or many at once when that is too slow for the load. `syncfs` is not used, because
+    /// it would also wait for other programs' writes.
     fn sync_segments(&self, members: &[Arc<WalMember>], is_busy: bool) -> Result<(), Error> {
         let synced = AtomicUsize::new(0);
         let failure = Mutex::new(None);
@@ -180,7 +184,8 @@ impl Wal {
         };
         let from = self.dir.join(old.id.name());
         let to = self.dir.join(id.name());
-        // The new name has another salt, which invalidates the file's old entries.
+        // Every entry carries the salt from its file's name. The new name has another salt, which
+        // invalidates the file's old entries.
         let is_renamed = reuses && old.is_reusable && self.disk.rename(&from, &to).is_ok();
         let spare = File { id, ..old };
         if !is_renamed {

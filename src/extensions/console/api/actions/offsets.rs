@@ -18,8 +18,10 @@ use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// Where the user wants the group's offsets to move.
 #[derive(Clone, Copy)]
 enum Target {
+    /// The start or end of the log, an offset, or a time.
     At(StartAt),
     /// Skips this many offsets past the committed one, but stays within the log.
     Skip(i64),
@@ -60,6 +62,8 @@ async fn partitions_of(call: &Call<'_>, topic: &str, given: &[Value]) -> Result<
     if given.is_empty() { Ok((0..count).collect()) } else { given.iter().map(partition).collect() }
 }
 
+/// Returns the offsets to which a reset would move the group, and its member count. Changes
+/// nothing.
 pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let fields = Fields::of(body, &["group", "topic", "partitions", "to", "at"])?;
     let group = fields.required("group")?;
@@ -118,6 +122,7 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     Ok(json!({ "members": members, "offsets": rows }))
 }
 
+/// Commits the given offsets, provided that the group has no members.
 pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let fields = Fields::of(body, &["group", "offsets"])?;
     let group = fields.required("group")?;

@@ -29,7 +29,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 const INSTANCES_MAX: usize = 2_000;
 const INSTANCES_PER_USER_MAX: usize = 1_000;
+/// The most requests that may wait for one instance.
 const QUEUED_REQUESTS_MAX: usize = 16;
+/// An instance ends after this long without a request.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 /// How often an idle instance checks that this node still coordinates its group. If not, the
@@ -52,7 +54,9 @@ pub(super) struct InstanceKey {
     pub(super) name: String,
 }
 
+/// What an instance's task replies to a request.
 enum Outcome {
+    /// The instance has carried out the request, with this result.
     Served(Result<Response, Error>),
     /// A newer request has ended this poll.
     Superseded {
@@ -150,6 +154,7 @@ impl Instances {
 struct InFlight {
     /// The positions at which the response's records begin.
     starts: Vec<ReadPosition>,
+    /// Resolves once the response is delivered, and fails if it is not.
     delivered: oneshot::Receiver<()>,
 }
 
@@ -181,6 +186,7 @@ struct Task {
 
 impl Task {
     async fn run(mut self) {
+        // This guard makes the node's shutdown wait until the instance has left its group.
         let _stop_delay = self.port.delay_stop();
         let mut delete_result = None;
         while let Some(request) = self.next_request().await {
@@ -250,8 +256,8 @@ impl Task {
     async fn poll(&mut self, caller: &Caller, command: Command, mut reply: Reply) {
         let mut result = tokio::select! {
             biased;
-            // The poll is cancelled if its client has left, or the records that it returned would
-            // be skipped.
+            // The poll is cancelled if its client has left. If it went on, it would move the
+            // positions past records that nobody receives.
             () = reply.closed() => return,
             // A newer request also ends the poll. It suggests that the poll's client has left,
             // which a proxy may hide.

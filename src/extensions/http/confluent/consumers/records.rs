@@ -60,6 +60,7 @@ pub(super) async fn list(
     Ok(respond(StatusCode::OK, format.media_type(), reader.reserve_output(out)))
 }
 
+/// Appends one record to `out` as a JSON object.
 async fn write(
     record: &ConsumerRecord,
     format: Format,

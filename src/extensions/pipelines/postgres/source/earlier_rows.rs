@@ -11,7 +11,9 @@ use crate::settings::Settings;
 /// The setting `earlier_rows`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EarlierRows {
+    /// Sinks drop the earlier rows, and get a new snapshot of the table.
     Replace,
+    /// Sinks keep the earlier rows beside the new ones.
     Keep,
 }
 
@@ -21,9 +23,9 @@ impl EarlierRows {
     }
 }
 
-/// Changes `position` so that each table whose earlier events must be replaced gets a truncate
-/// event and a new snapshot. `histories` tells for each table who has written it to the topic.
-/// Returns the tables whose earlier pipeline and topic were both deleted.
+/// Changes `position`, the source's stored progress, so that each table whose earlier events must
+/// be replaced gets a truncate event and a new snapshot. `histories` tells for each table who has
+/// written it to the topic. Returns the tables whose earlier pipeline and topic were both deleted.
 pub(super) fn plan(
     position: &mut Position,
     tables: &[Table],

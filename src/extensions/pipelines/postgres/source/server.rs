@@ -116,8 +116,9 @@ impl Publication {
         }
     }
 
-    /// Looks up each table's current OID and publication entry. An OID is 0 if there is no such
-    /// object. For a table without an entry of its own, the publication's OID stands in.
+    /// Looks up each table's current OID, and its membership: the OID of its entry in the
+    /// publication. An OID is 0 if there is no such object. For a table without an entry of its
+    /// own, the publication's OID stands in.
     pub(super) async fn members(
         client: &Client,
         name: &str,
@@ -154,8 +155,8 @@ impl Publication {
         Ok(known.collect())
     }
 
-    /// Returns the ordinary tables that the publication includes without naming them. Only those
-    /// can become unlogged.
+    /// Returns the OIDs of the unpartitioned tables that the publication includes without naming
+    /// them. Only such tables can be made unlogged while they are published.
     pub(super) async fn implicitly_published(
         client: &Client,
         name: &str,
@@ -222,7 +223,7 @@ pub(super) struct Slot {
     pub(super) is_usable: bool,
     /// Whether the server has removed WAL that it needs.
     pub(super) is_lost: bool,
-    /// The process that is using it.
+    /// The process id of the server session that is using the slot.
     pub(super) holder: Option<i32>,
     /// The slot's `confirmed_flush_lsn`, before which it can no longer deliver changes.
     pub(super) confirmed: Lsn,

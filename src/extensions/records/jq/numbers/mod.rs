@@ -36,6 +36,7 @@ pub fn parse_declared(json: &Bytes, offsets: &[u32]) -> Option<Val> {
     if offsets.is_empty() { None } else { parse_part(json, json, offsets) }
 }
 
+/// Parses `part`, which is one JSON value within the text `all`. The `offsets` refer to `all`.
 fn parse_part(all: &Bytes, part: &[u8], offsets: &[u32]) -> Option<Val> {
     let offset = |slice: &[u8]| slice.as_ptr().addr() - all.as_ptr().addr();
     let offsets = &offsets[offsets.partition_point(|at| (*at as usize) < offset(part))..];

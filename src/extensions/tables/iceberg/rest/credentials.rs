@@ -1,5 +1,5 @@
-//! The storage settings and credentials that a catalog hands out with a table. This module does no
-//! I/O.
+//! The settings and credentials for the object store that an Iceberg REST catalog hands out with a
+//! table. This module does no I/O.
 
 use crate::iceberg::metadata::items;
 use crate::store::Variables;
@@ -19,11 +19,12 @@ const VARIABLES: [(&str, &str); 8] = [
     ("adls.sas-token", "AZURE_STORAGE_SAS_KEY"),
 ];
 
-/// The limits of the time until credentials are renewed. The upper one is a third of AWS's shortest
-/// session.
+/// The limits of the time until credentials are renewed. The upper limit is a third of the shortest
+/// lifetime that AWS gives temporary credentials.
 const RENEWAL_MS_MIN: i64 = 500;
 const RENEWAL_MS_MAX: i64 = 300_000;
 
+/// The properties with which the catalog grants access to one table's files.
 #[derive(Default)]
 pub(super) struct StorageCredentials {
     /// The properties that apply to all of the table's files.
@@ -54,7 +55,8 @@ impl StorageCredentials {
         )
     }
 
-    /// The store's settings for `url`. Those of the longest matching prefix override `config`.
+    /// The store's settings for `url`, under the names of environment variables. The properties of
+    /// the longest matching prefix override `config`.
     pub(super) fn variables(&self, url: &str) -> Variables {
         let directory = format!("{url}/");
         let length = |grant: &&Value| {

@@ -1,4 +1,5 @@
-//! Requests to a REST catalog, with their login. No error holds a secret.
+//! Sends requests to an Iceberg REST catalog, and logs in for them. Secrets are removed from every
+//! error that is returned.
 
 use super::settings::{DELEGATION_HEADER, Login, RestSettings};
 use crate::commit::WriterInstance;
@@ -31,18 +32,22 @@ const SECRET_BYTES_MIN: usize = 8;
 const TRANSIENT_ERROR_PHRASES: [&str; 4] =
     ["throttl", "rate exceeded", "expiredtoken", "requestexpired"];
 
+/// A client of one catalog, with the state of its login.
 pub(super) struct Session {
+    /// The running writer, which is told how far its clock is from the catalog's.
     instance: WriterInstance,
     /// Whether to ask the catalog for storage credentials. If the setting `vended_credentials` is
     /// absent, this is `None` until a response shows whether the catalog issues them.
     requests_credentials: Mutex<Option<bool>>,
     settings: Arc<RestSettings>,
     client: Client,
+    /// Is set if the login is AWS SigV4.
     signer: Option<Signer>,
     /// The current token, and the time at which to renew it.
     token: Mutex<Option<(Secret, Instant)>>,
 }
 
+/// Signs requests with AWS SigV4.
 struct Signer {
     credentials: AwsCredentialProvider,
     service: String,
@@ -229,8 +234,8 @@ impl Session {
             request = request.bearer_auth(token.expose());
             secrets.push(token.clone());
         }
-        // The time is taken before the request, so that a delay cannot look like a clock that is
-        // ahead.
+        // The local time is read before the request is sent. If it were read afterwards, a slow
+        // response would make the local clock seem ahead of the catalog's.
         let sent_ms = SystemClock.now().0;
         let response = exchange(request.body(body), &secrets).await.map_err(|cause| {
             Error::Outage(format!("cannot reach the catalog {}: {cause}", self.settings.url))
@@ -241,6 +246,8 @@ impl Session {
         Ok(response)
     }
 
+    /// The bearer token for the next request, if the login uses one. Fetches a new token if
+    /// necessary.
     async fn token(&self) -> Result<Option<Secret>, Error> {
         if let Some((token, _)) =
             self.token.lock().as_ref().filter(|(_, due)| Instant::now() < *due)
@@ -256,6 +263,7 @@ impl Session {
         }
     }
 
+    /// Gets a token with OAuth's client credentials grant, and keeps it for half its lifetime.
     async fn log_in(&self, credential: &str, url: &str, scope: &str) -> Result<Secret, Error> {
         let (id, secret) = credential.split_once(':').unwrap_or(("", credential));
         let fields = [

@@ -1,7 +1,12 @@
 //! *Scans* a share-partition's log: learns the keys and delivery times of its records (*jobs*), in
 //! log order and before they are delivered. A record is *unread* until it is scanned.
 //!
-//! A new leader reads them again only for the unfinished records that the stored index lacks.
+//! An unfinished record is *tracked*: it is either *active*, in a *run* of consecutive records with
+//! the same state, or *waiting*. To *verify* waiting jobs is to check that compaction has not
+//! removed them from the log. An `Acquisition` is what one fetch takes from the partition.
+//!
+//! A new leader scans again only those unfinished records whose keys and times are missing from the
+//! stored index.
 
 use super::keys::{KeyHash, Keys};
 use super::runs::{NO_BACKOFF, Readiness, Run, State};
@@ -23,7 +28,8 @@ pub(crate) enum VerificationScope {
     /// The delayed jobs that block a later job of their key. They are checked continually, and not
     /// only when a pass of `All` reaches them.
     Blocking,
-    /// All waiting jobs, once after a load and after each run of the cleaner.
+    /// All waiting jobs. They are checked once after the share-partition is loaded, and once after
+    /// each run of the log cleaner.
     All,
 }
 
@@ -32,6 +38,7 @@ pub(crate) enum VerificationScope {
 pub(crate) struct ScannedRecord {
     pub(crate) offset: Offset,
     pub(crate) key: Option<KeyHash>,
+    /// The time before which the record must not be delivered.
     pub(crate) deliver_at: Option<TimestampMs>,
 }
 
@@ -42,7 +49,7 @@ pub(crate) struct Scan {
     pub(crate) records: Vec<ScannedRecord>,
 }
 
-/// Whether `run` is locked for a key that only an earlier leader has read.
+/// Whether `run` was locked under an earlier leader, and this leader does not know its key.
 fn holds_unknown_key(run: &Run) -> bool {
     run.key.is_none() && run.lock().is_some_and(|lock| lock.is_inherited())
 }
@@ -59,6 +66,7 @@ impl SharePartition {
         self.policy.tracked_max - waiting - known.map(Run::len).sum::<i64>()
     }
 
+    /// Whether enough further records may be tracked to make a scan worthwhile.
     fn has_space(&self) -> bool {
         self.tracking_capacity() > SCAN_RECORDS_MIN.min(self.policy.tracked_max / 8)
     }
@@ -90,6 +98,7 @@ impl SharePartition {
             .then(|| self.next_scan())?
     }
 
+    /// The offsets of the next scan, or `None` if scanning has to pause.
     fn next_scan(&self) -> Option<Range<Offset>> {
         // With key order, scanning pauses while a record that an earlier leader locked has left the
         // log. Its key is unknown, so any later record may have the same key.
@@ -177,6 +186,8 @@ impl SharePartition {
                 continue;
             };
             (job.key, job.readiness) = (key, readiness);
+            // A job of the class `Letter` waits for its dead letter to be written, and is not
+            // delayed.
             if let Some(at) = delay.filter(|_| job.class() != WaitClass::Letter) {
                 (job.wait, job.due_ms) = (Wait::Delay, at.0);
             }

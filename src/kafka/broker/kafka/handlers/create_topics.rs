@@ -24,9 +24,8 @@ use purlin_metadata::state::{
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 6;
 
-/// Limits how many created topics get their configs listed in a response: one topic for each this
-/// many bytes of the node's memory pool for responses. A topic's configs take about a quarter of
-/// that.
+/// Limits how many created topics get their configs listed in a response. The limit is the size of
+/// the node's memory pool for responses, divided by this. One topic's configs take about 8 KiB.
 const POOL_BYTES_PER_TOPIC: usize = 32 * 1024;
 
 /// Handles the request. Every requested topic appears once.

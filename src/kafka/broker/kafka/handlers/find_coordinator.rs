@@ -24,8 +24,11 @@ use purlin_metadata::limits::METADATA_SUSPICION_MS;
 
 /// The key types that are served: group and transactional id. Type 2, for share state, is not.
 const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
+/// The key type of a group id.
 const GROUP: i8 = 0;
+/// The key type of a transactional id.
 pub(in crate::kafka) const TRANSACTION: i8 = 1;
+/// The port in a response that names no coordinator.
 pub(in crate::kafka) const NO_PORT: i32 = -1;
 /// First version with several keys in one request.
 pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
@@ -37,6 +40,7 @@ pub(in crate::kafka) async fn handle(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let key_type = request.key_type;
+    // `rotation` is set only while this node has no metadata quorum. `find` explains its use.
     let rotation = ReadOnlyMode::of(broker, call)
         .filter(ReadOnlyMode::is_without_quorum)
         .map(|mode| mode.next_rotation());
@@ -80,9 +84,9 @@ async fn ensure_topic(broker: &Broker) {
     }
 }
 
-/// Waits briefly until the nodes that the response will name have applied this node's metadata,
-/// which may be ahead of theirs. A new coordinator makes a request wait, instead of refusing it,
-/// only once its own metadata says that it is the coordinator.
+/// Waits briefly until the nodes that the response will name have caught up with this node's
+/// metadata. A node that does not know yet that it is the coordinator would refuse the client's
+/// next request, whereas a node that knows makes the request wait until it is ready.
 async fn wait_for_coordinator_metadata(
     broker: &Broker,
     call: &Call,
@@ -107,6 +111,7 @@ async fn wait_for_coordinator_metadata(
     let _ = timeout(Duration::from_millis(METADATA_SUSPICION_MS.unsigned_abs()), all).await;
 }
 
+/// The response's entry for one key: the address of its coordinator, or an error.
 fn row(
     broker: &Broker,
     call: &Call,

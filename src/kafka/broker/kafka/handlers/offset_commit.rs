@@ -26,7 +26,8 @@ pub(in crate::kafka) async fn handle(
     result.await.unwrap_or_else(|error_code| refused(&topics, error_code))
 }
 
-/// Every partition gets the same error, because the response has no other field for it.
+/// Builds the response that refuses the whole request. Every partition gets the same error, because
+/// the response has no top-level error code.
 pub(in crate::kafka) fn refused(
     topics: &[OffsetCommitTopic],
     error_code: ErrorCode,

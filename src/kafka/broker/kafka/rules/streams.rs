@@ -14,6 +14,8 @@ use purlin_base::protocol::messages::streams_group_heartbeat::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_security::access::{Operation, Resource};
 
+/// Allows a heartbeat if the caller may read the group, and may describe every topic of the
+/// topology that it sends.
 pub(in crate::kafka) fn heartbeat(
     call: &Call,
     request: &mut StreamsGroupHeartbeatRequest,
@@ -38,6 +40,8 @@ pub(in crate::kafka) fn heartbeat(
     })
 }
 
+/// Refuses the groups that the caller may not describe. After the handler has run, it also replaces
+/// with an error each group that uses a topic which the caller may not describe.
 pub(in crate::kafka) fn describe(
     call: &Call,
     request: &mut StreamsGroupDescribeRequest,

@@ -1,6 +1,8 @@
 //! Converts classic groups to consumer groups and back, while they have members (KIP-848,
 //! `group.consumer.migration.policy`).
 //!
+//! A `Step` collects the records and responses that the coordinator produces for one input.
+//!
 //! Invariants:
 //! - A member keeps every partition that it may own: its last assignment, and those that it
 //!   reported when it last joined.
@@ -33,7 +35,9 @@ use std::collections::BTreeMap;
 /// A classic member as it will be in the consumer group.
 struct ConvertedMember {
     id: Str,
+    /// The member's subscription and client details, as they are stored.
     metadata: MemberValue,
+    /// The partitions that the member owns, or still has to revoke.
     current: CurrentAssignment,
 }
 
@@ -88,6 +92,7 @@ impl ConsumerGroups<'_> {
         let Some(Group::Classic(group)) = self.table.groups.get(name) else { return };
         let error_code = ErrorCode::RebalanceInProgress;
         for (id, member) in group.members() {
+            // A ticket identifies a request that still waits for its response.
             if let Some(ticket) = member.join {
                 let member_id = id.clone();
                 let response = JoinGroupResponse { error_code, member_id, ..Default::default() };

@@ -36,6 +36,8 @@ pub(super) fn assign(topics: &[TopicSubscribers], current: &[&Assignment]) -> Ve
     assigned
 }
 
+/// Adds one pool's `partitions` to its members' entries in `assigned`. Members first keep what they
+/// have in `current`, and the places that stay vacant go to the least loaded members.
 fn assign_pool(
     members: &[usize],
     partitions: &Assignment,
@@ -44,6 +46,7 @@ fn assign_pool(
 ) {
     let members_per_partition = members.len().div_ceil(partitions.len());
     let slots = members_per_partition * partitions.len();
+    // Each member gets `quota` partitions, and `extras` of the members get one more.
     let quota = slots / members.len();
     let mut extras = slots % members.len();
     let mut vacancies: BTreeMap<_, usize> =

@@ -6,9 +6,9 @@
 //! nodes. A *hard pin* marks a partition whose replicas an operator has fixed.
 //!
 //! `timers` decides which nodes are dead, `spread` which partitions need another rack, and `moves`
-//! where the replicas go. A move is an ordinary reassignment, and each step is planned from the
-//! partitions as they are. So only the timers and the disks are replicated, and a new controller
-//! carries on.
+//! where the replicas go. A move is an ordinary reassignment, and each round of moves is planned
+//! from the partitions as they are. No plan needs to be stored, so the metadata holds only the
+//! nodes' downtimes and disk reports, and a new controller continues from those.
 //!
 //! Invariants: a replica is dropped only by a completed reassignment, or if it was still being
 //! added and committed records do not depend on it. A partition without a leader is never changed.
@@ -37,7 +37,7 @@ use timers::Timers;
 /// were moved away.
 pub(crate) const SHED_PAUSE_MS: u64 = 10_000;
 
-/// A command of self-healing.
+/// A self-healing command in the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Heal {
     /// A node reports its disk.
@@ -47,7 +47,7 @@ pub(crate) enum Heal {
     /// Moves that replace or shed replicas. The `from` of each is the partition's target replicas
     /// at the time of planning.
     Moves(Vec<Move>),
-    /// Moves to other racks. Needs `Feature::RackSpread`.
+    /// Moves that spread partitions over more racks. They need `Feature::RackSpread`.
     Spread(Vec<Move>),
 }
 
@@ -168,8 +168,8 @@ fn start(
     reassignments::alter(state, command, delta).into_iter().chain(outdated).collect()
 }
 
-/// Whether a dead node's replicas are being rebuilt, or are about to be. They come before a
-/// rebalance.
+/// Whether a dead node's replicas are being rebuilt on other nodes, or are about to be. Such moves
+/// take priority over a rebalance.
 pub(crate) fn is_rebuilding(down: &[DownNode]) -> bool {
     down.iter().any(|DownNode { state, progress, .. }| {
         *state == DownState::Replacing
@@ -180,8 +180,11 @@ pub(crate) fn is_rebuilding(down: &[DownNode]) -> bool {
 /// The controller's memory of self-healing, for one term.
 #[derive(Debug, Default)]
 pub(crate) struct Healer {
+    /// Measures how long each node has been down.
     timers: Timers,
+    /// Measures how long each replica on failed storage has been offline.
     failed: failed::FailedReplicas,
+    /// Tracks the partitions that should use more racks.
     rack_repair: RackRepair,
     /// When each crowded node was last seen with a move in flight.
     shed_at_ms: BTreeMap<NodeId, u64>,
