@@ -1,5 +1,6 @@
 //! Why a node does not start or did not stop well, in words for people: the cause, then the next
-//! step.
+//! step. A *seed* is the address of a running node through which a new node joins. A node's
+//! *identity* is its node id and cluster id, which `meta.properties` stores.
 
 use super::release::PREVIOUS_RELEASE;
 use purlin_base::types::ClusterId;
@@ -169,7 +170,7 @@ pub enum Error {
         /// Which nodes run which release.
         nodes: String,
     },
-    /// The flags or files that secure the node cannot work.
+    /// The flags or files that secure the node are wrong, or do not fit together.
     #[error("{cause}; {advice}")]
     Misuse { cause: String, advice: &'static str },
     /// `node init` was run, but a seed already belongs to a cluster.
@@ -229,7 +230,7 @@ pub enum Error {
     /// The cluster does not take this node as a broker now: another process has its id.
     #[error("the cluster does not take this node: {0}")]
     NotRegistered(String),
-    /// The metadata group does not come up.
+    /// This node's member of the metadata's Raft group does not start.
     #[error("the metadata of this node does not start: {0}")]
     Metadata(String),
     /// A file of the node cannot be read.

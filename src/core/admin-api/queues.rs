@@ -12,10 +12,12 @@ pub struct QueueFigures {
     pub topic: String,
     pub partition: i32,
     pub leader: NodeId,
+    /// The share-partition's start offset, below which all records are finished.
     pub start_offset: i64,
     /// The unfinished offsets below the high watermark. They include `in_flight`, `backing_off` and
     /// `dead_letters_waiting`.
     pub backlog: u64,
+    /// The records that members have acquired and not yet acknowledged.
     pub in_flight: u64,
     /// The records that wait for a retry.
     pub backing_off: u64,
@@ -23,8 +25,8 @@ pub struct QueueFigures {
     pub dead_letters_waiting: u64,
     /// The age of the oldest unfinished record, by the timestamp of its batch.
     pub oldest_age_ms: Option<u64>,
-    /// `accepted`, `redeliveries` and `dead_letters` count since the leader loaded the
-    /// share-partition.
+    /// The records that members have acknowledged as processed. `accepted`, `redeliveries` and
+    /// `dead_letters` count since the leader loaded the share-partition.
     pub accepted: u64,
     pub redeliveries: u64,
     pub dead_letters: u64,
@@ -47,8 +49,9 @@ pub struct Waits {
     pub is_full: bool,
     /// Why retention may delete unfinished records.
     pub retention_risk: Option<String>,
-    /// Unfinished offsets that were deleted.
+    /// The number of offsets that were deleted before the group had finished them.
     pub expired: u64,
+    /// Whether such a deletion happened within the last `INCIDENT_REPORT_MS`.
     pub has_expired_recently: bool,
     /// The offset of a recent record whose [`DELIVER_AT`](purlin_base::types::delays::DELIVER_AT)
     /// is not a valid time.

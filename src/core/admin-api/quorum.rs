@@ -23,7 +23,7 @@ pub enum MoveOutcome {
     Moved(Vec<NodeId>),
     /// The vote had moved already, and these are the voters.
     Unchanged(Vec<NodeId>),
-    /// Nothing was changed. The text names the cause and the way out.
+    /// Nothing was changed. The text names the cause and the remedy.
     Refused(String),
 }
 

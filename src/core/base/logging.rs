@@ -1,10 +1,12 @@
 //! The logging macros: those of `tracing`, with targets that do not depend on the crate.
 //!
 //! Users name targets such as `purlin::log` in `PURLIN_LOG` and in logger configs. The default
-//! target, the module path, would be `purlin_storage`.
+//! target, the module path, would be `purlin_storage` instead, and would change when code moves
+//! between crates.
 
 pub use tracing;
 
+/// The start of every log target.
 const ROOT: &[u8] = b"purlin";
 
 /// The crates whose loggers do not have the crate's name, each with the text that follows [`ROOT`]

@@ -57,7 +57,8 @@ impl UnreadBody {
 }
 
 /// A request body that goes back to `UnreadBody` if the handler drops it early. The first field is
-/// `None` once the body has been read to its end.
+/// `None` once the body has been read to its end. The second is the connection's state, which is
+/// told when a read of the body has to wait.
 struct ReturningBody(Option<(Incoming, oneshot::Sender<Incoming>)>, Arc<Activity>);
 
 impl Drop for ReturningBody {

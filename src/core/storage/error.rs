@@ -82,6 +82,7 @@ pub(super) fn is_postponed(error: &io::Error) -> bool {
 pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+        // A mutant is a deliberate bug that tests can turn on.
         && !Mutant::ShortageFailsLog.is_active()
 }
 
@@ -199,6 +200,7 @@ pub enum AppendError {
     Failed(String),
 }
 
+/// Whether the disk is full, or a disk quota is exceeded.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -62,8 +62,8 @@ pub(super) async fn drop_chunks_of_recreated_topics(
     Ok(())
 }
 
-/// The first batch in the partition's last chunk that begins at or after `start`, the source's log
-/// start offset, and that the source should therefore still have.
+/// Searches the partition's last chunk for the first batch that begins at or after `start`. That is
+/// the source's log start offset, so the source should still have the batch.
 async fn last_chunk_first_batch(
     store: &Store,
     topic: TopicId,

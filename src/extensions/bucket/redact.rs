@@ -1,4 +1,4 @@
-//! Keeps credentials out of the errors that a store returns.
+//! Keeps credentials out of the errors that an object store returns.
 
 /// Characters of a store's error that are shown.
 const ERROR_CHARS_MAX: usize = 500;

@@ -2,12 +2,14 @@
 //!
 //! The *catalog* has all that a restore from tiered storage needs besides records: topics, configs,
 //! groups, users and schemas. Its *restore point* has the offsets of all groups and saved
-//! partitions as of one moment. One node writes both, the *keeper*. That is the controller, unless
-//! the controller cannot reach the bucket.
+//! partitions as of one moment. The *bucket* is the cluster's object storage, and a partition is
+//! *saved* if its records go there. One node, the *keeper*, writes both the catalog and the restore
+//! point. That is the controller, unless the controller cannot reach the bucket.
 //!
 //! Invariants:
-//! - Without a change, it sends no request to the bucket.
-//! - What cannot be read keeps its last known value, also across a change of keeper.
+//! - While nothing changes, the keeper sends no request to the bucket.
+//! - A part of the catalog that cannot be read from the cluster keeps its last known value, also
+//!   across a change of keeper.
 
 mod bucket_access;
 mod consistent_cut;

@@ -22,11 +22,14 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// What this node knows about the clusters of its seeds.
 #[derive(Debug, Default)]
 pub(crate) struct SeedCheck {
-    /// The seeds of a `join --or-start` whose directory held a node already.
+    /// The seeds that were given to `purlin node join --or-start`, if the data directory already
+    /// held a node.
     to_join: OnceLock<Vec<HostPort>>,
+    /// The conflict that the latest periodic check found, if any.
     conflict: Mutex<Option<Conflict>>,
 }
 
+/// A seed that is in the cluster `theirs`, while this node is in the cluster `ours`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Conflict {
     seed: String,
@@ -84,6 +87,7 @@ impl SeedCheck {
         }
     }
 
+    /// Stores the result of a check, and logs a conflict that is new.
     fn record(&self, conflict: Option<Conflict>) {
         let mut current = self.conflict.lock();
         if let Some(new) = conflict.as_ref().filter(|_| conflict != *current) {
@@ -92,6 +96,7 @@ impl SeedCheck {
         *current = conflict;
     }
 
+    /// Reports the stored conflict as a health problem, if this node has always been alone.
     pub(crate) fn finding(&self, broker: &Broker) -> Option<Finding> {
         let conflict = self.conflict.lock().clone();
         conflict
@@ -114,6 +119,7 @@ async fn find_conflict(broker: &Broker, seeds: &[HostPort]) -> Option<Conflict> 
         .next()
 }
 
+/// Asks `seed` for its cluster id. Returns `None` if there is no conflict, or no answer.
 async fn query(broker: &Broker, seed: String) -> Option<Conflict> {
     let identifying = async {
         match broker.peers.identify(&seed).await {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Note {
+    /// How the run was set up.
     Setup(Setup),
     /// The run has started, ended, paused or resumed the process of a node.
     Process {
@@ -51,6 +52,7 @@ pub(super) struct Setup {
     /// The wall clock at time 0 of the history, in milliseconds since 1970.
     pub(super) started_ms: i64,
     pub(super) workloads: Vec<String>,
+    /// A description of the run's topics.
     pub(super) topics: String,
     /// Whether the cluster is external (`--cluster`), so that the run injected no faults.
     pub(super) is_standing: bool,

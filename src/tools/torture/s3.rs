@@ -16,6 +16,7 @@ use std::thread::Builder;
 use std::time::Duration;
 
 const CONNECTIONS_MAX: usize = 512;
+/// The most bytes of a request's first line and headers.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 const BODY_BYTES_MAX: usize = 256 << 20;
 /// The keys in a page of a listing. It is fewer than in S3, so short runs need several pages.
@@ -34,15 +35,18 @@ pub struct Request {
     pub key: String,
     pub access_key: String,
     pub has_checksum: bool,
+    /// Whether it is a bulk delete, which names its keys in the body.
     pub is_bulk: bool,
 }
 
 /// How the server treats a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
+    /// Serves the request without a fault.
     Serve,
+    /// Serves the request after this time.
     Delay(Duration),
-    /// Fails without effect.
+    /// Responds with this HTTP status, and has no effect.
     Status(u16),
     /// Fails as a PUT without a checksum does under Object Lock.
     DemandChecksum,
@@ -72,11 +76,13 @@ struct State {
     objects: BTreeMap<String, Bytes>,
     counts: Counts,
     rule: Option<Rule>,
+    /// Counts the rules that were set. A hanging request waits for it to change.
     rule_version: u64,
     connections: BTreeMap<usize, Arc<TcpStream>>,
     is_stopped: bool,
 }
 
+/// What the `Server` shares with its threads.
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
@@ -104,7 +110,8 @@ impl Server {
         Ok(server)
     }
 
-    /// A client's environment. Rules tell clients apart by `access_key`.
+    /// The environment variables that point a client at this server. Rules tell clients apart by
+    /// `access_key`.
     pub fn variables(&self, access_key: &str) -> Vec<(&'static str, String)> {
         vec![
             ("AWS_ACCESS_KEY_ID", access_key.to_owned()),

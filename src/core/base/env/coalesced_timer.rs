@@ -2,8 +2,8 @@
 //! node more than the work does.
 //!
 //! A wait is shortened to end on a *grid*: evenly spaced moments that all tasks of the process
-//! share. The grid's step divides the period, so a loop keeps its rate. Without a node in the
-//! process, as in a simulation, waits are exact.
+//! share. The grid's step divides the period, so a loop keeps its rate. If no Purlin node runs in
+//! the process, as in a simulation, waits are exact.
 //!
 //! These timers may end early, so they must not time a wait that needs its full length, or a loop
 //! that measures time by counting its rounds.

@@ -48,7 +48,8 @@ impl FormerEnds {
     }
 
     /// Lowers each end to at most its entry in `limits`, the end offsets of a restored or mirrored
-    /// copy of the topic. The copy will write new records at the offsets above them.
+    /// copy of the topic. The copy will write new records from those limits on, and these must not
+    /// count as written before an addition.
     pub fn truncate(&mut self, limits: &[Offset]) {
         for (end, limit) in self.0.iter_mut().flat_map(|ends| ends.iter_mut().zip(limits)) {
             *end = (*end).min(*limit);

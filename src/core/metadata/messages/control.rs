@@ -1,4 +1,6 @@
-//! The control calls between nodes, most of them to the controller, and their responses.
+//! The control calls between nodes, most of them to the controller, and their responses. An *entry*
+//! is an entry of the metadata's Raft log. A *transfer* is the planned change of one partition's
+//! leader, and its *successor* is the next leader.
 //!
 //! Each value travels inside an `rpc::Payload`, behind that payload's version byte; the order of
 //! variants and fields is the format (docs/contributing/FORMAT.md).
@@ -73,7 +75,7 @@ pub struct Admitted {
     pub cluster_id: ClusterId,
 }
 
-/// One member, as the controller sees it.
+/// One member of the metadata quorum, as the controller sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     /// The member's id.
@@ -86,7 +88,7 @@ pub struct Replica {
     pub last_caught_up_ms: i64,
 }
 
-/// The group as its leader sees it: what DescribeQuorum shows.
+/// The metadata's Raft group as its leader sees it: what DescribeQuorum shows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quorum {
     /// The controller.
@@ -107,10 +109,13 @@ pub(crate) type ReplicaSizes = Vec<(TopicId, PartitionIndex, u64)>;
 /// A call to the controller, unless its variant names another recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ControlCall {
+    /// Proposes a change of the metadata. The response is `Proposed`.
     Propose(Command),
     Heartbeat(Heartbeat),
     Register(RegisterBroker),
+    /// Asks for a node id for a node that joins the cluster.
     Admit(Admission),
+    /// Asks for the state of the metadata quorum.
     Quorum,
     /// Asks any node to respond once it has reconciled its replicas with this many entries.
     TakenUp {
@@ -167,7 +172,8 @@ pub(crate) enum ControlCall {
         registration: BrokerEpoch,
         transfers: Vec<Transfer>,
     },
-    /// Asks the controller to move a vote. It needs `Feature::StoredVoters`.
+    /// Asks the controller to make a learner a voter, in place of a present voter. It needs
+    /// `Feature::StoredVoters`.
     MoveVote {
         order: VoteMove,
         is_dry_run: bool,
@@ -225,12 +231,15 @@ pub(crate) enum ControlResponse {
         applied_count: u64,
     },
     Heartbeat(BrokerHeartbeatResponse),
+    /// The broker's epoch or the refusal, and the number of entries that the controller has
+    /// applied.
     Registered {
         outcome: Result<BrokerEpoch, Refusal>,
         applied_count: u64,
     },
     Admitted(Result<Admitted, Refusal>),
     Quorum(Quorum),
+    /// The call failed. This can be the response to any call.
     Failed(Failure),
     /// The node has reconciled its replicas with the requested number of entries.
     TakenUp,
@@ -239,19 +248,23 @@ pub(crate) enum ControlResponse {
         applied_count: u64,
         digest: u64,
     },
+    /// Acknowledges `ReportLogs`.
     LogsReported,
-    /// `None` while the node is starting or its disk is slow.
+    /// The sizes of the node's replicas, or `None` while the node is starting or its disk is slow.
     ReplicaSizes(Option<ReplicaSizes>),
     /// One offset for each partition, in the order of the call.
     HighWatermarks(Vec<Option<Offset>>),
     /// The transfers that are not drained yet.
     HandingOver(Vec<Transfer>),
+    /// Acknowledges `Stopping`.
     StopNoted,
+    /// The summary of the member's Raft log.
     History(History),
     /// One readiness for each transfer, in the order of the call.
     Approaching(Vec<Readiness>),
     VoteMoved(MoveOutcome),
     ControllerMoved(ControllerOutcome),
+    /// Acknowledges `Release`, by which the controller gives up its role.
     ReleaseNoted,
 }
 
@@ -270,12 +283,15 @@ pub(crate) enum Failure {
         controller: Option<NodeId>,
         address: Option<String>,
     },
+    /// Too many proposals are pending. The call was not accepted.
     Overloaded,
+    /// No response came within this many milliseconds. The call may still take effect.
     Timeout(u64),
     /// The node that was asked stops; nothing happened.
     Stopped,
     /// The outcome is unknown: the call may have taken effect.
     Unknown(String),
+    /// The proposal has `bytes`, which exceeds the limit `bytes_max`.
     TooLarge {
         bytes: u64,
         bytes_max: u64,

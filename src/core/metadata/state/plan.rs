@@ -25,8 +25,8 @@ pub struct LayoutBroker {
     pub rack: Option<String>,
     /// Whether it is registered, unfenced and not about to stop.
     pub active: bool,
-    /// Whether it should get no replicas: it is drained or cordoned, or its storage is slow or has
-    /// failed.
+    /// Whether it should get no replicas: it is drained (being emptied) or cordoned (closed to new
+    /// replicas), or its storage is slow or has failed.
     pub draining: bool,
 }
 
@@ -95,6 +95,7 @@ impl Layout {
 struct ClusterLoad<'a> {
     topics: BTreeMap<&'a str, BrokerCounts>,
     total: BrokerCounts,
+    /// The relative sizes of the brokers' disks. If it is empty, all count alike.
     weights: &'a [DiskWeight],
 }
 
@@ -155,6 +156,7 @@ impl BrokerCounts {
         self.replicas.get(&id).copied().unwrap_or(0)
     }
 
+    /// The number of partitions whose preferred leader is this broker.
     fn preferred(&self, id: NodeId) -> usize {
         self.preferred.get(&id).copied().unwrap_or(0)
     }
@@ -220,7 +222,7 @@ pub fn plan_preferred_leaders(
 }
 
 /// The partitions that have just finished gaining replicas and are not led by their preferred one.
-/// Electing those spreads the leaders without waiting for the periodic check.
+/// Electing their preferred replicas spreads the leaders without waiting for the periodic check.
 pub(crate) fn plan_grown_leaders(
     before: &State,
     after: &State,
@@ -246,10 +248,10 @@ pub(crate) fn plan_grown_leaders(
 }
 
 /// Reassignments that give all partitions of the named topics (of every topic: `None`) this many
-/// replicas. Replicas that are there stay as far as they can, those in sync first; new ones spread
-/// over racks, then by load. The preferred leaders of the changed partitions spread over their
-/// replicas, so that a cluster that grew is used. Partitions that have that many replicas already
-/// are left out.
+/// replicas. Existing replicas are kept where possible, above all those in sync. New replicas are
+/// spread over racks, and then by load. The preferred leaders of the changed partitions spread over
+/// their replicas, so that newly added brokers also lead. Partitions that have that many replicas
+/// already are left out.
 ///
 /// # Errors
 /// When there are too few brokers, a topic is not known, or a reassignment is under way.

@@ -25,12 +25,14 @@ pub struct Receipt {
     pub coverage: Coverage,
     /// Whether the whole topic is deleted, rather than some of its records.
     pub deletes_topic: bool,
+    /// When the receipt was written.
     pub at: TimestampMs,
 }
 
 /// What the bucket has of the deleted records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Coverage {
+    /// The bucket has all of them.
     Saved,
     /// Some records are not in the bucket. This names the first such partition, and the cause.
     Unsaved(PartitionIndex, UnsavedCause),
@@ -41,15 +43,18 @@ pub enum Coverage {
 /// Why a partition's records were not uploaded to the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum UnsavedCause {
+    /// The partition had no working leader.
     NoLeader,
     /// The upload did not finish in time.
     Upload,
     /// No restore point, a state that the topic can be restored to, was made in time.
     RestorePoint,
+    /// The partition had an open transaction.
     OpenTransaction,
     /// The topic has `remote.log.copy.disable=true`.
     CopyDisabled,
-    /// The bucket is ahead of this cluster, so nothing could be uploaded to it.
+    /// The bucket has newer state than this cluster's metadata, as after a rollback, so nothing
+    /// could be uploaded to it.
     BucketAhead,
 }
 

@@ -29,7 +29,7 @@ pub(super) struct FollowerStatus {
     /// Whether the leader has found this log to be a prefix of its own, and the log has no
     /// corruption.
     pub(super) is_verified: bool,
-    /// The log end offset, if it is not yet flushed and the leader waits for that.
+    /// The log end offset, if the leader waits for this follower to flush up to it.
     pub(super) flush_target: Option<Offset>,
 }
 

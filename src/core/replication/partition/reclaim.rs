@@ -30,8 +30,8 @@ impl Reclaim<'_> {
         }
     }
 
-    /// Expires idempotency keys. Returns how many are left, and whether new ones were being
-    /// refused.
+    /// Expires idempotency keys, by which HTTP writes are deduplicated. Returns how many keys are
+    /// left, and whether new keys were being refused.
     pub fn expire_keys(&self, lifetime_ms: i64) -> (usize, bool) {
         self.0
             .lock()
@@ -52,8 +52,8 @@ impl Reclaim<'_> {
     /// Removes the segments below the log start, and forgets expired producers. May wait for the
     /// disk.
     ///
-    /// # Errors
-    /// [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if it could not remove.
+    /// # Errors [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if a write or a
+    /// removal failed.
     pub fn remove_deleted(&self) -> Result<Vec<RemovedSegment>, Error> {
         let now = self.0.clock.now();
         let mut inner = self.0.lock();

@@ -4,7 +4,8 @@
 //! fetches them again from the leader.
 //!
 //! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
-//! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
+//! so a repair never mixes two histories. A replica's *agreed epoch* is the leader epoch in which
+//! that is known of it. Everything here is synchronous and may wait for the disk.
 
 use super::corruption::splits_records;
 use super::{Error, Partition};
@@ -108,8 +109,8 @@ impl Repair<'_> {
             bytes += header.total_bytes();
         }
         batches.truncate(bytes);
-        // Only the leader may report records as lost. What a follower has lost, another replica may
-        // still have.
+        // A filler batch stands in for lost records. Only the leader may report records as lost.
+        // What a follower has lost, another replica may still have.
         let has_loss = (batches.is_empty() && !is_compacted)
             || BatchIter::new(&batches).map_while(Result::ok).any(|(header, _)| is_filler(&header));
         if has_loss && !leads { Err(ReplicaError::Storage) } else { Ok(batches) }
@@ -174,7 +175,8 @@ impl Repair<'_> {
         }
     }
 
-    /// Runs a step under the lock, and handles any corruption or failure that it found.
+    /// Runs `step` on the log under the partition's lock, and handles any corruption or failure
+    /// that it found.
     fn change_log<T>(
         &self,
         step: impl FnOnce(&mut Log) -> Result<T, purlin_storage::Error>,
@@ -194,6 +196,7 @@ impl Repair<'_> {
         result
     }
 
+    /// Tries to repair each hole, and returns how many were repaired.
     fn repair_holes(
         &self,
         fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
@@ -278,6 +281,8 @@ impl Repair<'_> {
         None
     }
 
+    /// Repairs the hole that `request` names. `first` has the batches that were already fetched for
+    /// it.
     fn repair_hole(
         &self,
         mut request: RangeRequest,
@@ -318,6 +323,7 @@ impl Repair<'_> {
             .filter_map(|(_, progress)| progress.end)
             .collect();
         let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
+        // A mutant is a deliberate bug that tests can turn on.
         let keeps_leadership = Mutant::DamagedTailOutranks.is_active()
             && (is_sole_isr_member || hole.upto <= leader.epoch_start());
         if keeps_leadership || ends.is_empty() || !ends.iter().all(is_stuck) {

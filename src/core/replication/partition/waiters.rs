@@ -22,8 +22,10 @@ const COMMIT_WAITERS_PER_PARTITION_MAX: usize = 65_536;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Committed,
+    /// The high watermark passed the write, but too few replicas were in sync.
     TooFewReplicas,
     NotLeader,
+    /// A write or sync of the log failed.
     Failed,
     TimedOut,
 }
@@ -53,11 +55,13 @@ type Outcomes = SmallVec<Option<Outcome>, 16>;
 #[derive(Debug, Default)]
 pub(super) struct Waiter(Mutex<Rows>);
 
+/// The state of a `Waiter`.
 #[derive(Debug, Default)]
 struct Rows {
     outcomes: Outcomes,
     /// The number of rows that have no outcome yet.
     pending: usize,
+    /// Wakes the request's task.
     task: Option<Waker>,
 }
 
@@ -101,15 +105,17 @@ impl Waiter {
     }
 }
 
-/// An empty queue with less capacity than this is not worth freeing.
+/// The capacity that an empty `Waiters` queue keeps, because less is not worth freeing.
 const WAITER_SLOTS_KEPT: usize = 8;
 
 /// The writes that wait for one partition, in the order of the high watermarks that they need.
 #[derive(Debug, Default)]
 pub(super) struct Waiters(VecDeque<Waiting>);
 
+/// One write that waits: the row `row` of `waiter`.
 #[derive(Debug)]
 struct Waiting {
+    /// The high watermark at which the write is committed.
     needed: Offset,
     waiter: Arc<Waiter>,
     row: usize,
@@ -173,7 +179,8 @@ impl Drop for Waiters {
 /// A list of listeners with less capacity than this is not worth shrinking.
 const LISTENER_SLOTS_KEPT: usize = 64;
 
-/// A partition's listeners. They have their own lock, so that a guard can be dropped anywhere.
+/// Those who listen for a partition's changes. The list has its own lock, so that the guard that
+/// removes a listener can be dropped anywhere.
 #[derive(Debug)]
 pub(super) struct Listeners<T>(Mutex<Slab<T>>);
 
@@ -217,8 +224,8 @@ impl Watchers {
 }
 
 impl Sessions {
-    /// Notifies every session of a change, which is sent `at_once` or along with later ones.
-    /// Without an `update`, the sessions have to read it from the partition.
+    /// Notifies every session of a change. The follower is told `at_once`, or along with later
+    /// changes. Without an `update`, the sessions have to read the change from the partition.
     pub(super) fn notify(&self, at_once: bool, update: Option<&Update>, clock: &dyn Clock) {
         for (_, (ready, index)) in &*self.0.lock() {
             ready.push(*index, at_once, update, || clock.monotonic_ms());

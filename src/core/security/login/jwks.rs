@@ -22,7 +22,9 @@ pub struct TokenSettings {
     pub jwks: Location,
     /// The CA file that replaces the system's CAs for fetching `jwks`.
     pub ca: Option<PathBuf>,
+    /// The age at which the keys are fetched again.
     pub refresh_ms: u64,
+    /// The issuer that a token must name, if any is required.
     pub issuer: Option<String>,
     /// A token must name one of these; without any, it must name no audience.
     pub audiences: Vec<String>,
@@ -30,6 +32,7 @@ pub struct TokenSettings {
     pub user_claim: String,
     /// The claim that lists the user's groups.
     pub groups_claim: String,
+    /// The tolerance, in seconds, with which a token's start and expiry are checked.
     pub clock_skew_s: u64,
 }
 
@@ -119,7 +122,7 @@ pub(super) fn parse_keys(document: &[u8]) -> Result<Vec<SigningKey>, String> {
 /// A JWS in compact form, not yet verified.
 struct UnverifiedToken<'a> {
     header: Value,
-    /// The encoded header and claims.
+    /// The encoded header and claims, which the signature covers.
     signed: &'a str,
     claims: &'a str,
     signature: Vec<u8>,

@@ -25,6 +25,7 @@ const PREFIX: &str = "purlin1_";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub expires_at_s: i64,
+    /// The random bytes that tell tokens apart.
     id: [u8; 8],
 }
 
@@ -50,6 +51,7 @@ pub struct Token {
 }
 
 impl Token {
+    /// Creates a token with a random id, for the newest CA in `keyring`.
     pub fn issue(keyring: &Keyring, expires_at_s: i64) -> Self {
         let claim = Claim { expires_at_s, id: random() };
         Self { pin: keyring.newest().fingerprint(), claim, secret: claim.secret(keyring) }

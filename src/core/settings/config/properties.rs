@@ -3,6 +3,7 @@
 use super::file::{Entries, is_bare_key};
 use super::layer::excerpt;
 
+/// The characters that the format treats as white space within a line.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
 /// Whether every line is a plain `key=value`, with none of TOML's quotes, arrays or tables.

@@ -49,6 +49,7 @@ impl ReadErrors {
 #[derive(Debug)]
 pub(crate) struct BadBlocks {
     path: PathBuf,
+    /// The node's list of directories with read errors, to which this file's directory is added.
     errors: Arc<ReadErrors>,
     ranges: Mutex<Vec<Range<u64>>>,
     /// Whether a range was added since [`Self::take_new_ranges`].
@@ -138,6 +139,7 @@ impl BadBlocks {
 struct BadBlockMask {
     /// `None` if it could not be opened.
     file: Option<Arc<dyn DiskFile>>,
+    /// Where the unreadable ranges are recorded.
     bad: Arc<BadBlocks>,
 }
 
@@ -146,6 +148,7 @@ impl BadBlockMask {
         self.file.as_deref().ok_or_else(|| rustix::io::Errno::IO.into())
     }
 
+    /// Repeats a failed read block by block, and fills the unreadable blocks with `0xff`.
     fn read_blocks(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let length = self.file.as_ref().map_or(Ok(u64::MAX), |file| file.len())?;
         let end = length.clamp(position, position + buffer.len() as u64);

@@ -1,4 +1,6 @@
-//! How far a log is compacted. A round is one run of compaction over the log.
+//! How far a log is compacted. A round is one run of compaction over the log. A batch's delete
+//! horizon is the time from which its tombstones and transaction markers are expired, and may be
+//! removed.
 //!
 //! Invariant: the compacted offset is at most the log's end. If it was restored from a checkpoint,
 //! it is only a hint until a round has finished.
@@ -8,6 +10,7 @@ use purlin_base::types::{Offset, TimestampMs};
 
 #[derive(Debug, Default)]
 pub struct CompactionProgress {
+    /// The offset up to which the log is compacted.
     upto: Offset,
     /// Whether `upto` comes from a checkpoint. It may then be too high, if the segments were
     /// replaced by an older copy.
@@ -49,6 +52,8 @@ impl CompactionProgress {
         (self.upto, self.is_hint, self.delete_horizons) = (upto, false, delete_horizons);
     }
 
+    /// Notes that compaction has removed expired tombstones or markers from a segment. The removed
+    /// tombstones were below the offset `tombstones_below`.
     pub(crate) fn note_expiry(&mut self, tombstones_below: Offset) {
         self.expiries += 1;
         self.tombstones_removed_below = self.tombstones_removed_below.max(tombstones_below);
@@ -60,8 +65,8 @@ impl CompactionProgress {
         self.tombstones_removed_below
     }
 
-    /// An offset, at most `horizon`, that is above every tombstone that could expire if compaction
-    /// may remove the tombstones below the offset `horizon`.
+    /// Returns an upper bound for the offsets of the tombstones that could expire, if compaction
+    /// may only remove those below the offset `horizon`. The bound is at most `horizon`.
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
         self.delete_horizons.tombstones_below(horizon)
     }

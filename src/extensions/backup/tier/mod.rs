@@ -3,7 +3,9 @@
 //! The source's *catalog* describes its topics, configs and groups, and its *heads* say what each
 //! partition has uploaded. They are turned into a backup `Snapshot` without record files, which the
 //! usual restore job loads. Records are *attached*: the target serves them from the source's
-//! objects. A restore with `--at` instead *copies* the topics as they were at an earlier time.
+//! objects. A restore with `--at` instead *copies* the topics as they were at an earlier time. A
+//! *restore point* has the offsets of groups and partitions as of one moment, and `--later` chooses
+//! which of the records after it are restored.
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
@@ -48,8 +50,10 @@ use purlin_settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_M
 /// The most missing ranges that a refusal names.
 const MISSING_SHOWN_MAX: usize = 10;
 
+/// The advice if the bucket lacks records of the time to restore.
 const MISSING_AT_TIME_ADVICE: &str =
     "--allow-missing to restore the rest, a time that --list shows, or a backup";
+/// The advice after a restore in which some topics lack records.
 const INCOMPLETE_ADVICE: &str = "the rest is restored, and these topics refuse writes; run this command \
     again with --allow-missing to open them as they are, or delete them and restore them from a backup";
 const INCOMPLETE_DRY_RUN_ADVICE: &str = "--allow-missing to accept that; without it, a restore loads the rest, \
@@ -79,6 +83,7 @@ async fn restore_unboxed(
         session.require_bucket("a restore from a tier", NEEDS_BUCKET).await?;
     }
     let is_same_cluster = source.to_string() == target;
+    // A restore into the source cluster first has it bring the bucket up to date.
     let live =
         if is_same_cluster { Some(live::catch_up(session, &options.topics).await?) } else { None };
     let contents = Contents::read(tier, source, options, live.as_ref(), session.meter).await?;
@@ -88,6 +93,8 @@ async fn restore_unboxed(
             "this command without --later",
         ));
     }
+    // `replaying` has the groups that begin at a log start, because the restore point has no
+    // position for them.
     let (mut snapshot, replaying) = contents.snapshot()?;
     let source_defaults = source_defaults(&snapshot);
     if let Some(pattern) = options.topics.unmatched(&snapshot) {
@@ -148,7 +155,8 @@ async fn target_prefix(session: &Session<'_>) -> Result<String, purlin_client_co
     Ok(report.and_then(|report| report.bucket_prefix).unwrap_or(cluster.id))
 }
 
-/// Warns of the missing records if they are accepted, and otherwise refuses them.
+/// Warns of the missing records with `--allow-missing`. Without it, they fail the restore, with the
+/// advice `next`.
 fn check_missing(
     session: &Session<'_>,
     missing: &[Missing],

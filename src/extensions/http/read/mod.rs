@@ -1,5 +1,6 @@
 //! Serves HTTP reads of a topic, either as server-sent events or as pages. A page is one response
-//! with records and a cursor, the text from which the next request continues.
+//! with records and a cursor, the text from which the next request continues. A position is how far
+//! a reader has got in one partition.
 //!
 //! ```text
 //! page, stream → Reader ─ behind ────→ Fetcher: a fetch that does not wait

@@ -21,8 +21,9 @@ use purlin_metadata::state::{
 use purlin_settings::topic::{CLEANUP_POLICY, RETENTION_MS};
 use std::collections::BTreeMap;
 
-/// Extends the retention of each topic that fails over by the time since it last had all records of
-/// its source. It must run before the topics accept writes, and can be repeated.
+/// Extends the retention of each topic in `ending`, the topics that fail over, by the time since it
+/// last had all records of its source. It must run before the topics accept writes, and can be
+/// repeated.
 ///
 /// Returns the topics whose config change was refused, with the causes. They must stay read-only.
 pub(crate) async fn record_outages(
@@ -39,6 +40,7 @@ pub(crate) async fn record_outages(
         .await
 }
 
+/// Builds the config change that extends the retention of `topic`. Returns `None` if it needs none.
 fn outage(state: &State, topic: &Topic, now: TimestampMs) -> Option<ConfigAlteration> {
     let link = state.mirrors().link(topic.id).filter(|link| !link.is_promoted)?;
     let since = link.topic_synced_at(topic);
@@ -46,6 +48,7 @@ fn outage(state: &State, topic: &Topic, now: TimestampMs) -> Option<ConfigAltera
     let configs = state.configs(&resource);
     let (name, value) = if state.metadata_version().supports(Feature::RestoredRetention) {
         let mut pauses = configs.map(Pauses::of).unwrap_or_default();
+        // A partition's fork is the offset at which its mirrored records end.
         let ends = topic.partitions().map(|(index, _)| link.fork(index).unwrap_or_default());
         pauses.push(since..now, ends.collect());
         (PAUSES_CONFIG, Some(pauses.value()).filter(|value| !value.is_empty())?)

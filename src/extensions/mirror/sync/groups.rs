@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// The most calls to group coordinators in flight at once.
 const CONCURRENCY: usize = 16;
 
 fn digest(rows: impl Iterator<Item = impl Hash>) -> u64 {
@@ -46,8 +47,11 @@ fn digest(rows: impl Iterator<Item = impl Hash>) -> u64 {
 /// The source's groups at one moment.
 #[derive(Default)]
 pub(crate) struct SourceGroups {
+    /// The source's listing of each group, by name.
     listed: BTreeMap<String, GroupListing>,
+    /// The readable groups that commit offsets.
     groups: Vec<Group>,
+    /// The readable share groups.
     shares: Vec<ShareGroup>,
     /// The listed groups that cannot be read, each with the cause.
     unreadable: BTreeMap<String, String>,
@@ -95,6 +99,7 @@ impl SourceGroups {
         None
     }
 
+    /// The number of groups that could be read.
     pub(crate) fn count(&self) -> usize {
         self.listed.len() - self.unreadable.len()
     }
@@ -112,6 +117,7 @@ impl SourceGroups {
         self.unreadable.iter().map(gap).chain(self.unlisted.clone()).collect()
     }
 
+    /// The topics in which each consumer group has committed offsets.
     pub(crate) fn consumers(&self) -> TopicsByGroup<'_> {
         self.groups
             .iter()
@@ -121,6 +127,7 @@ impl SourceGroups {
             .collect_tree()
     }
 
+    /// The topics in which each share group has positions.
     pub(crate) fn queues(&self) -> TopicsByGroup<'_> {
         self.shares
             .iter()
@@ -133,6 +140,7 @@ impl SourceGroups {
             .collect_tree()
     }
 
+    /// Whether the group has no members at the source.
     fn is_idle(&self, group: &str) -> bool {
         self.listed.get(group).is_some_and(|listing| listing.state.as_deref() == Some("Empty"))
     }
@@ -146,6 +154,7 @@ impl SourceGroups {
         }
     }
 
+    /// A hash of each group's positions, which shows whether they have moved since the last copy.
     fn digests(&self) -> BTreeMap<String, u64> {
         let groups = self.groups.iter().map(|group| {
             (
@@ -216,6 +225,8 @@ type PositionLimits = BTreeMap<String, Vec<Option<(PartitionId, Offset)>>>;
 /// Why groups were not stored, by name.
 type Failures = BTreeMap<String, String>;
 
+/// Finds the limits of the mirrored partitions. If `required` is not empty, it covers only those
+/// topics and the ones that their `redrives` need.
 async fn limits(
     task: &Task,
     source: &Source,
@@ -315,6 +326,8 @@ async fn write(
     let image = task.node.image();
     let mut positions = source_groups.positions(limits);
     let mut digests = source_groups.digests();
+    // `replaced` gets the positions that overwrite those here, and `dormant` those that only update
+    // positions that already exist here.
     let mut replaced = Positions::default();
     let mut dormant = Positions::default();
     (replaced.shares, positions.shares) =
@@ -470,8 +483,8 @@ fn clamp_share_position(position: SharePosition, end: Offset) -> SharePosition {
 }
 
 /// Lowers the positions of this cluster's groups to where the topics were last truncated. With
-/// `follows_source`, as after a failback, every position is rewritten as the mirror's own, so that
-/// later copies from the source may replace it.
+/// `follows_source`, as after a failback (which reverses a mirror), every position is rewritten as
+/// the mirror's own, so that later copies from the source may replace it.
 pub(crate) async fn clamp_positions(
     task: &Task,
     topics: &[Topic],
@@ -504,6 +517,8 @@ pub(crate) async fn clamp_positions(
     failed.pop_first().map_or(Ok(()), |(group, cause)| fail(format!("group '{group}': {cause}")))
 }
 
+/// Sends each group's positions to its coordinator in this cluster. `mode` says which of the stored
+/// positions they may replace.
 async fn send(
     task: &Task,
     positions: Positions,

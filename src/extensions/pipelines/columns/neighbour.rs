@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 const HEADER: &str = "purlin.neighbour";
 
+/// The header's value, which names the next table of the topic.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Neighbour {
     /// `schema.table`.
@@ -26,6 +27,7 @@ impl Neighbour {
         Some(Self { table: next.clone(), all_copied })
     }
 
+    /// Reads the header of a truncate event, if it has a valid one.
     pub(crate) fn of(truncation: &Record) -> Option<Self> {
         let header = truncation.headers.iter().find(|header| header.key == HEADER)?;
         serde_json::from_slice(header.value.as_deref()?).ok()

@@ -48,14 +48,15 @@ impl StandInSearch {
 pub enum StandIns<'a> {
     /// These columns of the event had a stand-in.
     Listed(Vec<Text<'a>>),
-    /// An event of Debezium, which has no list.
+    /// An event of Debezium, which has no list, so any value that looks like a stand-in counts as
+    /// one.
     Unlisted,
-    /// A plain row without a list.
+    /// A plain row without a list, so a value that looks like a stand-in is ambiguous.
     Unknown,
 }
 
 impl<'a> StandIns<'a> {
-    /// Reads the stand-ins of a record that is not an event from its header.
+    /// Reads the list of stand-ins from the header of a record that is a plain row, not an event.
     pub fn of_row(record: &'a Record) -> Self {
         let header = record.headers.iter().find(|header| header.key == UNCHANGED_HEADER);
         let list = header.and_then(|header| serde_json::from_slice(header.value.as_deref()?).ok());

@@ -44,7 +44,9 @@ impl FileStamp {
 
 /// How bytes become records.
 pub(super) struct Framing {
+    /// The largest record (`max_record_bytes`).
     pub(super) bytes_max: usize,
+    /// The rule that joins several lines into one record, if any.
     pub(super) multiline: Option<Multiline>,
     pub(super) csv: Option<csv::Options>,
     /// How long a file must stay unchanged before its end counts as final.
@@ -60,6 +62,7 @@ pub(super) enum Read {
     Truncated,
 }
 
+/// An open file, and how far it has been read.
 pub(super) struct Tail {
     pub(super) id: FileId,
     pub(super) file: Arc<File>,
@@ -72,7 +75,7 @@ pub(super) struct Tail {
     pub(super) changed_at: Instant,
     /// When the file was last written. Until it changes, this comes from its modification time.
     pub(super) written_at: Instant,
-    /// Whether the last scan found it.
+    /// Whether the last listing found the file.
     pub(super) is_listed: bool,
     pub(super) is_deleted: bool,
     /// Since when it has been rotated, moved away or deleted.
@@ -86,7 +89,9 @@ pub(super) struct Tail {
     /// Why the rest of the file is not read. The text continues a sentence that starts with its
     /// path.
     pub(super) unreadable_cause: Option<String>,
+    /// The parsing state, if the file is CSV.
     rows: Rows,
+    /// Detects changes in the part of a CSV file that was already read.
     rewrites: RewriteDetector,
     /// The key that identifies the gzip file with the same content, if one is known.
     pub(super) archive: Option<String>,
@@ -193,8 +198,8 @@ impl Tail {
     /// Moves the position past `count` new bytes of a fetched buffer.
     pub(super) fn advance(&mut self, buffer: &[u8], count: usize) {
         self.position.advance(buffer, count);
-        // While a rewrite is suspected, the stored time stays old, so that the next instance
-        // compares the content.
+        // While a rewrite is suspected, the stored time stays old, so that the pipeline compares
+        // the content again after a restart.
         if self.position.crc.is_none() || !self.rewrites.is_suspected() {
             self.position.modified_ns = self.stamp.modified_ns.try_into().ok();
         }
@@ -243,8 +248,8 @@ impl Tail {
         Origin::File { path, byte: self.position.mark.offset }
     }
 
-    /// Reads the next records. In a complete file, the last line needs no newline. The last record
-    /// of several lines is left for [`Multiline::join`].
+    /// Reads the next records. In a complete file, the last line needs no newline. The last
+    /// multiline record, which further lines may continue, is left for [`Multiline::join`].
     pub(super) fn read(&mut self, framing: &Framing, is_complete: bool) -> io::Result<Read> {
         if self.was_empty_at_listing() {
             self.needs_verification = true;

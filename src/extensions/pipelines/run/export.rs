@@ -7,7 +7,8 @@
 //!
 //! An *attempt* lasts until the next outage. A *takeover* is the start of an instance that fences
 //! another writer of the sink. A *fork* is the offset from which a log has other records than
-//! before, as after a mirror's failover.
+//! before, as after a mirror's failover. A *dead letter* is a bad record that is sent to a separate
+//! topic instead of the sink. A sink's *bookmark* is its stored position in a partition.
 
 mod keyed;
 
@@ -79,7 +80,8 @@ pub(super) async fn run(
         Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
     let report = &*context.report;
     // A typed sink writes to a table. Opening the table adds a snapshot and fences its current
-    // writer, so the reader and the dead-letter topic are tested first.
+    // writer. The reader and the dead-letter topic are tested first, so that an instance that
+    // cannot run does not fence a working one.
     if connector.is_typed() {
         Reader::open(&attempt, source, Mode::Alone).await?;
         Box::pin(DeadLetters::probe(&attempt, sent)).await?;
@@ -173,19 +175,24 @@ impl Claim {
 
 /// The writes since the last commit.
 struct Pending {
+    /// The updates of the sink's offsets that the commit will make.
     advances: Vec<Advance>,
+    /// The counts that the commit will add to the pipeline's status.
     work: CommitStats,
 }
 
+/// The state of one attempt to move records from the topics to the sink.
 struct Export<'a> {
     attempt: Attempt<'a>,
     source: &'a TopicSource,
+    /// Collects the pipeline's status.
     report: &'a Report,
     reader: Reader,
     sink: Box<dyn Sink>,
     /// The topics from whose backups the source topics were restored.
     lineage: Lineage,
     dead_letters: Option<DeadLetters<'a>>,
+    /// Skips change events that a later snapshot of their source table replaces.
     superseded: SupersededFilter,
     /// Keeps the records of each key in order. Only a keyed sink has it.
     order: Option<KeyOrder>,
@@ -200,6 +207,7 @@ struct Export<'a> {
     pending: Option<Pending>,
     /// Whether this instance replaces another writer, and has not committed yet.
     is_taking_over: bool,
+    /// When the sink next gets time for upkeep.
     upkeep_due: Instant,
     /// The time of the last commit, or else of the start.
     idle_since: Instant,
@@ -478,6 +486,7 @@ impl Export<'_> {
         }
     }
 
+    /// Runs `input` through the pipeline's processing steps, and writes the results to the sink.
     async fn deliver(
         &mut self,
         input: &mut VecDeque<Record>,

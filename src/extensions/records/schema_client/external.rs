@@ -18,7 +18,9 @@ pub struct ExternalSettings {
     pub token: Option<Secret>,
     /// A file of CA certificates that replace the system's trusted ones.
     pub ca: Option<PathBuf>,
+    /// The file of the client's TLS certificate.
     pub certificate: Option<PathBuf>,
+    /// The file of that certificate's private key.
     pub key: Option<PathBuf>,
 }
 
@@ -29,6 +31,7 @@ impl fmt::Debug for ExternalSettings {
     }
 }
 
+/// The setting that a key names.
 enum Property {
     Url,
     UserInfo,
@@ -60,6 +63,7 @@ impl Property {
 }
 
 impl ExternalSettings {
+    /// Whether `key` names one of these settings.
     pub fn is_key(key: &str) -> bool {
         Property::parse(key).is_some()
     }

@@ -29,12 +29,14 @@ pub struct Content {
 }
 
 impl Content {
+    /// The schema's format, text and references, without its metadata and rule set.
     pub fn source(&self) -> Source {
         let text = Arc::clone(&self.schema);
         let references = self.references.clone();
         Source { format: self.schema_type, text, references }
     }
 
+    /// The hash that identifies this content, including its metadata and rule set.
     pub fn guid(&self) -> Guid {
         let plain = self.source().guid();
         if self.metadata.is_none() && self.rule_set.is_none() {
@@ -91,6 +93,7 @@ pub struct Config {
 }
 
 impl Config {
+    /// Fills the settings that are `None` from `inherited`.
     pub(super) fn or(self, inherited: Self) -> Self {
         Self {
             level: self.level.or(inherited.level),
@@ -111,6 +114,7 @@ pub enum Mode {
     /// Read-only, whatever the scopes within it say.
     #[serde(rename = "READONLY_OVERRIDE")]
     ReadOnlyOverride,
+    /// Clients may register schemas with ids and versions of their own choice.
     #[serde(rename = "IMPORT")]
     Import,
 }
@@ -128,7 +132,9 @@ pub enum Entry {
 /// What identifies an entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
+    /// A context and a schema id.
     Schema(Name, i32),
+    /// A subject and a version number.
     Version(Name, i32),
     Config(Name),
     Mode(Name),

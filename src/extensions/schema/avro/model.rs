@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// An index into [`Avro::types`].
 pub(super) type TypeId = usize;
 
-/// An Avro schema, with the types of its references.
+/// An Avro schema, including the types of the other schemas that it references.
 #[derive(Default)]
 pub(crate) struct Avro {
     pub(super) types: Vec<Type>,
+    /// The schema's top-level type.
     pub(super) root: TypeId,
     /// Warnings about logical types that have no effect.
     pub(super) warnings: Vec<String>,
@@ -47,6 +48,7 @@ pub enum Temporal {
 /// The logical type of `bytes` or `fixed`.
 #[derive(Clone, Copy)]
 pub(super) enum Binary {
+    /// There is no logical type.
     Plain,
     Decimal { precision: usize, scale: usize },
     BigDecimal,
@@ -56,6 +58,7 @@ pub(super) enum Binary {
 
 /// The name of a record, enum or fixed.
 pub(super) struct Name {
+    /// The name with its namespace.
     pub(super) full: String,
     /// The aliases, as full names.
     pub(super) aliases: BTreeSet<String>,

@@ -1,5 +1,5 @@
 //! Wraps a JSON value so that each access by the `jsonschema` validator is charged to a work
-//! budget, because that library has no time limit.
+//! budget, because that library has no time limit. The work is counted in *steps*.
 //!
 //! Once the work budget is spent, every container and string reads as empty, so validation ends
 //! soon.
@@ -24,6 +24,7 @@ pub(super) struct MeteredJson;
 pub(super) struct Metered<'a, T>(pub(super) T, pub(super) &'a WorkBudget<'a>);
 
 impl<'a> Metered<'a, &'a Value> {
+    /// Charges one step, and returns the value.
     fn read(&self) -> &'a Value {
         self.1.spend(1);
         self.0

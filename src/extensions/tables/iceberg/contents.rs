@@ -47,6 +47,7 @@ impl Formats {
     }
 }
 
+/// The fatal error for a table that Purlin cannot write to.
 pub(super) fn unwritable(cause: &str) -> Error {
     Error::Fatal(format!("Purlin cannot write to this table: {cause}"))
 }

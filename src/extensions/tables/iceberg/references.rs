@@ -27,6 +27,7 @@ struct Node {
 pub(super) struct References {
     /// The manifest lists, by URL.
     roots: BTreeMap<String, Arc<Node>>,
+    /// Every manifest list, manifest and file that is referenced, by URL.
     nodes: AHashMap<Arc<str>, Arc<Node>>,
     /// The number of nodes with each file name. Engines spell a URL in several ways, so a file is
     /// dead only when no node has its name.

@@ -41,12 +41,15 @@ pub(crate) struct Envelope<'a> {
 /// A row that fits its layout.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Row {
+    /// The row's encoded values.
     cells: Cells,
+    /// The row's partition in the Iceberg table.
     partition: Partition,
     key_hash: u128,
 }
 
 impl Row {
+    /// Views the row as a run (consecutive rows of one table partition) of length 1.
     pub(crate) fn as_run(&self) -> Run<'_> {
         Run { partition: &self.partition, cells: self.cells.bytes(), rows: 1 }
     }
@@ -74,9 +77,13 @@ pub(crate) struct Converter {
     partition: Vec<(PartitionField, Option<usize>)>,
     /// The positions of the key columns in the plan's members.
     key: Vec<usize>,
+    /// The parsed JSON of the current record.
     tokens: Tokens,
+    /// The working state of `Shredder`, which splits a value into leaves. It also holds the
+    /// warnings.
     scratch: Scratch,
     hasher: KeyHasher,
+    /// The latest row. Its buffers are reused for the next one.
     row: Row,
 }
 
@@ -190,6 +197,7 @@ impl Converter {
         self.scratch.take_warnings()
     }
 
+    /// Hashes the key columns that were last converted. Fails if one is null or missing.
     fn hash(&mut self) -> Result<u128, String> {
         let mut missing = None;
         for node in self.key.iter().map(|position| &self.plan.members.nodes[*position]) {

@@ -1,6 +1,7 @@
-//! Parses the batches that one read of the log returned for a share group. It finds the deliverable
-//! batches, and a *scan* lists their records' keys and delivery times. A producer sets a record's
-//! delivery time with the *delay header*, `DELIVER_AT`.
+//! Parses the batches that one read of the log returned for a share group. It finds the
+//! *deliverable* batches, which have records and are neither aborted nor control batches, and a
+//! *scan* lists their records' keys and delivery times. A producer sets a record's delivery time
+//! with the *delay header*, `DELIVER_AT`.
 
 use super::state::{Batch, KeyHash, Scan, ScannedRecord};
 use crate::limits::delivery::SCAN_RECORDS_MAX;
@@ -140,8 +141,9 @@ impl Read {
         Some(start..headers.last().unwrap_or(first).next_offset())
     }
 
-    /// Whether the name of the delay header appears in a batch outside `searched`. A batch that
-    /// cannot be unpacked is skipped, and its consumer reports the error.
+    /// Whether the name of the delay header appears in a batch outside `searched`, the offsets that
+    /// were already checked. A batch that cannot be unpacked is skipped, and its consumer reports
+    /// the error.
     pub(super) fn has_delay_header(&self, searched: &Range<Offset>) -> bool {
         BatchIter::new(&self.bytes).flatten().any(|(header, bytes)| {
             let is_searched =

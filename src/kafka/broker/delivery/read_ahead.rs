@@ -24,7 +24,8 @@ impl ReadAhead {
         self.records >= AHEAD_RECORDS_MAX || self.bytes >= BYTES_MAX
     }
 
-    /// Counts a scan of `bytes` against the budget, and truncates the scan where the budget ends.
+    /// Counts a `scan`, the records that a read of `bytes` bytes returned, against the budget, and
+    /// truncates the scan where the budget ends.
     pub(super) fn admit(&mut self, scan: &mut Scan, bytes: usize, now: TimestampMs) {
         let count = scan.records.len();
         let mut delayed = 0;

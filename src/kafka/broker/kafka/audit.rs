@@ -30,6 +30,7 @@ use purlin_security::access::audit;
 pub(super) struct Entry<'a> {
     call: &'a Call,
     api: ApiKey,
+    /// A description of each item that the request changes. Each gets one line.
     subjects: Vec<String>,
     /// The error codes of the outcome, or `None` until the request has finished.
     errors: Option<Vec<ErrorCode>>,
@@ -88,6 +89,7 @@ fn list(is_carried_out: bool, items: impl Iterator<Item = String>) -> Vec<String
     listed
 }
 
+/// Describes a config change by the resource's type and name, and the keys that it changes.
 fn configs<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &'a Str>) -> String {
     let kind = match kind {
         resources::TOPIC => "topic",
@@ -224,6 +226,8 @@ impl Audited for UpdateFeaturesRequest {
         let items = updates.map(|update| {
             format!("feature {}: level {}", update.feature, update.max_version_level)
         });
+        // Purlin's tagged fields carry further commands: `cluster bucket`, `quorum move-vote`, and
+        // a move of the controller role.
         let json = self.unknown_tagged_fields.get(RESOLUTION_TAG);
         let choice = json.and_then(|json| serde_json::from_slice::<Resolution>(json).ok());
         let choice = choice.map(|choice| format!("the bucket: {choice:?}"));

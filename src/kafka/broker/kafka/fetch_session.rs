@@ -141,8 +141,11 @@ impl FetchPlan {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum FetchPlanKind {
+    /// The fetch has no session, and opens none.
     Sessionless,
+    /// The fetch lists all of its partitions, and opens a session if the cache has room.
     Full { principal: Principal, uses_topic_ids: bool },
+    /// The fetch continues the session `id`, whose next request must have `epoch`.
     Incremental { id: i32, epoch: i32 },
 }
 
@@ -193,6 +196,7 @@ struct SessionPartitions {
     next_rank: u64,
 }
 
+/// What a session remembers of one partition.
 #[derive(Debug, Clone, Copy)]
 struct CachedPartition {
     wanted: PartitionRequest,
@@ -357,6 +361,7 @@ impl SessionCache {
         }
     }
 
+    /// Opens a session and returns its id, or `NO_SESSION` if no room can be made for it.
     fn create(
         &self,
         principal: Principal,
@@ -402,6 +407,7 @@ impl Inner {
         }
     }
 
+    /// Applies an incremental request to its session, and plans the fetch.
     fn resume(
         &mut self,
         request: SessionRequest,

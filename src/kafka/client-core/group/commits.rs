@@ -19,13 +19,14 @@ pub(super) struct ProcessedOffset {
     pub(super) topic: Arc<str>,
     /// The next offset to be read.
     pub(super) offset: Offset,
-    /// Epoch of the leader that took the record before it, if that is known.
+    /// Epoch of the leader that appended the record before `offset`, if that is known.
     pub(super) leader_epoch: LeaderEpoch,
 }
 
 /// The processed offset, or mark, of each partition.
 pub(super) type ProcessedOffsets = BTreeMap<PartitionId, ProcessedOffset>;
 
+/// One member's marks, and the progress of committing them.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     /// The committed offsets, as far as this member knows.
@@ -102,7 +103,7 @@ impl Commits {
         interval_ms.filter(|_| !self.pending.is_empty()).map(|_| self.next_ms)
     }
 
-    /// Begins the commit that is due, if one is; [`Self::end`] must follow then.
+    /// Begins a commit if one is due, and returns whether it did. If so, [`Self::end`] must follow.
     pub(super) fn begin(&mut self, now_ms: u64, interval_ms: Option<u64>) -> bool {
         if self.due_ms(interval_ms).is_none_or(|due| now_ms < due) {
             return false;

@@ -21,13 +21,16 @@ pub(super) struct Span {
 /// One partition of a fetch response.
 #[derive(Debug, Default)]
 pub(super) struct Acquired {
+    /// The ranges of offsets that this member has acquired.
     pub(super) spans: Vec<Span>,
+    /// The encoded batches, which may also contain records outside `spans`.
     pub(super) batches: Bytes,
 }
 
 impl Acquired {
-    /// Adds the records to `ready`. Offsets without one, such as markers and compacted records, are
-    /// acknowledged as gaps. If a batch is corrupt, the acquired offsets from that batch on are
+    /// Adds the records to `ready`. Each carries `lock`, which says where and when it was acquired.
+    /// Offsets without a record, such as markers and compacted records, are added to the `pending`
+    /// acknowledgements as gaps. If a batch is corrupt, the acquired offsets from that batch on are
     /// released, because another delivery may be intact.
     pub(super) fn unpack(
         mut self,
@@ -74,7 +77,7 @@ impl Acquired {
     }
 }
 
-/// The records of the first batch, from an offset on.
+/// Removes the first batch from `batches`, and returns its records from the offset `from` on.
 fn take_batch(
     batches: &mut Bytes,
     partition: &Partition,

@@ -53,6 +53,7 @@ pub trait Topics {
     fn by_id(&self, id: TopicId) -> Option<Topic>;
     /// Calls `each` with every topic's name, in order.
     fn each_name(&self, each: &mut dyn FnMut(&str));
+    /// The partition's current leader, if it is known.
     fn leader(&self, _: TopicId, _: PartitionIndex) -> Option<NodeId> {
         None
     }

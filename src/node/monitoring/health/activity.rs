@@ -15,8 +15,10 @@ const SAMPLES_MAX: usize = 150;
 /// Samples the client port's counters, and keeps the recent rates.
 #[derive(Debug)]
 pub(crate) struct History {
+    /// The counters of the port for Kafka clients.
     kafka: Arc<Metrics>,
     clock: Arc<dyn Clock>,
+    /// When the node started.
     started: Instant,
     samples: Mutex<Samples>,
 }
@@ -40,6 +42,7 @@ impl History {
         (nearest + interval).abs_diff(now)
     }
 
+    /// Returns the node's uptime, its open connections and the recent rates.
     pub(super) fn current(&self) -> Activity {
         Activity {
             uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -53,6 +56,7 @@ impl History {
 struct Samples {
     /// The monotonic time of the last reading, and the counters then.
     last: Option<(i64, [u64; 3])>,
+    /// The bytes produced, bytes fetched and requests per second, oldest sample first.
     rates: VecDeque<Sample>,
 }
 

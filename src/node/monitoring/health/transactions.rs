@@ -1,4 +1,5 @@
-//! Findings about transactions and coordinators. Takes every partition's lock.
+//! The health check's findings (problems to report) about hanging transactions, and coordinators
+//! that failed to load. The check takes every partition's lock.
 
 use crate::replicas::reconcile::Reconciler;
 use purlin_admin_api::findings::{self as codes, listing};

@@ -1,4 +1,5 @@
-//! The reconciler's interface to replica fetching, which a simulation replaces.
+//! The reconciler's interface to replica fetching, which a simulation replaces. The reconciler
+//! makes this node's replicas match the cluster's metadata.
 
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use purlin_replication::partition::Partition;
@@ -14,7 +15,10 @@ pub(crate) trait Fetchers: Send + Sync {
     fn remove(&self, topic_id: TopicId, partition: PartitionIndex);
     fn set_broker_epoch(&self, epoch: BrokerEpoch);
     fn set_address(&self, leader: NodeId, address: &str);
+    /// Sets the rate at which lagging replicas catch up. The `listed` replicas, which their topics
+    /// list as throttled, get a rate of their own.
     fn set_throttles(&self, bytes_per_second: u64, listed: Option<ListedReplicas>);
+    /// Limits the new replicas of throttled reassignments, with one entry for each rate.
     fn set_throttled_moves(&self, moves: Vec<ListedReplicas>);
 }
 

@@ -15,10 +15,11 @@ use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 
+/// What the failback will save and copy for one topic.
 #[derive(Serialize)]
 pub(super) struct Row {
     topic: String,
-    /// The records that only the old source has, and that are backed up.
+    /// The records that only the old source has, which the failback saves to a backup.
     to_save: Size,
     /// The records that the old source then fetches from the new one.
     to_copy: Size,

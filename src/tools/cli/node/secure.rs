@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 /// The shortest lifetime of a certificate. A certificate is renewed in the last third of its
 /// lifetime, which must be long enough for the periodic renewal check, and for the listeners to
-/// reload it.
+/// reload the certificate.
 const CERTIFICATE_LIFETIME_S_MIN: i64 = 12;
 
 /// A flag overrides its variables. An empty variable counts as unset, as templates leave them.
@@ -60,6 +60,7 @@ pub(super) struct SecureFlags {
     allow_plaintext: bool,
 }
 
+/// Parses a flag's value as a `Secret`.
 fn hidden(text: &str) -> Result<Secret, Infallible> {
     Ok(Secret::new(text))
 }
@@ -68,6 +69,7 @@ fn usage_error(source: &str, problem: impl std::fmt::Display) -> Failure {
     Failure::Usage(format!("{source}: {problem}"))
 }
 
+/// Reads an environment variable. An empty one counts as unset.
 fn variable(name: &str) -> Result<Option<String>, Failure> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     value
@@ -75,6 +77,7 @@ fn variable(name: &str) -> Result<Option<String>, Failure> {
         .transpose()
 }
 
+/// Whether `flag` was given, or the variable `name` is true.
 fn boolean_setting(flag: bool, name: &str) -> Result<bool, Failure> {
     match variable(name)?.map(|value| value.trim().to_ascii_lowercase()).as_deref() {
         Some("true" | "1" | "yes" | "on") => Ok(true),

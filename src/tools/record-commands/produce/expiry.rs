@@ -20,6 +20,7 @@ const DEFAULT_RETENTION: RetentionTime = RetentionTime { ms: 7 * 24 * 3_600_000 
 /// Where the retention was found.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum RetentionSource {
+    /// The topic exists, and its configs were read.
     Topic,
     /// The topic is yet to be created, with the cluster's defaults.
     Defaults,
@@ -55,6 +56,7 @@ impl Expiry {
         Ok(retention.map(|retention| Self { retention, source }))
     }
 
+    /// Fails if a record with this timestamp is already older than the retention.
     pub(super) fn check(self, topic: &str, timestamp_ms: i64) -> Result<(), Failure> {
         let now = SystemClock.now();
         if !self.retention.has_expired(TimestampMs(timestamp_ms), now) {

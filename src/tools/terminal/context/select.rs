@@ -1,5 +1,7 @@
 //! Chooses the context that a command uses, and checks it against flags and environment variables.
 //! A context is a cluster's address and login, saved under a name. The current one is the default.
+//! A *variable* is an environment variable, and a `Sourced` value remembers whether it came from
+//! one.
 
 use super::store::{self, Store};
 use crate::command_config::{UnmergedSettings, bootstrap_of, registry_of};
@@ -151,6 +153,7 @@ fn requested(
     Ok((name, settings))
 }
 
+/// Loads the user's current context, if there is one.
 fn current() -> Result<Option<Context>, Failure> {
     let Some(store) = Store::of_user() else { return Ok(None) };
     store.current()?.map(|name| store.read(&name).map(|settings| (name, settings))).transpose()

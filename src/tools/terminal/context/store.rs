@@ -44,6 +44,7 @@ impl Store {
         Some(Self(base?.join("purlin")))
     }
 
+    /// As `of_user`, but fails if there is no such directory to use.
     pub(super) fn require() -> Result<Self, Failure> {
         let missing = "contexts need HOME or XDG_CONFIG_HOME, as an absolute path";
         Self::of_user().ok_or_else(|| Failure::Usage(missing.to_owned()))

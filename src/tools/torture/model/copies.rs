@@ -1,9 +1,9 @@
 //! The reference model's rule for copies of a topic that apply their own retention: a topic
 //! restored from a backup, and a mirror's copy that is protected from deletions at the source.
 //!
-//! Neither copy follows what clients later delete at the source, so its log start may pass a record
-//! only once the record has expired. This is checked after the model has learned all writes and
-//! reads.
+//! The reference model is the checker's account of what each partition must hold. Neither copy
+//! follows what clients later delete at the source, so its log start may pass a record only once
+//! the record has expired. This is checked after the model has learned all writes and reads.
 
 use super::{Anomaly, Kind, Model, Partition, Time};
 
@@ -14,6 +14,7 @@ pub struct CopyStart {
     pub observer: String,
     /// The source's partition.
     pub partition: Partition,
+    /// The copy's log start offset.
     pub start: i64,
     /// The time by which `start`, the copy's log start offset, had been read.
     pub at: Time,
@@ -21,7 +22,7 @@ pub struct CopyStart {
     pub follows_until: Time,
     /// The copy's `retention.ms`, if finite.
     pub retention: Option<Time>,
-    /// A time that does not count towards retention, because every record spent it in a backup.
+    /// A duration that does not count towards retention, because every record spent it in a backup.
     pub paused: Time,
 }
 

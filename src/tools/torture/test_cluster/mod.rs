@@ -3,7 +3,8 @@
 //! With root each node has a network namespace and a disk whose power can be cut; without, all are on the
 //! loopback, behind relays, and faults of disks are left out.
 //!
-//! Invariant: a node that the run has ended is marked as down. Any other exit is a finding.
+//! Invariant: a node that the run has ended is marked as down. Any other exit is reported as a
+//! failure of the test.
 //!
 //! No process outlives the run: dropping the cluster kills every process that it started.
 //!
@@ -61,17 +62,21 @@ pub enum Error {
 pub(super) struct Plan {
     /// Where logs, and data unless it is on disks of its own, go.
     pub(super) folder: PathBuf,
+    /// The number of nodes at the start.
     pub(super) nodes: usize,
     /// The program that the nodes run.
     pub(super) binary: PathBuf,
-    /// Whether links can be delayed. That takes relays, also inside namespaces.
+    /// Whether links can be delayed. Only relays can delay them, so relays are then used even if
+    /// namespaces are available.
     pub(super) has_delays: bool,
     /// Whether clients bypass the relays, as no link will fail.
     pub(super) is_direct: bool,
     /// Whether nodes bypass the relays too, as no link will be slow either.
     pub(super) are_peers_direct: bool,
-    /// Whether the nodes get a bucket. It is on loopback, so that takes relays too.
+    /// Whether the nodes get a bucket. Its S3 server listens on loopback, which a node in its own
+    /// network namespace cannot reach. The nodes then use relays instead.
     pub(super) has_bucket: bool,
+    /// Whether the nodes open their HTTP ports.
     pub(super) has_http: bool,
     /// The proxy in front of the HTTP ports, if any.
     pub(super) proxy: Option<ProxyKind>,
@@ -79,7 +84,7 @@ pub(super) struct Plan {
     pub(super) settings: Vec<String>,
     /// The environment variables of every node.
     pub(super) variables: Vec<(String, String)>,
-    /// Set for a secure cluster.
+    /// The secrets of a secure cluster, or `None` for a plaintext one.
     pub(super) secrets: Option<Secrets>,
     /// Whether this process runs in the namespaces of `network::enter`.
     pub(super) uses_namespaces: bool,
@@ -98,9 +103,13 @@ pub(super) struct Plan {
 pub(super) struct TestCluster {
     /// The nodes. They are dropped before the disks, which must have no open files by then.
     pub(super) nodes: Vec<Node>,
+    /// The network between the nodes, through which faults are injected.
     pub(super) links: Links,
+    /// The in-memory S3 server that the nodes use, if any.
     pub(super) bucket: Option<std::sync::Arc<s3::Server>>,
+    /// The nodes' simulated disks, whose power can be cut, in the order of the nodes' numbers.
     disks: Vec<PowerDisk>,
+    /// The proxy in front of the HTTP ports, if any.
     proxy: Option<Proxy>,
     plan: Plan,
 }

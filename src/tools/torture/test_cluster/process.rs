@@ -33,26 +33,31 @@ pub(crate) struct Node {
     /// Its node id, once it has one.
     pub(crate) id: i32,
     pub(crate) state: State,
+    /// Its data directory.
     pub(crate) data: PathBuf,
-    /// Whether it runs in a namespace of its own.
+    /// Whether it runs in a network namespace of its own.
     uses_namespaces: bool,
-    /// Whether it uses the run's bucket, and must reach no other.
+    /// Whether it uses the test run's S3 bucket. It then inherits no `AWS_` variables, so that it
+    /// cannot reach another bucket.
     has_bucket: bool,
+    /// Whether it opens its HTTP port.
     has_http: bool,
     /// Listeners: kafka, rpc, admin, http.
     listeners: [String; 4],
     /// The advertised Kafka and RPC addresses, if the node is behind relays, which are the TCP
     /// proxies that simulate network faults.
     relays: Option<[String; 2]>,
+    /// The test run's directory, which receives the node's log and output.
     folder: PathBuf,
     binary: PathBuf,
     /// Arguments of every start.
     settings: Vec<String>,
     /// A broker setting, as `KEY=VALUE`, that replaces the usual value.
     overridden: Option<String>,
-    /// Variables of every start.
+    /// Environment variables of every start.
     variables: Vec<(String, String)>,
     child: Option<Child>,
+    /// Writes the history of the test run.
     recorder: Arc<Recorder>,
 }
 
@@ -83,6 +88,7 @@ impl Node {
         }
     }
 
+    /// Sets the arguments and environment variables of every start.
     pub(super) fn with(mut self, settings: &[String], variables: &[(String, String)]) -> Self {
         settings.clone_into(&mut self.settings);
         variables.clone_into(&mut self.variables);

@@ -30,7 +30,9 @@ impl fmt::Display for ConfigResource {
 /// A resource that is neither a topic nor a broker. The order of variants is the stored format.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NamedResource {
+    /// A group, by its id.
     Group(String),
+    /// A subscription to client metrics (KIP-714), by its name.
     ClientMetrics(String),
 }
 

@@ -1,8 +1,8 @@
 //! The controller's log reports and timers for recovery elections, which choose a leader for a
 //! partition with an empty ISR by comparing its replicas' logs.
 //!
-//! They are not replicated, and last one Raft term: nodes repeat their reports, and a new
-//! controller starts every wait again.
+//! The reports and timers are not replicated, and last one Raft term: nodes repeat their reports,
+//! and a new controller starts every wait again.
 
 use super::super::election::BrokerStatuses;
 use super::super::model::{Partition, State, Topic};
@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 /// The recovery elections in progress. Holds at most one report per replica.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Recovery {
+    /// The reports for each leaderless partition.
     rounds: BTreeMap<PartitionId, Round>,
     /// When each node was last seen starting.
     starting_ms: BTreeMap<NodeId, u64>,
@@ -37,6 +38,7 @@ struct Round {
     leader_epoch: LeaderEpoch,
     /// When the wait for absent replicas began, in monotonic milliseconds.
     since_ms: u64,
+    /// Each node's report on its log, with the broker epoch in which it was sent.
     reports: BTreeMap<NodeId, (BrokerEpoch, LogReport)>,
 }
 
@@ -49,6 +51,8 @@ impl Recovery {
             return;
         }
         for (partition_id, log) in logs {
+            // A mutant is a deliberate bug that tests can turn on. Without it, the report's own
+            // leader epoch is used.
             let mutant_partition = Mutant::OutdatedReportCounts.is_active().then_some(partition_id);
             let current = mutant_partition.and_then(|partition_id| {
                 state.topic_by_id(partition_id.topic_id)?.partition(partition_id.partition)
@@ -105,6 +109,9 @@ impl Recovery {
         self.elections(state, at, BATCH_PARTITIONS_MAX, |topic, _, round, choice| {
             let starting = || choice.absent.iter().any(|id| self.starting_ms.contains_key(id));
             let unclean = || sweep::shared_config(state, &topic.name).unclean_leader_election;
+            // `choice.wait` says whose report is still worth waiting for: those of all replicas,
+            // that of a second replica, or that of an eligible leader replica (ELR). With
+            // `ForOperator`, an absent replica probably has records that all others lack.
             let wait_ms = match choice.wait {
                 Wait::None => 0,
                 Wait::ForAll => WAIT_FOR_ALL_MS,
@@ -130,6 +137,8 @@ impl Recovery {
         self.elections(state, at, all, |topic, index, _, _| requested(topic.name.as_str(), index))
     }
 
+    /// Chooses leaders for at most `count_max` of the partitions that `is_due` accepts. `at` is the
+    /// wall-clock time that the command records.
     fn elections(
         &self,
         state: &State,

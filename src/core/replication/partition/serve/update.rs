@@ -1,5 +1,5 @@
-//! The changes that an in-sync partition pushes to its followers' fetch sessions, so that they need
-//! not take its lock.
+//! The changes that a leader pushes to the fetch sessions of followers that are in sync, so that
+//! the sessions need not take the partition's lock.
 
 use crate::replica::State;
 use bytes::Bytes;
@@ -8,7 +8,9 @@ use purlin_base::types::{LeaderEpoch, Offset};
 /// A batch that the leader has just appended.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Batch {
+    /// The offset of its first record.
     pub(crate) base: Offset,
+    /// The offset after its last record.
     pub(crate) end: Offset,
     pub(crate) bytes: Bytes,
 }

@@ -6,11 +6,13 @@
 //!
 //! Invariants:
 //! - Disk space is reserved before a batch is queued, so a full disk rejects it in time. The
-//!   exception is a few bytes for a file without a descriptor, while space is ample. They wait for
-//!   the next checkpoint, so that a small append opens and closes no file.
+//!   exception is a few bytes for a file that is not open, while space is ample. Those bytes wait
+//!   for the next checkpoint of the write-ahead log, so that a small append opens and closes no
+//!   file.
 //! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
 //! - A batch is acknowledged only after the kernel has it, in its segment or in the write-ahead
-//!   log. So one that is acknowledged without a flush is not queued.
+//!   log. Queued bytes are only in this process's memory, so a batch that is acknowledged without a
+//!   flush is not queued.
 //! - The queued bytes of all logs are bounded. Beyond that, appends bypass the stage.
 
 mod file;
@@ -36,21 +38,26 @@ const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
 /// What the staged files of one data directory share: a memory budget, and a background writer.
 #[derive(Debug)]
 pub(crate) struct Stage {
+    /// The queued bytes of all files, which `bytes_max` limits.
     bytes: AtomicU64,
     bytes_max: u64,
+    /// Whether a background writer is used.
     is_threaded: bool,
     /// Whether direct writes are allowed, for a leader's appends and for a follower's.
     allows_direct: [AtomicBool; 2],
+    /// The pool of buffers for segment writes.
     buffers: Arc<Buffers>,
     backlog: Mutex<Backlog>,
     /// Wakes the background writer early, when the queued bytes exceed half of the budget.
     half_full: Condvar,
 }
 
+/// The work of the background writer.
 #[derive(Debug, Default)]
 struct Backlog {
     /// The files that wait for the writer, each listed at most once.
     files: Vec<Weak<StagedFile>>,
+    /// Whether the writer's thread is running.
     has_writer: bool,
 }
 
@@ -104,6 +111,7 @@ impl Stage {
         true
     }
 
+    /// Returns `bytes` to the budget.
     fn refund(&self, bytes: u64) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -138,7 +146,8 @@ impl Stage {
         self.buffers.clear();
     }
 
-    /// Waits until the backlog is old or large enough. `None` ends the writer.
+    /// Waits until the backlog is old or large enough. Returns its files, or `None` if there are
+    /// none, which ends the writer.
     fn next_round(&self) -> Option<Vec<Weak<StagedFile>>> {
         let can_wait =
             |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_half_full(self.bytes());

@@ -56,7 +56,8 @@ impl Positions {
         self.read_positions.remove(&(Arc::clone(&read_position.topic), read_position.at.partition));
     }
 
-    /// Replaces the partitions. Those that stay keep their position.
+    /// Replaces the assignment with `starts`, each a topic, its id, a partition and an offset.
+    /// Partitions that stay assigned keep their position.
     pub(super) fn assign(&mut self, starts: Vec<(Arc<str>, TopicId, i32, Offset)>) {
         let mut before = std::mem::take(&mut self.read_positions);
         for (topic, topic_id, partition, offset) in starts {
@@ -100,8 +101,8 @@ impl Positions {
             && !self.read_positions.get(partition).is_some_and(has_reached)
     }
 
-    /// The positions as commits, without those of deleted topics. Their offsets would skip records
-    /// of a new topic with that name.
+    /// The positions as commits, without those of deleted topics. The offsets of a deleted topic
+    /// would skip records of a new topic with that name.
     pub(super) fn current_commits(&self, host: &dyn Host) -> Vec<Commit> {
         let mut commits = self.commits();
         commits.retain(|commit| is_current(host, commit));
@@ -149,7 +150,8 @@ impl Positions {
         pending
     }
 
-    /// Repeats [`Self::resolve_pending`] until some partition has an offset.
+    /// Repeats [`Self::resolve_pending`] until some partition has an offset. It never returns if
+    /// there are no partitions.
     pub(super) async fn resolve_any_pending(
         mut self,
         caller: &Caller,

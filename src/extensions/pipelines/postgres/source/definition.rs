@@ -1,5 +1,5 @@
 //! A table's columns, their types and its key, as the PostgreSQL source compares them over time. A
-//! change to them can alter rows without any change event.
+//! change to the definition can alter rows without any change event.
 //!
 //! The WAL has no record of `ALTER TABLE`. Two readings of the catalog tell whether one has made
 //! the rows that were already published wrong. The replication stream also describes a table's
@@ -40,6 +40,7 @@ pub(super) struct Definition {
     pub(super) tree: PartitionTree,
 }
 
+/// One column of a definition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Attribute {
     #[serde(flatten)]
@@ -49,7 +50,7 @@ struct Attribute {
     /// `VACUUM FULL`. It is the negated OID of the column's default, or else the id of the
     /// transaction that wrote the column's row in the catalog.
     version: i64,
-    /// Whether older rows have a value that was never in the WAL.
+    /// Whether rows that predate the column have its default value, which was never in the WAL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_backfilled: bool,
     /// The hashes of an enum's labels, oldest first.
@@ -156,8 +157,9 @@ impl Definition {
         Ok(definitions)
     }
 
-    /// The tables with a column that was altered since the slot last advanced, each with one such
-    /// column. That is all that can be known where an earlier release has stored no definition.
+    /// Returns the tables with a column that was altered since the replication slot last advanced,
+    /// each with one such column. This serves tables for which an earlier Purlin release stored no
+    /// definition to compare with.
     pub(super) async fn recently_altered(
         client: &Client,
         slot: &str,
@@ -217,6 +219,7 @@ impl Definition {
         self.columns == old.columns && self.generated == old.generated
     }
 
+    /// Returns the column with this attribute number.
     fn numbered(&self, number: i16) -> Option<&Attribute> {
         self.columns.iter().find(|attribute| attribute.column.number == number)
     }
@@ -227,8 +230,8 @@ impl Definition {
     }
 
     /// Says why rows that were published under `old` may now be wrong, if they may. `is_former`
-    /// tells whether a dropped or renamed column once had a name, so that copies may still have its
-    /// values under that name.
+    /// tells whether a dropped or renamed column once had the given name. Copies may then still
+    /// have that column's values under the name.
     pub(super) fn alteration_since(
         &self,
         old: &Self,
@@ -294,6 +297,7 @@ impl Definition {
 }
 
 impl Attribute {
+    /// Whether the column that the stream has `sent` has this column's name and type.
     fn is_like(&self, sent: &ColumnInfo) -> bool {
         self.column.name == *sent.name && as_text(self.type_oid) == as_text(sent.type_id)
     }

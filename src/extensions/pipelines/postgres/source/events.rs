@@ -3,7 +3,9 @@
 //!
 //! A *copy* is a snapshot of all rows of a table. After an `ALTER TABLE`, the source sends a
 //! truncate event and a new copy. Record headers tell sinks about that. An event is *superseded* if
-//! a coming copy will have its effect too, and *repeated* if the topic has already had its row.
+//! a coming copy will have its effect too, and *repeated* if the topic has already had its row. An
+//! *alteration* is a change of a table's definition, and a *neighbour* is another table that shares
+//! its topic.
 
 use super::position::{Lsn, Sequence};
 use crate::columns::{
@@ -25,12 +27,15 @@ use std::sync::Arc;
 pub(super) struct Identity {
     pub(super) pipeline: String,
     pub(super) database: String,
+    /// The random name that the source chose when it last started anew.
     pub(super) generation: String,
 }
 
 /// The columns of a table's rows, with the JSON that its events share.
 pub(super) struct Layout {
+    /// The table's name, as `schema.table`.
     label: Arc<str>,
+    /// The record header that names the table.
     header: Header,
     /// `"source":{` and its constant fields.
     source: String,
@@ -42,8 +47,11 @@ pub(super) struct Layout {
     row_header: Option<Header>,
     /// The corresponding header for truncate events.
     truncation_header: Option<Header>,
+    /// The header by which truncate events name a neighbour.
     neighbour: Option<Header>,
+    /// Whether the next events repeat rows that the topic has had.
     repetition: Option<Repetition>,
+    /// The header that identifies the copy to which the next events belong.
     copy: Option<Header>,
 }
 
@@ -106,7 +114,7 @@ impl Layout {
     }
 
     /// Makes superseded rows list the former column names that they lack. Append-only sinks do not
-    /// skip such rows, and so need to know.
+    /// skip such rows, and so need to know which columns are gone.
     pub(super) fn set_superseded_gone_columns(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
             self.row_header = Some(Alteration::gone_header(SUPERSEDED_HEADER, gone));
@@ -204,6 +212,7 @@ impl Layout {
     }
 }
 
+/// Returns a header with the value `true`.
 fn flag(key: &'static str) -> Header {
     Header { key: key.into(), value: Some("true".into()) }
 }
@@ -219,6 +228,7 @@ fn json(text: &str) -> String {
 /// When and where a change happened.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ChangeMetadata {
+    /// The change's position in the stream.
     pub(super) sequence: Sequence,
     /// The LSN of the change itself.
     pub(super) lsn: u64,
@@ -231,13 +241,15 @@ pub(super) struct ChangeMetadata {
 /// What happened to a row or table.
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
+    /// A row that a snapshot read.
     Read(&'a [ColumnData]),
     Create(&'a [ColumnData]),
     Update {
         before: Option<&'a [ColumnData]>,
         after: &'a [ColumnData],
     },
-    /// With `key_only`, the other columns are unknown. With `is_rekeyed`, a `Create` follows.
+    /// With `key_only`, the other columns are unknown. With `is_rekeyed`, an update changed the
+    /// row's key, and a `Create` with the new key follows.
     Delete {
         row: &'a [ColumnData],
         key_only: bool,
@@ -249,6 +261,7 @@ pub(super) enum Change<'a> {
 /// The events of one batch, in one buffer.
 pub(super) struct Events {
     buffer: Vec<u8>,
+    /// The batch's records, in order.
     spans: Vec<Span>,
     now_ms: i64,
 }
@@ -257,15 +270,21 @@ pub(super) struct Events {
 struct Span {
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
+    /// The offsets in the value of the strings that hold `numeric` values.
     numbers: Vec<u32>,
     origin: Origin,
+    /// The record header that names the table.
     header: Header,
+    /// The header about alterations or superseding, if any.
     alteration_header: Option<Header>,
     neighbour: Option<Header>,
+    /// The JSON list of the columns whose large values the WAL omitted as unchanged. It is `None`
+    /// unless a cell has the stand-in text for such values.
     unchanged: Option<Bytes>,
     is_truncate: bool,
     repetition: Option<Repetition>,
     copy: Option<Header>,
+    /// Whether the record is left out of the batch.
     is_discarded: bool,
 }
 

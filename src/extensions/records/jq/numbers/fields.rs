@@ -35,8 +35,9 @@ impl FieldNames {
         Some(if path.starts_with('.') { path } else { format!(".{path}") })
     }
 
-    /// Whether `text` comes from a field of `record`. An empty string in the program often equals a
-    /// field by chance, so in that case only a field that is an operand counts.
+    /// Whether `text` comes from a field of `record`. An empty string constant in the program often
+    /// equals a field by chance. If `text` may be such a constant, only a field that is an operand
+    /// counts.
     pub(super) fn is_field(&self, text: &Val, record: &Val) -> bool {
         let is_empty_literal =
             matches!(text, Val::TStr(text) if text.is_empty() && self.has_string(text));
@@ -61,6 +62,7 @@ impl FieldNames {
     }
 }
 
+/// Calls `each` with the path and value of everything in `value` that is not an array or object.
 fn visit(value: &Val, path: &mut Vec<Val>, each: &mut dyn FnMut(&[Val], &Val)) {
     let children: Vec<(Val, &Val)> = match value {
         Val::Arr(items) => {
@@ -80,6 +82,7 @@ fn name_of(key: &Val) -> Option<&str> {
     if let Val::TStr(name) = key { str::from_utf8(name).ok() } else { None }
 }
 
+/// Formats one key of a path, as `.name` or `[key]`.
 fn step(key: &Val) -> String {
     let is_word =
         |name: &&str| name.chars().all(|character| character.is_alphanumeric() || character == '_');

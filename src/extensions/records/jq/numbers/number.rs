@@ -36,6 +36,7 @@ pub(in crate::jq) fn text_order_may_differ(first: &[u8], other: &[u8]) -> bool {
     !are_alike && is_numeric_text(first) && is_numeric_text(other)
 }
 
+/// Returns `text` without its leading sign.
 fn unsigned(text: &[u8]) -> &[u8] {
     if let [b'+' | b'-', rest @ ..] = text { rest } else { text }
 }
@@ -46,7 +47,7 @@ pub(super) fn has_leading_zero(text: &[u8]) -> bool {
     matches!(unsigned(text), [b'0', b'0'..=b'9', ..])
 }
 
-/// The number that text spells. It prints as JSON.
+/// Parses the number that `text` spells, into a form that prints as valid JSON.
 pub(super) fn parse_number(text: &[u8]) -> Option<Num> {
     let text = str::from_utf8(text).ok().filter(|_| is_numeric_text(text))?;
     Some(Num::from_str_radix(text, 10).unwrap_or_else(|| {
@@ -57,7 +58,7 @@ pub(super) fn parse_number(text: &[u8]) -> Option<Num> {
     }))
 }
 
-/// The number for the printed form of a numeric field.
+/// Parses the text of a field that is declared numeric, which may also be NaN or an infinity.
 pub(super) fn parse_declared_number(text: &[u8]) -> Option<Num> {
     match text {
         b"NaN" => Some(Num::Float(f64::NAN)),
@@ -106,6 +107,8 @@ pub(super) fn calculate_exactly(left: &Num, operator: Math, right: &Num) -> Opti
     parse_number(result.to_plain_string().as_bytes())
 }
 
+/// Rounds exactly to a whole number. Returns `None` if the number is not finite, or exceeds
+/// `EXACT_SCALE_MAX`.
 pub(super) fn rounded(number: &Num, mode: RoundingMode) -> Option<Num> {
     parse_number(bounded_decimal(number)?.with_scale_round(0, mode).to_plain_string().as_bytes())
 }

@@ -13,16 +13,18 @@ use super::rows::quoted_cells;
 use super::sample::{Row, Sample};
 use super::{DELIMITERS, Options};
 
+/// Whether a text is a table that R wrote.
 pub(super) enum Detection {
     /// It is such a table. The sample holds its first rows.
     Table(Sample),
     /// The row after the header is not complete.
     Incomplete,
+    /// The text has another format.
     Other,
 }
 
 /// Detects whether the text from `start` on is such a table. `given` is the delimiter, if it is
-/// known.
+/// known. `is_last` means that no more of the file follows `text`.
 pub(super) fn recognise(
     text: &[u8],
     start: usize,

@@ -33,6 +33,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
+    // The request waits while this node may have been fenced, or is about to become the leader of
+    // one of the partitions.
     read_only::wait_for_session_outcome(broker).await;
     let roles = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|row| Role::by_name(&topic.name, row.partition_index))
@@ -144,6 +146,7 @@ async fn look_up(
     let partition =
         topics::local_replica_by_name(&broker.context, image, name, requested.partition_index)?;
     let pools = &broker.hooks.pools;
+    // Searches by timestamp wait for a turn, which limits how many run at once.
     let _turn = match spec {
         OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
             let turns = if is_tiered(image, name, requested) {
@@ -160,6 +163,8 @@ async fn look_up(
             partition.lookups().list_local_offset(spec, requested.current_leader_epoch).await;
         return listed.map_err(|error| errors::list_offsets_code(&error, version));
     };
+    // In read-only mode, the replica answers from what it knows. If it cannot, `refer` sends the
+    // client to another replica.
     if let Some(mode) = ReadOnlyMode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
         return partition.lookups().list_known_offset(spec, isolation).await.map_err(|error| {

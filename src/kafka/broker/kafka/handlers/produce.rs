@@ -96,6 +96,7 @@ pub(in crate::kafka) async fn handle(
     body: Bytes,
 ) -> Outcome {
     call.quotas.charge(QuotaKind::Produce, call.frame_bytes);
+    // The request waits while this node is about to become the leader of one of its partitions.
     let roles = request.topic_data.iter().flat_map(|topic| {
         topic
             .partition_data
@@ -198,7 +199,9 @@ fn first_failure(topics: &[TopicRows]) -> Option<String> {
 
 /// What the appends of one request share.
 struct Appends<'a> {
+    /// The result of checking the request's partitions against its transaction.
     verified: &'a TxnVerification,
+    /// The request's batches. A *part* is a batch that shares the request's buffer.
     parts: Parts,
     /// The request's writes, whose commits are awaited together.
     group: &'a mut Group,
@@ -254,6 +257,7 @@ async fn append_topic(
 
 /// One partition's part of a request.
 struct Write<'a> {
+    /// The topic and its rules for writes.
     target: &'a Target,
     index: PartitionIndex,
     batch: IncomingBatch,
@@ -281,6 +285,7 @@ async fn append(
     broker.hooks.pools.batch_sizes.check(batch.bytes(), is_replicated, decoder).await?;
     let guard =
         verified.guard(&partition, check_single_batch(&batch, call.version)?, batch.bytes())?;
+    // A probe is a batch without records, which only asks about its idempotency key.
     let has_records = !batch.header().is_ok_and(Keys::is_probe);
     // These are boxed, so that the usual request's future stays small.
     if let Some(rules) = target.validation.filter(|_| has_records) {
@@ -292,9 +297,9 @@ async fn append(
     if image.state().metadata_version().supports(Feature::DelaysByDefault) {
         batch = batch.with_checked_delays();
     }
-    // The log decompresses a slow batch to validate it, on this async worker if the batch is small.
-    // A request may have many such batches, so each yields to other tasks and waits for its turn at
-    // the decoder.
+    // A batch is slow if validating it may take long. The log decompresses it for that, on this
+    // async worker if the batch is small. A request may have many such batches, so each yields to
+    // other tasks and waits for its turn at the decoder.
     let _turn = match batch.is_slow() {
         true => {
             yield_for(batch.bytes().len() * USUAL_COMPRESSION_RATIO).await;
@@ -302,6 +307,8 @@ async fn append(
         }
         false => None,
     };
+    // `rejected` remembers the refused batches of idempotent producers, so that a later batch is
+    // not appended ahead of them.
     let rejected = broker.context.partitions.rejected();
     if sent.is_some_and(|sent| !rejected.admits(sent, &partition)) {
         return Err(match partition.is_leader() {
@@ -332,8 +339,8 @@ async fn append(
 /// Checks that the sender of an idempotency key knows the topic's current partition count.
 ///
 /// After partitions are added, a leader may tell a sender that knows the new count that it has not
-/// seen a key. From then on it must not accept that key from a sender with the old count. So this
-/// reads the metadata under the partition's lock.
+/// seen a key. From then on it must not accept that key from a sender with the old count. This
+/// function is therefore called under the partition's lock, and reads the metadata there.
 fn check_count(
     broker: &Broker,
     name: &TopicPartition,
@@ -351,7 +358,7 @@ fn check_count(
 }
 
 /// Checks that there is exactly one batch of the current format, in a codec that the request's
-/// version allows. What is inside the batch is the log's to check.
+/// version allows. The log checks the batch's contents.
 fn check_single_batch(
     incoming: &IncomingBatch,
     version: i16,

@@ -1,6 +1,7 @@
 //! JoinGroup: admits a member, gives it an id, and decides whether the group must rebalance. A
 //! handler that returns `None` has left the request waiting, and the response is sent later through
-//! the request's `Ticket`.
+//! the request's `Ticket`. A `Step` collects the records and responses that one input to the
+//! coordinator causes. A *pending* member has been given an id, and has yet to join with it.
 
 use super::member::{Member, protocols, requested_bytes};
 use super::state::RejoinedStaticMember;
@@ -132,6 +133,7 @@ impl ClassicGroups<'_> {
         }
     }
 
+    /// Handles a JoinGroup that has no member id.
     fn join_new_member(
         &mut self,
         step: &mut Step<'_>,
@@ -191,6 +193,7 @@ impl ClassicGroups<'_> {
         self.rebalance_or_complete_join(step, name);
     }
 
+    /// Handles a JoinGroup that has a member id.
     fn join_known_member(
         &mut self,
         step: &mut Step<'_>,
@@ -250,7 +253,8 @@ impl ClassicGroups<'_> {
         group.update(id, |member| member.rejoin(request, protocols, ticket));
     }
 
-    /// Gives a static member's membership to its next instance. Requests of the old one are fenced.
+    /// Gives a static member's place in the group to its restarted process, under the new member id
+    /// `id`. Waiting requests of `old_id` are fenced.
     fn replace_static_member(
         &mut self,
         step: &mut Step<'_>,
@@ -266,8 +270,9 @@ impl ClassicGroups<'_> {
         self.refresh_classic_session(step, name, id);
     }
 
-    /// Rebalances for a returning static member, unless the group is stable and its protocol stays.
-    /// `has_same_protocols` says that the member lists the same protocols as before.
+    /// Rebalances for a returning static member, unless the group is stable and its chosen protocol
+    /// does not change. `has_same_protocols` says that the member lists the same protocols as
+    /// before.
     fn rebalance_for_static_member(
         &mut self,
         step: &mut Step<'_>,

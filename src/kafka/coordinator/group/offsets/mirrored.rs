@@ -1,7 +1,9 @@
 //! Stores the committed offsets that a mirror copies from another cluster (the source). Except in
 //! `CopyMode::Override`, they never replace offsets that a client committed here.
 //!
-//! A topic is cut over once it has been promoted or failed over, and so is no longer mirrored.
+//! A topic is cut over once it has been promoted or failed over, and so is no longer mirrored. An
+//! offset's *author* is who wrote it: the mirror, a local client, or a member that joined its group
+//! at the source.
 
 use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::Step;
@@ -169,7 +171,8 @@ impl Groups {
         (step.into_effects(), code)
     }
 
-    /// Gives a group without members the type that it has at the source, so that its tools find it.
+    /// Gives a group without members the type that it has at the source, so that tools for that
+    /// type of group find it.
     fn set_group_type(&mut self, step: &mut Step<'_>, name: &Str, wanted: GroupType) {
         let current_type =
             match self.table.groups.get(name).filter(|group| group.is_empty_and_convertible()) {

@@ -20,6 +20,7 @@ pub(super) enum Role {
 /// the task, or 0 in a set without epochs, such as a target assignment.
 pub(super) type Tasks = BTreeMap<(Task, Role), i32>;
 
+/// Converts the tasks that have `role` to their form in records, one row per subtopology.
 pub(super) fn to_stored(tasks: &Tasks, role: Role) -> Vec<StoredTasks> {
     let all: Vec<_> = tasks
         .iter()

@@ -51,9 +51,11 @@ const PAUSE_MS_MIN: u64 = 5_000;
 /// The upper bound of the random time that is added to `PAUSE_MS_MIN`.
 const PAUSE_MS_SPREAD: u64 = 10_000;
 
+/// The client ids of Purlin's own clients, whose requests are ignored.
 const INTERNAL_CLIENT_IDS: [&str; 2] = [CLIENT_ID, "purlin-console"];
 const REDIRECT_ERRORS: [ErrorCode; 3] =
     [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch, ErrorCode::NotCoordinator];
+/// The errors that make a member rejoin its group.
 const REJOIN_ERRORS: [ErrorCode; 3] =
     [ErrorCode::RebalanceInProgress, ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch];
 
@@ -69,6 +71,7 @@ struct DropSchedule {
 }
 
 impl DropSchedule {
+    /// Schedules the API's next dropped response, after a random pause.
     fn postpone(&mut self, slot: usize) {
         let pause_ms = PAUSE_MS_MIN + self.random.below(PAUSE_MS_SPREAD);
         self.due[slot] = Instant::now() + Duration::from_millis(pause_ms);
@@ -113,7 +116,9 @@ impl Tap for NodeTap {
 
 #[derive(Debug)]
 struct ClientConnection {
+    /// The node's observer, whose schedule of dropped responses all connections share.
     tap: Arc<NodeTap>,
+    /// Tells whether the node is stopping.
     shutdown: Shutdown,
     /// Whether this connection has been reported as one of the application's.
     is_counted: AtomicBool,
@@ -171,12 +176,14 @@ impl Drop for ClientConnection {
 enum ResponseKind {
     /// The response transfers records or confirms offsets, unless it has errors.
     Progress,
+    /// The response gives a group member an assignment, or makes it rejoin.
     Membership(Event),
 }
 
 /// A request and its response, both still encoded.
 struct Exchange {
     version: i16,
+    /// The request, after its header.
     body: Reader,
     response: Bytes,
     /// The error codes in the response, once it is decoded.

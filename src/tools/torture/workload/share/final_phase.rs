@@ -1,6 +1,7 @@
 //! The last phase of the torture workload `share`, after all faults. Members consume each queue (a
-//! topic with its share group) until no lag is left. Its records and its dead letters are then read
-//! for the checker.
+//! topic with its share group) until no lag is left. Its records and its dead letters (the records
+//! that the group gave up on) are then read for the checker. A redrive sends dead letters back to
+//! the queue. `record_reached` notes that the run has covered a situation.
 
 use super::{PARTITIONS, QueueWorkload, number};
 use crate::check::UNREADABLE;
@@ -102,7 +103,8 @@ impl QueueWorkload {
         Some((at, number(header("delivery.count"))?))
     }
 
-    /// Reads the committed records up to the high watermark, which waits for any open transaction.
+    /// Reads the committed records up to the high watermark. The read waits for any open
+    /// transaction below it to end.
     async fn read(&self, topic: &str, partitions: i32) -> Result<Vec<ConsumerRecord>, Error> {
         let cluster = self.cluster().await?;
         let all: Vec<i32> = (0..partitions).collect();

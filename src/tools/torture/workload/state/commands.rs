@@ -1,4 +1,5 @@
-//! Runs `purlin` commands, and the single node that backups are restored into.
+//! Runs `purlin` commands, and the single node that backups are restored into, for a torture run (a
+//! test that injects faults into a cluster).
 
 use crate::child::ChildGuard;
 use crate::results::{BACKUP, WORK};
@@ -18,19 +19,22 @@ const COMMAND_MAX: Duration = Duration::from_secs(120);
 
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// Characters of a command's output that a finding shows.
+/// Characters of a command's output that the report of a failure shows.
 const SHOWN_MAX: usize = 1_500;
 
 /// Runs `purlin` commands, and holds the facts about the cluster under test that they need.
 #[derive(Debug, Clone)]
 pub(crate) struct CommandRunner {
     pub(crate) binary: PathBuf,
+    /// The directory for the backup, and for the commands' output and data.
     pub(crate) folder: PathBuf,
     pub(crate) bootstrap: String,
+    /// The file of client settings for the cluster under test, if it needs one.
     pub(crate) command_config: Option<PathBuf>,
     /// The name of the deliberate bug that is enabled in the commands, if any.
     pub(crate) mutant: Option<String>,
     pub(crate) nodes: Vec<NodeId>,
+    /// The run's in-memory S3 server, if it has one.
     pub(crate) bucket: Option<Arc<s3::Server>>,
     /// The one node whose storage the run's fault scenarios may damage.
     pub(crate) victim: NodeId,
@@ -52,6 +56,7 @@ impl CommandOutput {
         serde_json::from_str(&self.stdout).ok()
     }
 
+    /// The start of the command's error and standard output, on one line.
     pub(crate) fn summary(&self) -> String {
         let words = self.stderr.split_whitespace().chain(self.stdout.split_whitespace());
         words.collect::<Vec<_>>().join(" ").chars().take(SHOWN_MAX).collect()

@@ -19,6 +19,7 @@ use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A partition, with its topic and index.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PartitionView<'a> {
     pub(super) topic: &'a Topic,
@@ -45,6 +46,7 @@ pub(super) fn partition_views(state: &State) -> impl Iterator<Item = PartitionVi
 pub(super) enum Delay {
     /// The replica waits for a free slot, or for a report of its size or of the target's disk.
     Queued,
+    /// Something other than a slot or a report is in the way, such as a lack of space.
     Blocked(BlockReason),
 }
 
@@ -52,8 +54,11 @@ pub(super) enum Delay {
 #[derive(Debug)]
 pub(super) struct Planner<'a> {
     state: &'a State,
+    /// The reported size of each partition.
     sizes: &'a Sizes,
+    /// The nodes' disk usage, including the copies that this step has planned.
     usage: Usage<'a>,
+    /// The nodes that count as dead, so that their replicas are rebuilt elsewhere.
     dead: BTreeSet<NodeId>,
     /// The nodes that lose replicas, because they are dead or their disks are too full.
     sources: BTreeSet<NodeId>,
@@ -68,9 +73,13 @@ pub(super) struct Planner<'a> {
     counts: BTreeMap<(Option<TopicId>, NodeId), u64>,
     /// Preferred leaders by topic, once [`Self::prepare_to_spread`] has counted them.
     leaders: BTreeMap<(TopicId, NodeId), u64>,
+    /// Whether the disks of all usable nodes are nearly full.
     are_all_nearly_full: bool,
+    /// The moves that are planned so far.
     moves: Vec<Move>,
+    /// The partitions that have an entry in `moves`.
     moved: BTreeSet<PartitionId>,
+    /// For each node that loses replicas, how many of them are moving, queued or blocked.
     progress: BTreeMap<NodeId, Progress>,
 }
 
@@ -219,8 +228,8 @@ impl<'a> Planner<'a> {
             && partition.isr.iter().any(|id| !is_dropped(id))
     }
 
-    /// Plans a round of moves off a crowded disk, if one `is_due` and the last has ended. Returns
-    /// whether a move is in flight.
+    /// Plans a round of moves off a crowded disk, if a round `is_due` and the previous round has
+    /// ended. Returns whether a move is in flight.
     pub(super) fn shed(&mut self, node: NodeId, is_due: bool) -> bool {
         let is_moving =
             |this: &Self| this.progress.get(&node).is_some_and(|progress| progress.moving > 0);
@@ -392,6 +401,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Puts `new` in the place of `old` in `to`, and accounts for the replica on `new`.
     fn replace(&mut self, view: PartitionView<'_>, to: &mut [NodeId], old: NodeId, new: NodeId) {
         to.iter_mut().filter(|id| **id == old).for_each(|id| *id = new);
         self.count(view.topic.id, new);

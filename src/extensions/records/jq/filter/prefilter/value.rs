@@ -53,6 +53,7 @@ pub(super) enum Arithmetic {
 }
 
 impl Value<'_> {
+    /// Parses a JSON number.
     pub(super) fn number(text: &[u8]) -> Option<Self> {
         let text = str::from_utf8(text).ok()?;
         if text.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
@@ -62,6 +63,7 @@ impl Value<'_> {
         }
     }
 
+    /// Wraps a double, unless it is NaN or infinite.
     fn finite(number: f64) -> Option<Self> {
         number.is_finite().then_some(Self::Float(number))
     }
