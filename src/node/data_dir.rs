@@ -18,6 +18,11 @@
 //! DIR/*.next            the next generation's files, while `node recover` switches to them
 //! DIR/metadata.previous the metadata from before the last `node recover`
 //! ```
+//!
+//! The *metadata group* is the Raft group that replicates the cluster's metadata. *Seeds* are the
+//! existing nodes that a new node asks to *admit* it, that is, to give it a node id. A *generation*
+//! is the identity and metadata that `node recover` gives a cluster. A *barred* directory may be a
+//! copy of another node's, and must not start.
 
 pub(super) mod address;
 pub(super) mod generation;
@@ -67,6 +72,7 @@ pub(super) struct DataDir {
     /// Set until the node has finished joining its cluster.
     joining: Option<Joining>,
     disk: Arc<dyn Disk>,
+    /// Says which file formats may be written here.
     version: VersionGate,
     _lock: FileLock,
 }
@@ -373,7 +379,7 @@ pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
     Ok(exists(META_PROPERTIES)? && !exists(INITIALISING)? && !exists(JOINING)?)
 }
 
-/// Whether a directory has its ids. It counts as having them if that cannot be read.
+/// Whether a directory has an identity file. If that cannot be determined, the answer is true.
 pub(super) fn has_identity(root: &Path) -> bool {
     RealDisk.exists(&root.join(META_PROPERTIES)).unwrap_or(true)
 }
@@ -460,6 +466,7 @@ fn bad_identity(root: &Path, error: &purlin_storage::Error) -> Error {
     Error::BadIdentity { path: root.join(META_PROPERTIES), reason: error.to_string() }
 }
 
+/// Writes a whole file in place, and syncs its data.
 fn write_small(disk: &Arc<dyn Disk>, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = disk.open(path, OpenMode::CreateOrTruncate)?;
     file.write_all_at(bytes, 0)?;

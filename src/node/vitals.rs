@@ -21,6 +21,7 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) struct Vitals {
     phase: AtomicU8,
+    /// When the node started.
     pub(super) started: Instant,
     pub(super) conditions: Conditions,
 }
@@ -62,8 +63,11 @@ pub(super) struct Conditions {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct CheckResults {
+    /// Why the disk cannot take writes, if it cannot.
     pub(super) disk: Option<DiskFault>,
+    /// The mean time of a sync, if the disk counts as slow.
     pub(super) slow_sync_ms: Option<u64>,
+    /// The disk's free space, less the reserve that the node keeps free.
     pub(super) usable_bytes: u64,
     /// How many metadata entries the node had applied when it stopped applying committed ones, or
     /// `None` if it is not stalled.

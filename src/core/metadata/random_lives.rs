@@ -3,8 +3,7 @@
 //! committed record, and checks that only those are eligible to lead. Leaders commit records at
 //! random, and then only the ISR is sure to have them all.
 //!
-//! Beside the state runs a ghost that knows which replicas hold everything committed. Leaders
-//! commit at random, wherever they may; then only the ISR is sure to have it all.
+//! The *ELR* is a partition's eligible leader replicas: those outside the ISR that may still lead.
 
 use super::state::tests::{Script, admission, create_topics, registration};
 use super::state::*;
@@ -18,12 +17,16 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 const BROKERS: u64 = 5;
 
+/// The state of one random sequence of commands.
 struct Life {
+    /// The metadata state under test, with helpers that apply commands to it.
     script: Script,
     rng: Seeded,
+    /// Each applied command with its log index and response, for the replay at the end.
     log: Vec<(u64, Command, Response)>,
     /// For each partition, the replicas that hold every committed record.
     whole: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    /// The process id that the next broker registration uses. A new one means a restart.
     incarnation: u8,
 }
 
@@ -43,6 +46,7 @@ fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
     }
 }
 
+/// Runs one life of `steps` commands, and checks that replaying them gives the same state.
 fn live(version: MetadataVersion, seed: u64, steps: usize) {
     let mut life = Life {
         script: Script::default(),
@@ -93,7 +97,8 @@ impl Life {
     fn follow(&mut self, before: &State, after: &State, command: &Command) {
         let unclean = match command {
             Command::RegisterBroker(registered) if !registered.clean_shutdown => {
-                // A registration that is repeated or refused starts no new run.
+                // A registration that is repeated or refused leaves the incarnation as it was, and
+                // so is no restart.
                 let run = |state: &State| state.broker(registered.node_id).map(|b| b.incarnation);
                 (run(before) != run(after)).then_some(registered.node_id)
             }

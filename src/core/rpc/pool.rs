@@ -51,8 +51,8 @@ struct Slots {
 }
 
 impl Pool {
-    /// Makes new bulk connections receive responses one at a time if they exceed their share of
-    /// `budget`.
+    /// Limits the memory of new bulk connections. Each receives only one response at a time that is
+    /// larger than the part of `budget` that is set aside for responses.
     pub fn limit_memory(&self, budget: MemoryBudget) {
         // The next such response is read once the previous one is dropped. That happens as soon as
         // its records are appended, because they are too large to be cached.
@@ -65,7 +65,8 @@ impl Pool {
         Self::with_trust(local, None)
     }
 
-    /// With `trust`, the pool and its [`Server`](super::Server) use mutual TLS.
+    /// A pool without connections. With `trust`, the pool and its [`Server`](super::Server) use
+    /// mutual TLS.
     pub fn with_trust(local: LocalIdentity, trust: Option<Arc<Trust>>) -> Self {
         let local = Arc::new(local);
         let connection_table = ConnectionTable::new(trust);

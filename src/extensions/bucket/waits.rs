@@ -1,10 +1,12 @@
-//! Lets a command notice that the buckets of its process have stopped responding.
+//! Counts this process's requests to buckets (object stores), so that a command can notice that
+//! they have stopped responding.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 static REQUESTS_STARTED: AtomicU64 = AtomicU64::new(0);
 static REQUESTS_ENDED: AtomicU64 = AtomicU64::new(0);
 
+/// Counts a request as ended when it is dropped, also if the request was cancelled.
 struct InFlight;
 
 impl Drop for InFlight {

@@ -3,6 +3,9 @@
 //! Leaders upload tiered records themselves. Other records are saved by a *restore point*, which
 //! one node, the *keeper*, takes for the whole cluster. A *receipt* is a metadata record of a
 //! deletion, which says whether the deleted records were saved first.
+//!
+//! The *bucket* is the cluster's object store. A *snapshot* is an upload of an untiered partition's
+//! records for a restore point. A *removal* is what a deletion takes from one partition.
 
 use super::peers::{prepare_removals, saved_ends};
 use super::service::CatalogService;
@@ -66,8 +69,9 @@ impl Saver for CatalogService {
 }
 
 /// The topics to be deleted whose name a restore may find in the bucket. They get a receipt. A
-/// topic whose snapshots were turned off cannot be recognised here, so a restore treats snapshots
-/// of a deleted topic as complete only if it has a receipt.
+/// topic may also have old snapshots from before they were turned off, which cannot be recognised
+/// here. That is why a restore treats the snapshots of a deleted topic as complete only if the
+/// topic has a receipt.
 fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
     let names =
         BTreeSet::of(image.state().receipts().values().map(|receipt| receipt.name.as_str()));
@@ -81,17 +85,20 @@ fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<Topic
     in_bucket.map(|removal| removal.topic).collect_tree()
 }
 
-/// The removals of one request.
+/// The saving of the records that one request removes.
 struct SaveJob {
     service: Arc<CatalogService>,
     deadline: Instant,
+    /// The last reported progress of each removal.
     states: BTreeMap<Removal, SaveProgress>,
+    /// The end offsets in the stored restore point, as the keeper last reported them.
     ends: SavedEnds,
 }
 
 impl SaveJob {
     /// Polls until each removal is saved or has failed for good. Each round asks about all
-    /// partitions, even saved ones, because a new leader accepts writes again.
+    /// partitions, even saved ones. The question also makes a leader refuse writes to a topic that
+    /// is being deleted, and a new leader would accept them until it is asked.
     async fn run(&mut self) {
         let mut pause = PAUSE_MIN;
         loop {
@@ -105,6 +112,7 @@ impl SaveJob {
         }
     }
 
+    /// Asks each partition's leader to save its removal, and records the progress that it reports.
     async fn query_leaders(&mut self) {
         let service = &self.service;
         let image = self.service.metadata.image();
@@ -128,6 +136,7 @@ impl SaveJob {
         self.states.extend(responses.into_iter().flatten());
     }
 
+    /// Asks the keeper for a restore point that covers the removals which need one.
     async fn query_keeper(&mut self) {
         let required =
             Vec::from_iter(self.states.iter().filter_map(|(removal, state)| match *state {
@@ -140,6 +149,7 @@ impl SaveJob {
         self.ends.extend(ends);
     }
 
+    /// Whether the stored restore point has the removal's partition up to `end`.
     fn is_in_point(&self, removal: &Removal, end: Offset) -> bool {
         self.ends
             .get(&PartitionId::new(removal.topic, removal.index))

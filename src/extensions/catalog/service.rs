@@ -3,6 +3,9 @@
 //!
 //! The *catalog* describes the cluster in its bucket, and holds its *restore point*: the offsets of
 //! all groups and partitions as of one moment. The *keeper* is the one node that writes it.
+//!
+//! The *bucket* is the cluster's object store. A *snapshot* is an object with records that were
+//! uploaded for a restore point.
 
 use super::ends::StoredPoint;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -23,8 +26,11 @@ use tokio::time::{Instant, sleep};
 /// A node's part in the catalog and the restore points. [`start`](crate::start) creates and runs it.
 #[derive(Debug)]
 pub struct CatalogService {
+    /// The node's core services, such as its metadata.
     handles: Arc<Handles>,
+    /// The service that moves records to the bucket.
     pub(super) tiering: Arc<Tiering>,
+    /// The schema registry.
     pub(super) registry: Arc<Registry>,
     pub shared: Shared,
 }
@@ -62,7 +68,7 @@ pub struct Shared {
     pub removals: OngoingProblem,
     /// Instructions for loading the records that only an earlier snapshot still has.
     pub last_copies: OngoingProblem,
-    /// Why this node alone cannot use the bucket.
+    /// Why this node cannot use the bucket, if the problem affects only this node.
     pub reach: OngoingProblem,
     /// How many updates were requested.
     pub(super) requested: watch::Sender<u64>,
@@ -80,6 +86,7 @@ impl Shared {
 /// An ongoing problem: since when no attempt has succeeded, and why.
 #[derive(Debug, Default)]
 pub struct OngoingProblem {
+    /// When the problem began, and its latest cause. `None` if there is no problem.
     since: Mutex<Option<(Instant, String)>>,
 }
 
@@ -119,6 +126,7 @@ pub(super) fn settings_if_keeper(service: &CatalogService) -> Option<TierSetting
 /// Returns a metadata image that has every entry committed before the call.
 pub(super) async fn current_image(service: &CatalogService) -> Result<Arc<Image>, String> {
     let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+    // This proposes a change of no partitions, and waits until this node has applied it.
     let barrier = service.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
     barrier.await.map(|()| service.metadata.image()).map_err(|error| error.to_string())
 }

@@ -6,6 +6,9 @@
 //!
 //! Invariant: no upload is wasted. A topic that is deferred finishes its uploads, and the next
 //! point that has the topic continues from them.
+//!
+//! A *snapshot* is the uploaded records of a partition in the *bucket*, the cluster's object store.
+//! A topic is *saved* if restore points include it.
 
 use purlin_base::types::{NodeId, PartitionId, TopicId};
 use purlin_tiering::{LedPartition, Outcome, UploadOrder, UploadResult};
@@ -25,20 +28,24 @@ const WAIT_FACTOR_MAX: u32 = 4;
 /// The uploads that a point asks of each leader.
 pub(super) type Orders = BTreeMap<NodeId, Vec<UploadOrder>>;
 
-/// One leader's uploads of a topic, for a point that has been given up.
+/// A job: one leader's uploads of a topic, which go on after the point that ordered them was given
+/// up.
 struct DeferredUpload {
+    /// The number of the point that ordered the uploads.
     point: u64,
     begun: Instant,
+    /// The topic's partitions that this leader uploads.
     partitions: Vec<LedPartition>,
 }
 
+/// The state of the deferred topics.
 #[derive(Default)]
 pub(super) struct SlowTopics {
     /// The uploads that were deferred and are still running.
     jobs: BTreeMap<(NodeId, TopicId), DeferredUpload>,
     /// The uploads that have finished, but are in no point yet.
     uploaded: BTreeMap<PartitionId, UploadResult>,
-    /// How long each topic's last job took, until a point has the topic.
+    /// How long each topic's last job took. The entry is removed once a point includes the topic.
     durations: BTreeMap<TopicId, Duration>,
 }
 

@@ -33,11 +33,12 @@ pub struct Summary {
     pub(crate) records: u64,
     /// How far it is behind its source, if known.
     pub lag: Option<u64>,
-    /// `records` or `bytes`.
+    /// The unit of `lag`: `records` or `bytes`.
     pub lag_unit: &'static str,
     /// When records were last committed, also by an earlier run.
     pub last_commit_ms: Option<i64>,
-    /// The latest timestamp among those records, unless the sink is a topic.
+    /// The latest timestamp among the records of the last commit. It is `None` if the sink is a
+    /// topic.
     pub newest_record_ms: Option<i64>,
     /// Records that the sink holds for its next commit.
     pub uncommitted: u64,
@@ -57,7 +58,7 @@ pub struct Description {
     pub summary: Summary,
     /// The instances, last reported first, and fenced ones last.
     pub statuses: Vec<Status>,
-    /// The positions of a source other than a topic.
+    /// How far the source has been read, if it is not a topic.
     pub positions: Positions,
     /// The partitions of a topic source.
     pub partitions: Vec<PartitionLag>,

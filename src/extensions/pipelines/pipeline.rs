@@ -1,5 +1,7 @@
 //! Parses and validates the pipeline file: one source, an optional transform, and one sink. A
 //! *keyed* sink is one that keeps one row for each key.
+//!
+//! A *dead letter* is a record that the pipeline cannot process, and writes to a separate topic.
 
 use super::connector::{CommitInterval, Parse, SinkConnector, Sinks, SourceConnector};
 use super::error::Error;
@@ -32,6 +34,7 @@ pub struct Pipeline {
     pub name: String,
     pub(super) route: Route,
     pub(super) transform: Option<jq::Program>,
+    /// How records are decoded and encoded by registered schemas.
     pub(super) schemas: Schemas,
     /// The topic that receives the records which the pipeline cannot process.
     pub(super) dead_letter: Option<String>,
@@ -63,6 +66,7 @@ pub(super) struct TopicSource {
     pub(super) trusts_offsets: bool,
     /// Where a new pipeline begins. `None` means the earliest offsets.
     pub(super) start: Option<Start>,
+    /// What a keyed sink does about a key that occurs in several partitions.
     pub(super) moved_keys: MovedKeys,
     /// What to do with rows that a PostgreSQL source has written to the topic again, in a new
     /// snapshot. With `None`, the kind of sink decides.
@@ -82,6 +86,7 @@ pub(super) struct Start {
 /// What a keyed sink does if a key occurs in several partitions, and their order is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MovedKeys {
+    /// The pipeline stops with an error.
     Stop,
     /// The sink orders the key's records by their timestamps.
     Continue,
@@ -99,7 +104,7 @@ pub(super) enum RepeatedRows {
 
 /// `[sink]` with `type = "topic"`.
 pub(super) struct TopicSink {
-    /// May contain [`TABLE_PLACEHOLDER`].
+    /// The topic's name. It may contain [`TABLE_PLACEHOLDER`], which stands for the source table.
     pub(super) topic: String,
     /// The partition count, if the topic has to be created.
     pub(super) partitions: Option<i32>,
@@ -111,6 +116,7 @@ pub(super) struct TopicSink {
 enum End<T, C: ?Sized> {
     Topic(T),
     Webhook(Box<Webhook>),
+    /// Another system, which a connector reads or writes.
     Other(Box<C>),
 }
 
@@ -269,6 +275,7 @@ fn parse_route(
 ) -> Result<Route, Error> {
     let from = parse_end(source, registry::SOURCES, BUILT_IN_SOURCES)?;
     let table_sink = sinks.iter().find(|(name, _)| sink.peek("type") == Some(name));
+    // A fan-out is a sink that writes to several tables.
     let fanout = match (&from, table_sink) {
         (End::Topic(from), Some((_, parse))) => Fanout::parse(sink, &from.topics, *parse)?,
         _ => None,

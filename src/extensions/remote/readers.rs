@@ -8,7 +8,8 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The speed of a partition's readers is measured over one to two such windows.
+/// The length of one window for measuring read speed. A partition's speed is measured over the
+/// previous window and the current one.
 const SPEED_WINDOW_MS: u64 = 1_000;
 
 /// The start of a batch within a block.
@@ -49,6 +50,7 @@ impl Readers {
         readers
     }
 
+    /// Forgets the partitions that have not been read for about `SLICE_IDLE_MS`.
     pub(super) fn drop_idle(&mut self) {
         self.0.retain(|_, reader| {
             reader.window_start.elapsed() < Duration::from_millis(SLICE_IDLE_MS)
@@ -57,6 +59,7 @@ impl Readers {
 }
 
 impl PartitionReaders {
+    /// The bytes served in the previous window and in this one together.
     pub(super) fn recent_bytes(&self) -> u64 {
         self.served.iter().sum()
     }
@@ -65,6 +68,7 @@ impl PartitionReaders {
         self.served[1] += bytes;
     }
 
+    /// Remembers that a reader is expected to continue at `batch_position` in `block`.
     pub(super) fn record(&mut self, block: Key, batch_position: BatchPosition) {
         self.positions.retain(|entry| *entry != (block, batch_position));
         self.positions.push_front((block, batch_position));

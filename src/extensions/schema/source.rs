@@ -166,12 +166,15 @@ impl Source {
     }
 }
 
+/// The state of the depth-first search in `Source::dependencies`.
 struct DependencyWalk<'a> {
     lookup: &'a dyn Fn(&Reference) -> Option<Source>,
     dependencies: Vec<Dependency>,
+    /// The names of the references that were seen so far.
     names: BTreeSet<String>,
     /// The references that lead from the root to the schema that is being visited.
     chain: Vec<Reference>,
+    /// The total size of the root's text and of the texts that were found so far.
     bytes: usize,
 }
 
@@ -243,7 +246,9 @@ pub(super) fn check_size(text: &str) -> Result<(), Error> {
 
 /// The two texts in which a schema can be stored.
 pub(super) struct StoredTexts {
+    /// The text as it is printed without normalization.
     pub(super) plain: Arc<str>,
+    /// The text for requests that ask for normalization.
     pub(super) normalized: Arc<str>,
 }
 

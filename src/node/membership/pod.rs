@@ -1,4 +1,5 @@
-//! What a node of the Helm chart does by itself, where an operator would do it on a machine.
+//! The membership changes that a node deployed by the Helm chart makes by itself, and that an
+//! operator makes by hand elsewhere.
 //!
 //! A pod's volume outlives a scale-down, and its address outlives its volume. So a pod that finds
 //! the directory of a removed node joins again, and a pod whose new node has taken over an old
@@ -15,13 +16,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Names the pod in which the directory's node last served.
+/// The file in the data directory that names the pod in which the node last served.
 const FILE: &str = "pod";
 
-/// A replaced node is removed once two checks in a row find it retired, so a script that removes it
-/// can act first.
+/// The time between two checks for *retired* nodes: those that this node has replaced, and that no
+/// longer have a vote or a replica. One is removed only once two checks in a row have found it,
+/// which gives an operator's script the time to remove it first.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The Kubernetes pod in which this node runs.
 #[derive(Debug)]
 pub(crate) struct Pod {
     uid: String,
@@ -29,6 +32,7 @@ pub(crate) struct Pod {
 }
 
 impl Pod {
+    /// Returns `None` unless the Helm chart has put the pod's id into the environment.
     pub(crate) fn of(data_dir: &Path) -> Option<Self> {
         Some(Self { uid: std::env::var(POD_VARIABLE).ok()?, data_dir: data_dir.to_owned() })
     }
@@ -66,6 +70,7 @@ impl Pod {
     }
 }
 
+/// Keeps removing the retired nodes from the cluster. Never returns.
 async fn remove_predecessors(metadata: &purlin_metadata::Handle) {
     let mut earlier = Vec::new();
     loop {

@@ -12,7 +12,7 @@
 //! Invariants:
 //! - A latency begins when the record was due to be sent, not when it was: a broker's stall counts
 //!   in the latency of every record that it delays.
-//! - A run that says more about the client or the machine than about the brokers says so.
+//! - If the client or the machine was the bottleneck, and not the brokers, the report says so.
 //!
 //! This crate knows nothing of how a broker works inside.
 
@@ -122,7 +122,9 @@ pub async fn run(
 #[derive(Debug, Clone)]
 struct Snapshot {
     at: Instant,
+    /// The writers' counts of acknowledged and failed records.
     totals: Totals,
+    /// The meter's counts of what was read, and of the time that clients spent waiting.
     counts: Counts,
     client: usage::Usage,
     machine: usage::Machine,
@@ -162,6 +164,7 @@ impl Snapshot {
     }
 }
 
+/// Runs the writers and readers on `topic`, and builds the report.
 async fn measure(
     cluster: &Target,
     options: &Options,
@@ -323,7 +326,8 @@ async fn wait_with_progress<T>(
     }
 }
 
-/// Formats a line of progress output.
+/// Formats a line of progress output. `step` is the word for a completed write, which depends on
+/// `acks`.
 fn progress_line(begun: Instant, second: &SecondStats, step: &str) -> String {
     let mut text = format!(
         "{:>4} s  {} records/s written, {} read",
@@ -339,14 +343,18 @@ fn progress_line(begun: Instant, second: &SecondStats, step: &str) -> String {
 
 /// The measurements at the end of a run, from which the report is built.
 struct FinalMeasurements {
+    /// The snapshot at the start of the measurement, after any warm-up.
     first: Snapshot,
+    /// The snapshot at the end of the measurement.
     last: Snapshot,
     /// The peak resident memory of each watched broker process, in bytes.
     resident: Vec<u64>,
     /// The number of consumers in all groups together.
     members: usize,
     read_result: ReadResult,
+    /// The writers' counts after all requests in flight have ended.
     totals: Totals,
+    /// Whether the run was stopped early.
     interrupted: bool,
     /// Whether every group read the whole backlog, or `None` if the run had no backlog.
     caught_up: Option<bool>,
@@ -424,7 +432,8 @@ fn doubts(options: &Options, measured: &FinalMeasurements, seconds: f64) -> Vec<
     }
     if options.backlog_bytes == 0 || options.rate.is_some() {
         let waited_ns = last.counts.send_wait_ns - first.counts.send_wait_ns;
-        // The wait for packing batches is the client's own work, and not a wait for brokers.
+        // The time spent packing records into batches is the client's own work, and not a wait for
+        // brokers.
         let packing_ns = last.totals.packing_ns - first.totals.packing_ns;
         let waited = share(waited_ns.saturating_sub(packing_ns), f64::from(options.producers));
         let reached = written / seconds.max(f64::MIN_POSITIVE);

@@ -89,6 +89,7 @@ pub(crate) struct Frame {
 /// Splits a stream into frames. It buffers at most one frame and one read.
 #[derive(Debug)]
 pub(crate) struct Frames<R> {
+    /// The stream that is read.
     from: R,
     framing: Framing,
     buffer: BytesMut,
@@ -96,6 +97,7 @@ pub(crate) struct Frames<R> {
     searched: usize,
     /// Whether the current call may read from the stream, which can block.
     may_read: bool,
+    /// Whether a read has reached the end of the stream.
     ended: bool,
 }
 

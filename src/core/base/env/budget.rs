@@ -16,6 +16,7 @@ const UNIT_BYTES: usize = 1024;
 /// A limit on the bytes that are leased at one time. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Budget {
+    /// Has one permit for each free unit of `UNIT_BYTES`.
     units: Arc<Semaphore>,
     units_max: usize,
     waits: Arc<WaitCounts>,
@@ -45,6 +46,7 @@ pub struct Lease {
     joined: Option<OwnedSemaphorePermit>,
 }
 
+/// A buffer that keeps its lease until it is dropped.
 struct LeasedBytes {
     bytes: Bytes,
     _lease: Lease,
@@ -65,8 +67,8 @@ impl Budget {
 
     /// Takes `bytes`, or the whole budget if that is less. Waiters are served in arrival order.
     pub async fn take(&self, bytes: usize) -> Lease {
-        // This uses tokio's scheduling budget, so that a task whose leases are always granted at
-        // once still yields to other tasks.
+        // This counts against tokio's own budget for cooperative scheduling, so that a task whose
+        // leases are always granted at once still yields to other tasks.
         tokio::task::consume_budget().await;
         if let Some(lease) = self.try_take(bytes) {
             return lease;

@@ -14,7 +14,7 @@ pub const ROOT: &str = "root";
 /// Kafka's level names. Nothing is logged as FATAL, so that level equals OFF.
 pub const LEVELS: [&str; 7] = ["OFF", "FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// Loggers that exist whatever the filter at startup names.
+/// The loggers that are always listed, even if the log filter at startup does not name them.
 const TARGETS: [&str; 11] = [
     ROOT,
     "openraft",
@@ -95,6 +95,7 @@ impl Loggers {
         names.map(|name| (name.to_owned(), level(name))).collect_tree()
     }
 
+    /// The `EnvFilter` directives of the startup, with the changed levels applied.
     fn directives(&self) -> String {
         let is_kept = |directive: &&str| {
             parse(directive).is_none_or(|(name, _)| !self.changed.contains_key(name))

@@ -1,4 +1,7 @@
 //! Responds to the Raft and control calls of other nodes.
+//!
+//! Control calls are the requests to the metadata layer that are not part of Raft itself. One of
+//! them is *admission*, by which a new process joins the cluster and gets a node id.
 
 use super::Handle;
 use crate::controller::{ControlCall, ControlResponse};
@@ -15,7 +18,8 @@ impl Handle {
         }
     }
 
-    /// Notes an address to try for a node that is not where the metadata says.
+    /// Remembers `address` as another one at which to try `node`, in case its address in the
+    /// metadata is out of date.
     pub fn note_node_address(&self, node: NodeId, address: &str) {
         if node.0 >= 0 {
             self.0.contacts.note_address(raft::raft_id(node), address);

@@ -2,6 +2,9 @@
 //!
 //! These are not openraft's messages, whose layout changes between its releases. The order of
 //! fields and variants is the format.
+//!
+//! As in openraft, a `Vote` is a term together with the candidate or leader chosen in it. In a
+//! request it is the sender's, and in a response the receiver's.
 
 use super::types::{Entry, LogId, SnapshotMeta, Vote};
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -25,6 +28,7 @@ pub(crate) enum AppendResponse {
     PartialSuccess(Option<LogId>),
     /// The member lacks the previous entry.
     Conflict,
+    /// The member rejects the sender as leader, because it has this higher vote.
     HigherVote(Vote),
 }
 
@@ -58,6 +62,7 @@ impl VoteResponse {
 pub(crate) struct Piece {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
+    /// The byte offset of `data` in the snapshot.
     pub(crate) offset: u64,
     pub(crate) data: Vec<u8>,
     /// Whether it is the last one.
@@ -67,7 +72,8 @@ pub(crate) struct Piece {
 /// The response to a [`Piece`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SnapshotPieceResponse {
-    /// The member's vote. It took the piece, unless that is higher than the sender's.
+    /// The receiver's vote. The receiver has accepted the piece, unless this vote is higher than
+    /// the sender's.
     Taken(Vote),
     /// The piece does not follow the previous one, so the sender must begin again.
     Mismatch(Mismatch),
@@ -91,7 +97,9 @@ pub(crate) struct Position {
 /// The order of fields is part of the wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
+    /// The id of the last entry in the member's log.
     pub(crate) last: Option<LogId>,
+    /// The id of the last entry that the member has applied.
     pub(crate) applied: Option<LogId>,
     /// The id of this member's entry at the index that the asking member has last applied, unless
     /// it is purged.
@@ -101,10 +109,13 @@ pub(crate) struct History {
     pub(crate) epochs: BTreeMap<NodeId, BrokerEpoch>,
 }
 
-/// A leader's announcement that it has given up its role. The order of fields is a format.
+/// A leader's announcement that it has given up its role. The order of fields is part of the wire
+/// format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Release {
+    /// The vote that identifies the leadership that has ended.
     pub(crate) leader: Vote,
+    /// The Raft id of the member that should lead next.
     pub(crate) successor: u64,
 }
 

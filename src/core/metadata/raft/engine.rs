@@ -1,4 +1,4 @@
-//! openraft, as the group configures and calls it.
+//! Configures and wraps openraft (the *engine*) for the metadata Raft group.
 //!
 //! openraft has one lease for two purposes. A follower votes for nobody else during it, so fast
 //! failover needs it short. A leader rejects proposals unless a quorum has acknowledged a call that
@@ -33,6 +33,7 @@ use std::time::Duration;
 use tokio::sync::{RwLock, watch};
 
 type Engine = openraft::Raft<TypeConfig, Machine>;
+/// A member's view of the vote, the leader and the members.
 type Roles = RaftServerMetrics<TypeConfig>;
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
@@ -44,6 +45,7 @@ pub(crate) struct Raft {
     /// Appends take this lock shared. A vote takes it exclusively, so that nothing renews the lease
     /// between the check and the vote.
     vote_lock: Arc<RwLock<()>>,
+    /// Signals each change of `Roles`, apart from heartbeats.
     changes: watch::Receiver<()>,
     /// The last announcement by a leader that it has given up its role, which ends its lease.
     released: watch::Sender<Option<Release>>,
@@ -177,7 +179,8 @@ impl Raft {
         silent_ms.map(Duration::from_millis)
     }
 
-    /// Waits while this is a leader so new that no quorum has responded: it rejects proposals.
+    /// Waits while this member is a leader to which no quorum has responded yet, because openraft
+    /// rejects proposals until then.
     pub(crate) async fn await_first_quorum(&self) {
         let mut metrics = self.engine.metrics();
         while self.roles().state == ServerState::Leader
@@ -218,16 +221,19 @@ impl Raft {
         }
     }
 
+    /// Commits the membership `new`, unless `old` is no longer the latest one.
     async fn replace_members(&self, old: &Membership, new: Members) -> Result<LogId, WriteError> {
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *old.log_id() };
         Ok(self.engine.append_membership(new, EntryPayload::Blank, [unchanged]).await?.log_id)
     }
 
-    /// Ends the lease of a leadership that was given up.
+    /// Records a leader's announcement that it has given up its role. That ends its lease, so this
+    /// member may vote for a successor at once.
     pub(super) fn release(&self, release: Release) {
         self.released.send_replace(Some(release));
     }
 
+    /// The last announcement that `release` has recorded.
     pub(super) fn released(&self) -> Option<Release> {
         *self.released.borrow()
     }
@@ -246,10 +252,12 @@ impl Raft {
     }
 
     /// Durably raises this member's own vote to `vote`, which a candidate does to skip terms before
-    /// it stands. The lease and the log comparison are bypassed, or a late append could cause a
-    /// refusal and the candidate would stand in too low a term.
+    /// it stands. The lease and the log comparison are bypassed. Otherwise a late append from the
+    /// old leader could make openraft refuse the vote, and the candidate would stand in too low a
+    /// term.
     pub(super) async fn adopt(&self, vote: Vote) {
-        // No candidate gets the response, so claiming the longest log elects nobody.
+        // The request claims the longest possible log, so that it passes the log comparison. That
+        // elects nobody, because no candidate gets the response.
         let longest = log_id(u64::MAX, u64::MAX, u64::MAX);
         // An error means that openraft has stopped.
         let _ = self.process_vote(VoteRequest::new(vote, Some(longest)), None).await;
@@ -274,7 +282,8 @@ impl Raft {
         let request = openraft::raft::VoteRequest {
             vote: request.vote,
             last_log_id: request.last_log_id,
-            // This overrides openraft's lease, for as long as the member has that very vote.
+            // Naming the member's current vote here makes openraft ignore its own, long lease,
+            // provided that the member still has that vote.
             leadership_transfer_from: expired.await.map_err(RaftError::Fatal)?,
         };
         let response = self.engine.vote(request).await?;

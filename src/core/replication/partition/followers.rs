@@ -26,8 +26,8 @@ pub struct ReplicaFetch {
     pub bytes_max: usize,
     /// Return the first batch even if it is larger than `bytes_max`.
     pub at_least_one: bool,
-    /// Whether this request carried the position. Otherwise the session remembers it from an
-    /// earlier request, which was counted, so it is not counted again.
+    /// Whether this request carried the follower's position. If not, the fetch session remembers it
+    /// from an earlier request, which was already counted, and it is not counted again.
     pub fresh: bool,
 }
 
@@ -42,7 +42,9 @@ pub enum ReplicaFetchResult {
         log_start: Offset,
         /// The log end offset.
         log_end: Offset,
-        /// See [`Fetched::unneeded_above`](purlin_rpc::replica::Fetched::unneeded_above).
+        /// The offset above which nobody depends on this follower's records, so that it may
+        /// truncate them if they are corrupt. See
+        /// [`Fetched::unneeded_above`](purlin_rpc::replica::Fetched::unneeded_above).
         unneeded_above: Option<Offset>,
         /// The batches.
         records: ReplicaRecords,
@@ -55,7 +57,7 @@ pub enum ReplicaFetchResult {
         log_start: Offset,
         /// This log's largest epoch that is not above the follower's last.
         epoch: LeaderEpoch,
-        /// Where it ends here.
+        /// The end offset of `epoch` in the leader's log.
         end: Offset,
     },
 }
@@ -63,7 +65,8 @@ pub enum ReplicaFetchResult {
 /// The batches of a follower's read.
 #[derive(Debug)]
 pub enum ReplicaRecords {
-    /// The batches come from the tail cache, each in the buffer in which it was appended.
+    /// The batches come from the log's in-memory cache of its newest batches, each in the buffer in
+    /// which it was appended.
     Ready(Vec<Bytes>),
     /// They lie on disk: [`ReadPlan::execute`] fetches them.
     Cold(ReadPlan),
@@ -175,6 +178,8 @@ impl Followers<'_> {
     /// Counts a fetch that only acknowledges records, and takes the lock only if that completes a
     /// commit. If it returns false, nothing was counted, and the fetch needs [`Self::fetch_from`].
     pub(super) fn count_acknowledgement(&self, fetch: CommitInput) -> bool {
+        // The inbox collects acknowledgements outside the partition's lock. `Held` means that it
+        // keeps this one for later, and `Due` that this one may complete a commit.
         match self.0.inbox.post_fetch(fetch) {
             TallyOutcome::Held => true,
             TallyOutcome::NeedsSlowPath => false,
@@ -219,8 +224,8 @@ impl Followers<'_> {
         let mut inner = self.0.lock();
         inner.check_replica(follower, broker_epoch, leader_epoch)?;
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
-        // The state machine would ignore the report, and an idle follower would send no other, so
-        // it is told to fetch.
+        // The state machine would ignore this report, and an idle follower would send no other. The
+        // error makes the follower fetch again, which tells the leader its position.
         if progress.is_none_or(|progress| !progress.accepts_reports()) {
             return Err(ReplicaError::ResendPosition);
         }
@@ -341,8 +346,8 @@ impl Inner {
         {
             // This leader's log is corrupt at `from`, before an epoch that is newer than the
             // follower's, so the logs cannot be compared. The leader resigns if the follower can
-            // take over: an electable replica has every committed record, so the newer epoch has no
-            // committed one.
+            // take over. That loses nothing: an electable follower has every committed record, and
+            // it lacks the newer epoch, so that epoch has no committed record.
             let is_electable = self.replicas.is_electable(claim.follower);
             if is_electable && claim.end >= self.replica.high_watermark() {
                 self.resign(from);
@@ -422,6 +427,7 @@ impl Inner {
     }
 }
 
+/// The error for a fetch that failed its validation.
 fn refusal(validation: FetchValidation) -> ReplicaError {
     match validation {
         FetchValidation::FencedEpoch => ReplicaError::FencedLeaderEpoch,

@@ -39,6 +39,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 /// The client side of a connection: tarpc's own, or the lighter one for bulk calls.
 #[derive(Debug)]
 pub(crate) enum Channel<Req, Resp> {
+    /// tarpc's client, for Raft and control calls.
     Dispatched(tarpc::client::Channel<Req, Resp>),
     Bulk(bulk::Client<Req, Resp>),
 }
@@ -48,6 +49,7 @@ pub(crate) enum Channel<Req, Resp> {
 struct Link<Req, Resp> {
     channel: Channel<Req, Resp>,
     close_signal: CloseSignal,
+    /// When the connection was opened.
     since: Instant,
 }
 
@@ -61,11 +63,12 @@ pub(crate) struct Slot<Req, Resp> {
     class: Class,
     local: Arc<LocalIdentity>,
     connection_table: Arc<ConnectionTable>,
+    /// The routes through other nodes. With `None`, the connection is always direct.
     relay: Option<Arc<Relay>>,
     state: Mutex<State<Req, Resp>>,
     /// Wakes calls that wait for the next attempt to connect.
     backoff_reset: Notify,
-    /// Ends an attempt to connect by an outdated route.
+    /// Interrupts a running attempt to connect when the route changes, so that it starts again.
     rerouted: Notify,
 }
 
@@ -79,7 +82,9 @@ struct State<Req, Resp> {
 
 #[derive(Debug)]
 enum Phase<Req, Resp> {
+    /// There is no connection, and no attempt to connect.
     Idle,
+    /// An attempt to connect is running, and this receives its result.
     Dialling(watch::Receiver<Option<DialResult<Req, Resp>>>),
     Open(Arc<Link<Req, Resp>>),
 }
@@ -379,8 +384,9 @@ pub(crate) fn check_size(payload: &Payload, class: Class) -> Result<(), Error> {
     if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
-/// The text by which a duplicate node id is recognised. The refusal's reason number is not enough,
-/// because two other refusals share it without proving a duplicate. Every release uses these words.
+/// The text by which a refusal for a duplicate node id is recognised. The refusal's numeric code is
+/// not enough, because two other kinds of refusal have the same code. Every release uses these
+/// words.
 const DUPLICATE: &str = "another process with that id responds at";
 
 /// Whether a connection was refused because two live processes have one node id.
@@ -465,6 +471,8 @@ pub(crate) async fn call_over<Req: WireRequest, Resp: WireResponse>(
     to_request: fn(Call) -> Req,
     from_response: fn(Resp) -> Option<CallResponse>,
 ) -> Result<Payload, Error> {
+    // This ticket is unrelated to relaying. It records whether the call was handed to the
+    // connection, and `withdraw` succeeds only if it was not.
     let ticket = Ticket::default();
     let call = to_request(Call { payload: payload.clone(), ticket: ticket.clone() });
     let context = context_until(until.into_std());
@@ -626,7 +634,7 @@ impl ControlPeer {
         by_service!(Audit Bucket Delivery Lag Login Mirror Registry Transaction)
     }
 
-    /// Asks the node who it is: a call on the pooled connection, unlike a probe.
+    /// Asks the node for its identity. Unlike a probe, this uses the pooled connection.
     ///
     /// # Errors
     /// As [`RaftPeer::append_entries`].

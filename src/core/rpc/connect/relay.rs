@@ -82,10 +82,13 @@ impl RelayRequest {
 #[derive(Debug)]
 pub(crate) struct Relay {
     local: Arc<LocalIdentity>,
+    /// This node's table of RPC connections.
     connection_table: Arc<ConnectionTable>,
     /// Connections that are never relayed.
     pub(crate) direct: PeerSlots<ClusterRequest, ClusterResponse>,
+    /// The next hop towards each peer.
     routes: Mutex<BTreeMap<NodeId, Hop>>,
+    /// The unused tickets, each with its expiry time and the connection that it allows.
     tickets: Mutex<BTreeMap<Ticket, (Instant, RelayRequest)>>,
 }
 
@@ -99,7 +102,7 @@ impl Relay {
         Arc::new(Self { local, connection_table, direct: PeerSlots::default(), routes, tickets })
     }
 
-    /// Control calls to `node` on a connection that is never relayed.
+    /// Returns a client for control calls to `node`, on a connection that is never relayed.
     pub(crate) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
         ControlPeer(self.direct.of(
             node,
@@ -127,6 +130,7 @@ impl Relay {
         changed
     }
 
+    /// Issues a ticket for the requested connection.
     pub(crate) fn issue(&self, relay_request: RelayRequest) -> Result<Ticket, Declined> {
         let mut tickets = self.tickets.lock();
         let now = Instant::now();

@@ -25,20 +25,25 @@ const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
 /// The most login attempts in each of the two caches, of verified and of refused attempts.
 const ADMIN_LOGINS_CACHED_MAX: usize = 256;
 
+/// The name of this kind of login in metrics and in the audit log.
 const MECHANISM: &str = "basic";
 
 /// The logins of one HTTP port.
 pub struct BasicLogins {
+    /// The port's name in the audit log.
     listener: &'static str,
     /// Throttles the addresses whose logins have failed too often.
     guesses: GuessLimiter,
+    /// Limits the password checks that run at once.
     check_permits: Arc<Semaphore>,
     /// The key of the attempts' hashes. It is lazy, because seeding the generator slows the start
     /// of a node that has no logins.
     cache_key: LazyLock<[u8; 32]>,
+    /// The attempts that succeeded recently. Repeating one needs no password check.
     verified: RecentAttempts,
-    /// The attempts that failed recently. Repeating one is no new guess, so a client with an
-    /// outdated password does not throttle those at its address that have the current one.
+    /// The attempts that failed recently. Repeating one does not count as a new guess. A client
+    /// that keeps sending an outdated password therefore does not get other clients at its address
+    /// throttled.
     refused: RecentAttempts,
 }
 
@@ -141,7 +146,8 @@ impl BasicLogins {
         BasicRefusal::Wrong
     }
 
-    /// Hashes a login with the user's stored keys, so a changed or deleted user misses both caches.
+    /// Hashes a login together with the user's stored keys. The hash changes when the password is
+    /// changed or the user is deleted, so the cached results then no longer match.
     fn attempt(&self, rules: &Rules, login: &AdminLogin) -> Attempt {
         let stored = ScramMechanism::ALL.map(|mechanism| rules.credential(&login.user, mechanism));
         let mut parts = vec![login.user.as_bytes(), login.password.expose().as_bytes()];
@@ -149,6 +155,7 @@ impl BasicLogins {
         mac(&*self.cache_key, &parts)
     }
 
+    /// Checks the password on a blocking thread, and caches the result.
     async fn verify(
         &self,
         ip: IpAddr,

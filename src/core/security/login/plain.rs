@@ -7,7 +7,7 @@ use crate::limits::login::CREDENTIAL_BYTES_MAX;
 use crate::tls::Secret;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 
-/// The user name and password of a message.
+/// Parses a PLAIN message into the user name and the password.
 pub(super) fn parse(message: &[u8]) -> Result<(String, Secret), Rejection> {
     let malformed = || Rejection::malformed("the PLAIN message is malformed");
     let text = std::str::from_utf8(message).map_err(|_| malformed())?;

@@ -75,6 +75,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, Error> {
         .map_err(|decode_error| syntax(path, decode_error.to_string()))
 }
 
+/// The error for a settings file that cannot be parsed.
 pub(super) fn syntax(path: &Path, reason: String) -> Error {
     Error::Syntax { path: path.to_owned(), reason }
 }
@@ -124,6 +125,7 @@ pub(super) fn is_bare_key(key: &str) -> bool {
         && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
 }
 
+/// Adds the values of `table` to `entries`, with the keys of nested tables joined by dots.
 fn flatten(prefix: &str, table: &toml::Table, entries: &mut Entries) -> Result<(), String> {
     for (name, value) in table {
         let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };

@@ -51,12 +51,13 @@ struct Route {
 /// A batch that is about to be written.
 struct PendingBatch {
     header: BatchHeader,
+    /// The transaction marker and its time, if this is a control batch that has one.
     marker: Option<(ControlRecord, TimestampMs)>,
     /// Where it lies in the bytes to be written.
     byte_range: Range<usize>,
 }
 
-/// A segment's positions and relative offsets must fit Kafka's signed 32 bits.
+/// The largest byte position or relative offset in a segment. Both must fit Kafka's signed 32 bits.
 const SEGMENT_SPAN_MAX: i64 = i32::MAX as i64;
 
 impl Log {
@@ -110,6 +111,7 @@ impl Log {
         let mut marker = marker_of(&header, &batch)?;
         if let Some(original) =
             self.producers.check(&header, marker.map(|(control, _)| control), origin)?
+            // A `Mutant` is a deliberate bug that tests can switch on.
             && !Mutant::DuplicateAppended.is_active()
         {
             if !may_queue {
@@ -218,8 +220,8 @@ impl Log {
         })
     }
 
-    /// A leader checks this before it appends a batch with an idempotency key. `admit_new` is the
-    /// caller's own condition for a key that the log does not know.
+    /// Checks that the log can accept this batch's idempotency key. A leader calls it before the
+    /// append. `admit_new` is the caller's own condition for a key that the log does not know.
     pub fn admit_key(
         &self,
         header: &BatchHeader,
@@ -301,6 +303,7 @@ impl Log {
             let stored = bytes.slice(batch.byte_range.clone());
             let base = header.base_offset;
             let last = header.last_offset();
+            // The tail is the log's in-memory cache of its newest batches.
             self.dir.shared.tail_budget.push(&self.tail, base, last, stored);
         }
         let active = self.segments.back().expect("invariant: it was just written to");
@@ -341,7 +344,8 @@ impl Log {
         self.dir
             .require_order(self.segments.insert(segment_index, next))
             .map_err(io::Error::other)?;
-        // A snapshot is only a hint, so a failure just makes the next open read more batches.
+        // A snapshot of the producer state only speeds up opening the log. Without it, the next
+        // open just reads more batches.
         if let Err(error) = self.derived().write_snapshot() {
             purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");
         }
@@ -446,6 +450,7 @@ fn probe(
     })
 }
 
+/// The result of appending a batch that is already in the log as `original`.
 fn duplicate(
     original: producers::BatchMetadata,
     config: &LogConfig,
@@ -502,10 +507,13 @@ impl LogDir {
         admitted.map_err(AppendError::DiskFull)
     }
 
+    /// Fails if an earlier error has taken the log out of service.
     fn check_open(&self) -> Result<(), AppendError> {
         self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
     }
 
+    /// Converts an I/O error. Any error but a full disk or a lack of file descriptors also takes
+    /// the log out of service.
     fn append_error(&mut self, action: &str, error: io::Error) -> AppendError {
         if is_full(&error) || is_descriptor_shortage(&error) {
             return AppendError::DiskFull(format!("{action}: {error}"));
@@ -577,12 +585,14 @@ impl RollPolicy<'_> {
 struct SideFiles<'a> {
     dir: &'a mut LogDir,
     segments: &'a mut Segments,
+    /// What the log's next flush has to sync.
     unsynced: &'a mut UnsyncedChanges,
 }
 
 impl SideFiles<'_> {
-    /// Opens the gap index, if the log keeps one. That happens first, because a lack of file
-    /// descriptors can refuse the run only before it is stored.
+    /// Opens the gap index, which lists the batches next to offset gaps, if the log keeps one. This
+    /// is done before the run is stored, because afterwards a lack of file descriptors could no
+    /// longer be answered by refusing the run.
     fn open_gap_index(&mut self) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
         if self.dir.partition_id.is_none() || !self.dir.has_full_layout() {
             return Ok(None);
@@ -626,6 +636,7 @@ impl SideFiles<'_> {
         Ok(())
     }
 
+    /// Adds an aborted transaction to the active segment's transaction index.
     fn note_aborted(
         &mut self,
         completed: &producers::CompletedTransaction,

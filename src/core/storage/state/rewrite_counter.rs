@@ -13,7 +13,9 @@ pub(crate) struct RewriteCounter(Arc<AtomicU64>);
 /// A snapshot of the counter, which detects later rewrites.
 #[derive(Debug, Clone)]
 pub(crate) struct RewriteWatch {
+    /// The log's live counter.
     count: Arc<AtomicU64>,
+    /// The counter's value when this watch was made.
     seen: u64,
 }
 

@@ -15,11 +15,14 @@ use std::ops::Range;
 /// A range of offsets that is being assembled. Each offset comes from the first head or snapshot
 /// that is added and has it.
 pub(super) struct RangeAssembler<'a> {
+    /// The partition's objects in the bucket from which it is restored.
     source: Source<'a>,
+    /// Collects the restore's progress and warnings.
     meter: &'a Meter<'a>,
     offsets: Range<Offset>,
     /// The offsets that are still missing, as disjoint ranges in order.
     gaps: Vec<Range<Offset>>,
+    /// The runs of blocks that were found so far, in the order of their offsets.
     pieces: Vec<Blocks>,
 }
 
@@ -32,6 +35,7 @@ impl<'a> RangeAssembler<'a> {
         Self { source, meter, gaps: vec![offsets.clone()], offsets, pieces: Vec::new() }
     }
 
+    /// The parts of `offsets` that are still missing.
     pub(super) fn gaps_in(&self, offsets: &Range<Offset>) -> Vec<Range<Offset>> {
         self.gaps.iter().map(|gap| overlap(gap, offsets)).filter(|gap| !gap.is_empty()).collect()
     }
@@ -41,6 +45,7 @@ impl<'a> RangeAssembler<'a> {
         &self.pieces
     }
 
+    /// Adds the part of `piece` that holds `offsets`, which then no longer count as missing.
     fn fill(&mut self, offsets: &Range<Offset>, mut piece: Blocks) {
         let around = [self.offsets.start..offsets.start, offsets.end..self.offsets.end];
         self.gaps = around.iter().flat_map(|range| self.gaps_in(range)).collect();
@@ -63,7 +68,8 @@ impl<'a> RangeAssembler<'a> {
         Ok(())
     }
 
-    /// Takes what the snapshot has from `from` on.
+    /// Fills gaps from the offset `from` on. `saved` is the partition's entry in a restore point,
+    /// and nothing is filled if it has no snapshot.
     pub(super) async fn add_snapshot(
         &mut self,
         saved: &Saved,
@@ -78,6 +84,7 @@ impl<'a> RangeAssembler<'a> {
         Ok(())
     }
 
+    /// Fills gaps with the blocks that `head` leads to.
     pub(super) async fn add_head(&mut self, head: &Head) -> Result<(), purlin_remote::Error> {
         for gap in self.gaps_in(&(head.pointer.first.0..head.pointer.end)) {
             let filled = self.fill_from_head(gap, head).await;
@@ -98,8 +105,8 @@ impl<'a> RangeAssembler<'a> {
             home: &Home::new(pointer.cluster, partition_id.topic_id),
             index: partition_id.partition,
         };
-        // The head's log start is ignored, so that deleted records are found too. DeleteRecords has
-        // already moved that start in the head that is kept from before the deletion.
+        // The head's log start is ignored, so that deleted records are found too. Even in the head
+        // that is kept to undo a DeleteRecords, the log start may already be past those records.
         let head = Head { start: pointer.first.0, ..head.clone() };
         let Some(tier) = uploaded(objects, head, true).await? else { return Ok(()) };
         let mut empty = self.source.of_tier(&tier, gap.clone()).await?;

@@ -17,9 +17,12 @@ struct Reason {
     advice: Advice,
 }
 
+/// Responds with the cluster's health, or with this node's own findings if the cluster is
+/// unreachable.
 pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
     call.permissions.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
+    // The facts are the data that is gathered from the cluster to judge its health.
     match async { call.session().await?.facts().await }.await {
         Ok(facts) => of_cluster(&health::evaluate(&facts)),
         Err(Error::Unavailable(cause)) => of_this_node(call, cause).await,

@@ -44,6 +44,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for a round while the caller already has records to send.
 const FURTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Whether a read may wait for new records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// The caller has no output yet, and waits for new records until this time.
@@ -55,13 +56,17 @@ pub(crate) enum Wait {
 
 type Leader = (NodeId, LeaderEpoch);
 
+/// What the reader knows about one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// The partition may have records.
     Behind,
+    /// All committed records that this leader had were read.
     CaughtUp(Leader),
-    /// The session's long poll will notify the inbox.
+    /// The partition is caught up, and the session's long poll will report new records to the
+    /// reader's inbox.
     Watched(Leader),
+    /// The last fetch failed, and the partition waits for a retry.
     Failed,
 }
 
@@ -74,14 +79,19 @@ struct PartitionCursor {
 struct FetchedRecords {
     cursor_index: usize,
     leader: Leader,
+    /// The fetched batches that are not read yet.
     slice: Slice,
+    /// The batch whose records are being read.
     batch: Option<Batch>,
+    /// Keeps the memory of a long poll's response reserved, if the records came from one.
     _shared: Option<SharedRecords>,
 }
 
+/// The result of fetching one partition.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Outcome {
     Fetched(Slice),
+    /// The leader's log was truncated to this offset, which is before the position.
     Truncated(Offset),
     Failed(ClientError),
 }
@@ -91,17 +101,21 @@ pub(crate) struct Reader {
     caller: Caller,
     session: Arc<Session>,
     fetcher: Fetcher,
+    /// Where the session's long polls leave their results for this reader.
     inbox: Arc<PollInbox>,
     cursors: Vec<PartitionCursor>,
     /// The index of the cursor that the next round serves first.
     turn: usize,
     /// The start from which the offsets of pending positions are looked up.
     start: Option<StartAt>,
+    /// The approximate number of bytes to fetch in one round.
     fetch_bytes: usize,
+    /// The memory that is reserved for the caller's output.
     output_bytes: usize,
     memory: Reservation,
     /// Fetched records were dropped, because they needed more memory than was free.
     has_lacked_memory: bool,
+    /// The records that were fetched and are not read yet.
     ready: VecDeque<FetchedRecords>,
     /// The next record, with the index of its cursor.
     current: Option<(usize, ConsumerRecord)>,
@@ -367,8 +381,8 @@ impl Reader {
                 if had_failed || self.failure.is_none() {
                     return Ok(());
                 }
-                // Failed partitions are retried at once, because pages that other partitions fill
-                // would never get to a retry.
+                // Partitions that failed in this round are retried at once. If the other partitions
+                // filled every response, the read would always end before a later retry was due.
                 self.release();
                 self.turn = turn;
             }
@@ -475,14 +489,15 @@ impl Reader {
         gone.error(topic, at.partition, at.offset)
     }
 
+    /// Marks a partition as failed, and schedules a retry.
     fn fail(&mut self, cursor_index: usize, error: Error) {
         self.cursors[cursor_index].state = State::Failed;
         let retry = self.failure.take().map_or(Instant::now() + RETRY_PAUSE, |(at, _)| at);
         self.failure = Some((retry, error));
     }
 
-    /// Fetches from all leaders at once. Partitions that were caught up are included, or a backlog
-    /// would starve them.
+    /// Runs one round. Partitions that were caught up are included, because their new records would
+    /// otherwise go unnoticed for as long as another partition has a backlog.
     async fn fetch(&mut self) -> Result<(), Error> {
         let count = self.cursors.len();
         let mut order = Vec::new();

@@ -7,6 +7,8 @@
 //!
 //! An item's name is `KIND:NAME`. A plural such as `groups` stands for all items of a kind that
 //! could not be listed.
+//!
+//! A failback turns the former source topic into a copy of the topic that replaced it.
 
 use super::{State, TopicRow};
 use crate::limits::FAILING_MS;
@@ -27,10 +29,12 @@ const NAMED_MAX: usize = 10;
 /// Separates the gaps in such a message, which is stored and sent as one line.
 pub const GAP_SEPARATOR: &str = " | ";
 
-/// The only setting whose cause `without_values` leaves visible, because whoever may list ACLs can
-/// already tell whether there is an authorizer.
+/// The only setting whose cause `Readiness::without_values` does not hide, because whoever may list
+/// ACLs can already tell whether there is an authorizer.
 pub(crate) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
 
+/// The values of `KIND` in an item's name. A `membership` is that of a user in an access group, and
+/// a `setting` is a broker config.
 const KINDS: [&str; 11] = [
     "topic",
     "topic-config",
@@ -58,6 +62,7 @@ pub enum ItemState {
     Waived,
     /// The item differs on purpose, and does not block a cut-over.
     Noted,
+    /// The item is the same here as at the source.
     Equal,
 }
 
@@ -105,6 +110,7 @@ impl Item {
         Self::new(state, format!("{kind}:{topic}"), cause).within([topic])
     }
 
+    /// Sets the topics whose cut-over this item concerns.
     pub(crate) fn within<'a>(self, topics: impl IntoIterator<Item = &'a str>) -> Self {
         Self { topics: topics.into_iter().map(str::to_owned).collect(), ..self }
     }
@@ -184,6 +190,7 @@ impl NamePatterns {
         }
     }
 
+    /// Whether `name` matches. An empty list matches no name.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.exact.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
@@ -199,6 +206,7 @@ impl NamePatterns {
 pub struct Scope {
     /// Topic names or patterns. An empty list means all topics.
     pub topics: Vec<String>,
+    /// The names or patterns of the items whose gaps the operator accepts.
     pub waivers: Vec<String>,
 }
 
@@ -216,10 +224,12 @@ pub struct Readiness {
 }
 
 impl Readiness {
+    /// Checks the `items` that are within `scope`.
     pub(crate) fn of<'a>(items: impl IntoIterator<Item = &'a Item>, scope: &Scope) -> Self {
         Self::default().and(items, scope)
     }
 
+    /// Checks further `items`, and adds them to this result.
     pub(crate) fn and<'a>(
         mut self,
         items: impl IntoIterator<Item = &'a Item>,
@@ -259,6 +269,7 @@ impl Readiness {
         self
     }
 
+    /// The listed items that are in `state`.
     pub fn with(&self, state: ItemState) -> impl Iterator<Item = &Item> {
         self.items.iter().filter(move |finding| finding.state == state)
     }

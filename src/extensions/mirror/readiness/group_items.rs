@@ -3,6 +3,9 @@
 //!
 //! Each difference becomes an item in the mirror's report. An item that is `LeftOut` is a gap, and
 //! blocks a planned cut-over, while one that is `Noted` does not.
+//!
+//! A *position* is a group's committed offset in a partition, or a share group's start offset. A
+//! *cut-over* ends the copying and makes the topics writable here.
 
 use crate::api::items::{Item, ItemState};
 use purlin_base::ordered::Tree as _;
@@ -14,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// One group's committed offsets or start offsets, by topic and partition.
 pub(crate) type Offsets<'a> = BTreeMap<(&'a str, PartitionIndex), Offset>;
 
+/// The name of the item for `group`.
 pub(crate) fn name(group: &str) -> String {
     format!("group:{group}")
 }

@@ -19,7 +19,8 @@ use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;
 use purlin_metadata::state::mirror::{Intake, NOTES_MAX, NoteKind, Notes, Step};
 
-/// The sections of the list, each with the job that replaces it and the kinds of item in it.
+/// The sections of the list. Each has the part of the director's work (its *job*) that recomputes
+/// the section, and the kinds of item in it.
 const SECTIONS: [(DirectorJob, &[&str]); 5] = [
     (DirectorJob::Topics, &["topic"]),
     (DirectorJob::Configs, &["setting", "quota"]),
@@ -41,6 +42,7 @@ pub(super) async fn failure_as_gap(
     Ok(vec![Item::left_out(plural, cause).unwaivable()])
 }
 
+/// The mirror's stored notes of this kind, as a text for each item name.
 pub(super) fn notes(task: &Task, note_kind: NoteKind) -> Notes {
     task.node.image().state().mirrors().notes(&task.name, note_kind).clone()
 }
@@ -70,6 +72,7 @@ pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
     Scope { topics, waivers: notes(task, NoteKind::Waivers).into_keys().collect() }
 }
 
+/// Adds and removes stored waivers. Fails if one in `remove` does not exist.
 pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) -> Result<()> {
     let image = task.node.image();
     let old = notes(task, NoteKind::Waivers);
@@ -108,6 +111,7 @@ pub(super) fn require(
     list.refusal(&task.name, least_severe).map_or(Ok(()), fail)
 }
 
+/// The last known gaps in the section of `job`, from the metadata.
 fn stored_gaps(task: &Task, job: DirectorJob) -> Notes {
     let kinds = SECTIONS.iter().filter(|(owner, _)| *owner == job).flat_map(|(_, kinds)| *kinds);
     let mut gaps = notes(task, NoteKind::Gaps);
@@ -115,7 +119,7 @@ fn stored_gaps(task: &Task, job: DirectorJob) -> Notes {
     gaps
 }
 
-/// Replaces a section of the director's list.
+/// Replaces the section of `job` in the director's list, and stores its gaps in the metadata.
 pub(super) async fn publish(task: &Task, job: DirectorJob, items: Vec<Item>) -> Result<()> {
     let old = stored_gaps(task, job);
     let readiness = Readiness::of(&items, &scope(task, Vec::new())).without_values();
@@ -160,6 +164,7 @@ pub(super) fn add_problems(task: &Task, mirror_progress: &mut MirrorProgress) {
     }
 }
 
+/// Whether the whole mirror is cut over, so that it takes on no more topics.
 fn is_closed(task: &Task) -> bool {
     task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.intake == Intake::Closed)
 }
@@ -174,6 +179,7 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
         )
     });
     sections.retain(|_, _| task.node.is_director(&task.node.image()));
+    // The `Watch` job reports writes and new topics that appear at the source after a cut-over.
     let late = sections.remove(&DirectorJob::Watch);
     if is_closed(task) {
         return Readiness::of(late.iter().flat_map(|section| section.iter()), scope);
@@ -194,6 +200,7 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     Readiness::of(sections.values().flat_map(|section| section.iter()).chain(&unknown), scope)
 }
 
+/// Asks the controller for the director's items. Falls back to what this node knows.
 async fn director_items(task: &Task, scope: &Scope) -> Readiness {
     let Some(node) =
         task.node.image().controller().filter(|controller| *controller != task.node.host.node)
@@ -251,6 +258,8 @@ pub(super) async fn gather(
     Ok(director_items(task, scope).await.and(&items, scope))
 }
 
+/// The gaps that were stored when the mirror failed over, that is, was cut over without waiting for
+/// the source.
 pub(super) fn failover_gaps(task: &Task) -> Vec<Item> {
     as_items(notes(task, NoteKind::FailoverGaps)).collect()
 }

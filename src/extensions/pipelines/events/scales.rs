@@ -1,10 +1,11 @@
 //! Makes a pipeline's sink refuse a deletion that could remove a newer row, which came through
 //! another partition under another spelling of the same key. The module does no I/O.
 //!
-//! The `numeric` keys 1.0 and 1.00 are equal, but have different partitions. A column with a fixed
-//! scale stores both alike, so a stored row does not show which spelling wrote it. The sink
-//! therefore notes the scales of the keys that it writes. No key has two spellings while all have
-//! one scale, or none ends with a zero.
+//! The `numeric` keys 1.0 and 1.00 are equal, but their texts hash to different partitions. A
+//! column with a fixed scale stores both alike, so a stored row does not show which spelling wrote
+//! it. The sink therefore notes the scales of the keys that it writes. No key can have two
+//! spellings as long as all keys have the same scale, or no key has a trailing zero after its
+//! point.
 //!
 //! A number's *scale* is the count of its digits after the point. The scales are noted in *marks*,
 //! the named pairs of numbers that a sink stores for each table in `Truncations`.
@@ -19,6 +20,7 @@ const SCALE_MAX: usize = 62;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scales(Vec<Number>);
 
+/// The spelling of the number in one key column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Number {
     column: String,
@@ -66,12 +68,13 @@ impl Scales {
         self.0.is_empty()
     }
 
-    /// Whether a number ends with a zero after its point. Of two spellings, at least one does.
+    /// Whether any of the numbers ends with a zero after its point. Of two spellings of the same
+    /// number, at least one does.
     pub(crate) fn is_padded(&self) -> bool {
         self.0.iter().any(|number| number.min_scale < number.scale)
     }
 
-    /// Notes that the record's row is written.
+    /// Notes in `marks` the scales of the key of `row`, which is being written.
     pub fn note_row(&self, marks: &mut Truncations, row: &Record) {
         let Some((_, partition)) = row.origin.partition() else { return };
         for number in &self.0 {
@@ -104,7 +107,8 @@ impl Scales {
         ))
     }
 
-    /// Forgets the rows that a truncation removes.
+    /// Clears the marks of a topic whose table is truncated, because the rows that they describe
+    /// are gone.
     pub fn note_truncation(marks: &mut Truncations, truncation: &Record) {
         let prefix = format!("{}/", prefix(truncation));
         // The marks are zeroed instead of removed, because the PostgreSQL sink stores changed marks

@@ -2,9 +2,9 @@
 //! them.
 //!
 //! An archive usually has the content of a file that the source still has open, and is then not
-//! read. Otherwise it is unpacked to a temporary file, which is read like any other. Once that
-//! content is committed, the archive's key is stored among the source's positions, so that it is
-//! not read again.
+//! read. Any other archive is unpacked to a temporary file, which is read like an ordinary one.
+//! Once that content is committed, the archive's key is stored among the source's *positions* (its
+//! stored record of how far it has read), so that it is not read again.
 
 use super::discovered::{DiscoveredFile, Handle, open_regular};
 use super::names::Entry;
@@ -33,6 +33,7 @@ pub(super) fn key(metadata: &Metadata) -> String {
 /// An open archive.
 #[derive(Clone)]
 pub(super) struct Archive {
+    /// The archive as the directory listing found it.
     pub(super) entry: Entry,
     pub(super) metadata: Metadata,
     file: Arc<File>,
@@ -43,8 +44,8 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// Opens an archive. Returns `None` if it is gone, or if its original still exists, in which
-    /// case the archive may be incomplete.
+    /// Opens an archive. Returns `None` if it is gone, or if the uncompressed file still exists,
+    /// because gzip may then still be writing the archive.
     pub(super) fn open(entry: &Entry) -> io::Result<Option<Self>> {
         if entry.location().with_extension("").exists() {
             return Ok(None);
@@ -61,7 +62,7 @@ impl Archive {
         key(&self.metadata)
     }
 
-    /// Whether `file` has the size and the first bytes of the content.
+    /// Whether `file` has the same size and first bytes as the archive's unpacked content.
     pub(super) fn resembles(&self, file: &File) -> bool {
         file.metadata().is_ok_and(|metadata| metadata.len() as u32 == self.size)
             && position::read(file, 0, self.head.len()).is_ok_and(|head| head == self.head)

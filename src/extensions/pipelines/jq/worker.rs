@@ -15,23 +15,24 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::{Duration, Instant};
 
-/// Memory of the jq process, besides [`JQ_MEMORY_PER_RECORD_BYTE`].
+/// The fixed part of the jq process's memory limit.
 const JQ_MEMORY_BYTES: u64 = 256 * 1024 * 1024;
-/// More memory for each byte of `max_record_bytes`: parsed JSON is larger than its text.
+/// How much the memory limit grows for each byte of `max_record_bytes`, because parsed JSON is
+/// larger than its text.
 const JQ_MEMORY_PER_RECORD_BYTE: u64 = 64;
 
 /// A key and a value follow. More results, or [`DONE`], come after them.
 pub(super) const RESULT: u8 = 0;
 /// The record has no more results.
 pub(super) const DONE: u8 = 1;
-/// The record is its own result.
+/// The record passes unchanged, because it has neither a key nor a value to filter.
 pub(super) const UNCHANGED: u8 = 2;
 /// The record is bad. The cause follows.
 pub(super) const FAILED: u8 = 3;
 /// A warning about the record follows, and then its results. A process sends at most one.
 pub(super) const WARNING: u8 = 4;
 
-/// The first request.
+/// The parent's first request, which configures this process.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Setup {
     pub(super) program: Program,

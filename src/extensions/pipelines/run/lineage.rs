@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 pub(super) struct Lineage(BTreeMap<String, Vec<Ancestor>>);
 
 /// An ancestor's partition. As the sink reads the restored topic, its offset for the ancestor is
-/// advanced too, up to `end`, in case the same backup is restored again.
+/// advanced too, up to `end`. If the same backup is restored again, the sink then does not read
+/// those records a second time.
 pub(super) struct AncestorPartition {
     partition: Partition,
     /// The sink's stored offset for the ancestor's partition.
@@ -99,6 +100,8 @@ impl Lineage {
         for ancestor in self.0.get(&**topic).into_iter().flatten() {
             let partition = Partition { topic_id: ancestor.id, ..partition.clone() };
             let stored = sink.bookmark(&partition).await?.map(|bookmark| bookmark.offset);
+            // `ends` has the backup's end offset for each partition. It is empty if they are
+            // unknown.
             if ancestor.ends.is_empty() {
                 if let (None, Some(stored)) = (next, stored) {
                     let reason = format!(

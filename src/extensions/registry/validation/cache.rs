@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A known id is checked again after this long, which is how hard deletions reach the nodes.
+/// A cached id is checked with the leader again after this long. That is how a node learns that a
+/// schema was permanently deleted.
 const REVALIDATE_MS: u64 = 2_000;
 /// The most ids that one node caches. The cache is emptied when it is full.
 const KNOWN_IDS_MAX: usize = 20_000;
@@ -20,6 +21,7 @@ const KNOWN_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// An id that is registered.
 #[derive(Debug)]
 pub(super) struct RegisteredSchema {
+    /// The subjects under which the id is registered, among those that the lookup asked about.
     pub(super) subjects: BTreeSet<Name>,
     /// The parsed schema, if the validation needs it.
     pub(super) schema: Option<Schema>,
@@ -40,6 +42,7 @@ pub(super) struct Cache(Mutex<Entries>);
 struct Entries {
     /// The cached responses, each with the time of its last check.
     registered: HashMap<Lookup, (Arc<RegisteredSchema>, Instant)>,
+    /// The sum of `RegisteredSchema::bytes` over all entries.
     bytes: usize,
 }
 

@@ -16,7 +16,7 @@ use std::io::Write as _;
 /// The deepest nesting of objects that Jackson accepts.
 const OBJECT_DEPTH_MAX: usize = 1000;
 
-/// Where a member is in the output.
+/// The byte positions in the output of one object member, `"name":value`.
 #[derive(Clone, Copy)]
 struct Member {
     start: usize,
@@ -27,7 +27,7 @@ struct Member {
 #[derive(Default)]
 struct Writer {
     out: Vec<u8>,
-    /// The members of all open objects.
+    /// The members of all objects whose closing brace has not been read yet.
     members: Vec<Member>,
     /// For each open object, the index of its first member.
     open: Vec<usize>,

@@ -11,23 +11,26 @@ use crate::commit::{VERSIONS_KEPT, Versions, WriterInstance};
 use crate::store::{Store, is_below};
 use purlin_pipelines::{Error, Reply};
 
+/// The end of the name of each metadata version.
 const SUFFIX: &str = ".metadata.json";
 const HINT: &str = "version-hint.text";
 
-/// How often in a row the hint is rewritten. A writer that commits faster than that sets the hint
-/// itself.
+/// The most times in a row that the hint is rewritten because a newer version has appeared. It is
+/// safe to stop then, because the writer of that version sets the hint too.
 const HINT_WRITES_MAX: usize = 10;
 
+/// A table that is accessed through its directory, in place of a catalog.
 pub(super) struct Directory {
     store: Store,
     url: String,
     versions: Versions,
+    /// This process's identity as a writer, with its clock.
     instance: WriterInstance,
     /// Whether this writer has just committed a version, and has not yet written the hint for it.
     has_committed: bool,
     /// Whether the half-written files of earlier runs have been deleted from `metadata`.
     has_removed_unfinished: bool,
-    /// The first version that a pipeline wrote, once it was looked for.
+    /// The first version that a Purlin pipeline wrote, or `None` until that has been looked up.
     first_pipeline_version: Option<u64>,
 }
 
@@ -120,8 +123,9 @@ impl Catalog for Directory {
         updates: &'a [Update],
     ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
-            // The probe measures the clock's skew again. If the clock has been corrected since,
-            // subtracting the old skew would date every snapshot too early.
+            // The probe measures again how far this machine's clock is ahead of the store's. If the
+            // clock has been corrected since, subtracting the old skew would date every snapshot
+            // too early.
             if self.instance.is_clock_ahead() {
                 self.probe().await?;
             }
@@ -163,7 +167,7 @@ impl Catalog for Directory {
                 }
             }
             for _ in 0..HINT_WRITES_MAX {
-                // Readers fail on a final newline.
+                // The hint has no final newline, because readers fail on one.
                 self.store.put(&url, number.to_string().into()).await?;
                 let highest = self.versions.highest().await?;
                 if highest <= number {
@@ -185,8 +189,9 @@ impl Catalog for Directory {
             let first = match (current.flag(PRUNE_PROPERTY), self.first_pipeline_version) {
                 (Some(false), _) => return Ok(()),
                 (Some(true), _) => 0,
-                // Another engine has created the table, and nobody has asked to delete its
-                // versions. So only those from a pipeline's first commit on are deleted.
+                // Without the property, the table was created by another engine, and nobody has
+                // asked to delete that engine's versions. Only the versions from a pipeline's first
+                // commit on are therefore deleted.
                 (None, Some(first)) => first,
                 (None, None) => *self
                     .first_pipeline_version

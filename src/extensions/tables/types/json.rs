@@ -1,10 +1,10 @@
-//! Schemas as they appear in a table's metadata.
+//! Converts Iceberg schemas to and from the JSON in a table's metadata.
 
 use super::{Field, Schema, Type};
 use serde_json::{Map, Value, json};
 
 impl Schema {
-    /// Fails on a type that format version 2 lacks.
+    /// Parses a schema. Fails on a type that Iceberg's format version 2 lacks.
     pub(crate) fn from_json(json: &Value) -> Result<Self, String> {
         let identifiers = json["identifier-field-ids"].as_array().into_iter().flatten();
         Ok(Self {
@@ -25,6 +25,7 @@ impl Schema {
     }
 }
 
+/// Reads the id of a schema or field, which must be a non-negative 32-bit number.
 pub(super) fn id_of(json: &Value) -> Option<i32> {
     json.as_i64()?.try_into().ok().filter(|id| *id >= 0)
 }

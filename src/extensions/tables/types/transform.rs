@@ -5,7 +5,7 @@ use std::fmt;
 
 const HOUR_MICROS: i64 = 3_600_000_000;
 
-/// The transforms of format version 2. It prints as in a table's metadata.
+/// A transform of Iceberg's format version 2. `Display` gives its name in a table's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transform {
     Identity,
@@ -13,12 +13,16 @@ pub(crate) enum Transform {
     Day,
     Month,
     Year,
+    /// The value's hash, modulo this number of buckets.
     Bucket(i32),
+    /// Rounds a number down to a multiple of this width, or cuts text or bytes to this length.
     Truncate(i32),
+    /// Always gives null.
     Void,
 }
 
 impl Transform {
+    /// The transforms that apply only to dates and timestamps.
     pub(super) const OF_TIME: [Self; 4] = [Self::Hour, Self::Day, Self::Month, Self::Year];
 
     pub(super) fn parse(name: &str) -> Option<Self> {

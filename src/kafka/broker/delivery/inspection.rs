@@ -3,6 +3,9 @@
 //! A *queue* is a loaded share-partition, a *job* is one of its records, and a *refresh* is the
 //! node's periodic pass over all queues. The reads find jobs with a later delivery time, and
 //! waiting jobs that compaction has removed.
+//!
+//! A job is *delayed* if its header names a later delivery time, and it *waits* while a delay, a
+//! back-off or an earlier job of its key holds it back.
 
 use super::Error;
 use super::batches::Read;
@@ -19,17 +22,20 @@ use std::time::Duration;
 /// Bytes that a node reads in one refresh, for all of its queues.
 const BYTES_MAX: usize = 8 << 20;
 
-/// How far the search for a first delayed job may fall behind the log's end. A busier queue is only
-/// sampled.
+/// How many offsets the search for a queue's first delayed job may fall behind the log's end. If it
+/// falls further behind, it skips ahead, so a busy queue is only sampled.
 const SAMPLE_LAG_MAX: i64 = 10_000;
 
+/// The offsets in which to look for delayed jobs next, if the log has any of them yet.
 fn read_ahead_range(inner: &Inner, _: &Acquisition) -> Option<Range<Offset>> {
     inner.state.read_ahead_range().filter(|offsets| offsets.start < inner.readable_end())
 }
 
 /// The background reads of one refresh of a node's queues, which share a budget of bytes.
 pub(super) struct Inspection<'a> {
+    /// The node's memory budget for waiting jobs.
     memory: &'a WaitingMemory,
+    /// The bytes that this refresh has read so far.
     bytes: usize,
 }
 
@@ -54,13 +60,14 @@ impl<'a> Inspection<'a> {
             }
         }
         let mut inner = queue.lock();
+        // The index is the stored list of waiting jobs, from which a new leader loads them.
         inner.state.refresh_index();
         if inner.state.needs_write() {
             queue.store_wakeup.notify_one();
         }
     }
 
-    /// Learns of delayed jobs while the members are busy or away.
+    /// Reads ahead of the group's fetches, to find delayed jobs while the members are busy or away.
     async fn look_ahead(&mut self, queue: &Queue) -> Result<(), Error> {
         let Ok(mut reader) = queue.reader.try_lock() else { return Ok(()) };
         let Reader { sizes, ahead, .. } = &mut *reader;
@@ -82,6 +89,7 @@ impl<'a> Inspection<'a> {
         result.map(drop)
     }
 
+    /// Reads a few batches at `from`, and charges them to the budget.
     async fn sample(&mut self, queue: &Queue, from: Offset) -> Result<Read, Error> {
         let read =
             queue.read(from, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
@@ -141,7 +149,8 @@ impl Queue {
         }
     }
 
-    /// Why the next job cannot be read, if only the bucket has it.
+    /// Downloads the next job if only the bucket (the object store) has it. Returns the cause if
+    /// that fails.
     async fn download_failure(&self) -> Option<String> {
         let log = self.partition.tiered();
         let (offset, isolation, _) =

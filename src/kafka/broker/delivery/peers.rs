@@ -1,5 +1,8 @@
 //! The RPCs between nodes for share groups: appending dead letters on their partition's leader, and
 //! collecting the *figures* (metrics) of each node's *queues* (loaded share-partitions).
+//!
+//! A *dead letter* is the record that is written to another topic for a record that a share group
+//! has given up.
 
 use super::Delivery;
 use super::append_letters::{AppendLettersRequest, AppendLettersResponse, Failure};
@@ -21,11 +24,14 @@ const APPEND_LETTERS_TIMEOUT: Duration = Duration::from_millis(DEAD_LETTER_CALL_
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Call {
+    /// Asks the leader of a dead-letter partition to append letters.
     AppendLetters(AppendLettersRequest, Reply<Result<AppendLettersResponse, Failure>>),
     /// This call was replaced by `FiguresWithWaits` and is declined. It stays so that the variants
     /// keep their indexes on the wire.
     Figures(Reply<Vec<QueueFigures>>),
-    /// Asks for the metrics of the receiver's queues. Their `waits` field travels beside the rest.
+    /// Asks for the metrics of the receiver's queues. The field `waits`, which describes the
+    /// records that wait, is sent separately from the rest of `QueueFigures`, because release 0.1.1
+    /// lacks it.
     FiguresWithWaits(Reply<Vec<(Waits, QueueFigures)>>),
 }
 

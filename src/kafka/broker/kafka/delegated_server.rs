@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 /// One delegated connection is allowed for each this many bytes of the memory budget.
 const BUDGET_BYTES_EACH: u64 = 32 * 1024;
+/// The most delegated connections, however large the memory budget is.
 const CONNECTIONS_MAX: u64 = 100_000;
 
 #[derive(Debug)]

@@ -218,6 +218,7 @@ pub struct Consumer {
     positions: BTreeMap<AssignedPartition, Position>,
     /// The data that was fetched and is not read yet.
     ready: VecDeque<FetchedBatches>,
+    /// The total size of `ready`.
     ready_bytes: usize,
     /// The fetches and the metadata refresh that are in flight.
     events: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -228,7 +229,9 @@ pub struct Consumer {
     resets: VecDeque<Reset>,
     /// The brokers with a fetch in flight.
     fetching: HashSet<NodeId>,
+    /// Whether a metadata refresh is in flight.
     refreshing: bool,
+    /// Whether a failure has suggested that the metadata is outdated, so that a refresh is due.
     refresh_wanted: bool,
     backoff: Backoff,
     /// No fetch begins before this time, because of a backoff or a broker's throttling.
@@ -241,6 +244,7 @@ impl std::fmt::Debug for Consumer {
     }
 }
 
+/// The completion of a fetch or of a metadata refresh.
 enum Event {
     Fetched {
         node: NodeId,
@@ -257,6 +261,7 @@ pub(super) struct PartitionRequest {
     topic_id: TopicId,
     partition: i32,
     offset: Offset,
+    /// The leader epoch of the last fetched batch, by which the leader detects a diverged log.
     last_epoch: LeaderEpoch,
 }
 
@@ -282,7 +287,8 @@ impl Consumer {
         }
     }
 
-    /// Adds partitions of one topic, each from where `start` says. An empty list means all.
+    /// Adds partitions of one topic, each from where `start` says. An empty list means all
+    /// partitions.
     ///
     /// # Errors
     /// [`Error::UnknownTopic`], [`Error::UnknownPartition`], [`Error::OffsetOutOfRange`] for an
@@ -316,8 +322,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Adds a partition of one incarnation of a topic, from a known offset. While the name belongs
-    /// to a topic with another id, the partition is not fetched.
+    /// Adds a partition of the topic with the id `topic_id`, from a known offset. While the name
+    /// belongs to a topic with another id, the partition is not fetched.
     pub(super) fn assign_at(
         &mut self,
         topic: &Arc<str>,
@@ -384,7 +390,8 @@ impl Consumer {
         }
     }
 
-    /// Whether every partition has reached its stop, with all before it handed out.
+    /// Whether every partition has reached the offset set by `stop_at`, and all earlier records
+    /// were handed out.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         !self.has_ready() && self.positions.values().all(Position::is_finished)
@@ -461,6 +468,7 @@ impl Consumer {
         }
     }
 
+    /// Removes the oldest entry of `ready`.
     fn drop_front(&mut self) {
         if let Some(done) = self.ready.pop_front() {
             self.ready_bytes = self.ready_bytes.saturating_sub(done.bytes);
@@ -678,7 +686,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Completes the oldest reset. If this future is dropped, the next call continues it.
+    /// Completes the oldest look-up in `resets`, and moves that partition to the offset found. If
+    /// this future is dropped, the next call continues the look-up.
     async fn finish_reset(&mut self) -> Result<(), Error> {
         let Some(reset) = self.resets.front_mut() else { return Ok(()) };
         let outcome = reset.lookup.as_mut().await;

@@ -23,6 +23,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+/// The longest time for a call, and separately for the wait for a permit to make it.
 const LIMIT: Duration = Duration::from_millis(PEER_CALL_MS);
 
 /// A call to another node. Errors travel as Kafka's codes.
@@ -38,16 +39,19 @@ pub(crate) enum PeerRequest {
         partitions: Vec<TopicPartition>,
         reply: Reply<Vec<i16>>,
     },
-    /// From a coordinator to a partition leader, which gives one code per partition. The leader
-    /// rejects a call that was retried since.
+    /// A transaction coordinator asks a partition leader to write commit or abort markers. The
+    /// reply has one code per partition. `attempt` orders the coordinator's calls, so that the
+    /// leader can reject a delayed call that the coordinator has since retried.
     WriteFencedMarkers {
         marker: Marker,
         attempt: Attempt,
         partitions: Vec<(TopicPartition, LeaderEpoch)>,
         reply: Reply<Vec<i16>>,
     },
+    /// A call about share groups.
     Share(ShareCall),
-    /// The controller reads one page of a group coordinator's committed offsets, for a backup.
+    /// The controller reads one page of the committed offsets in `shard`, a partition of
+    /// `__consumer_offsets`, for a backup.
     Offsets {
         shard: PartitionIndex,
         from: OffsetsCursor,
@@ -68,6 +72,7 @@ impl Message for PeerRequest {
 pub(crate) struct Enlistment {
     pub(crate) transactional_id: String,
     pub(crate) producer: Producer,
+    /// Whether to add the partitions. If false, they are only verified.
     pub(crate) add: bool,
     pub(crate) partitions: Vec<TopicPartition>,
 }
@@ -91,10 +96,13 @@ pub(crate) type Bounds = (Offset, Offset);
 /// The route to other nodes.
 #[derive(Debug)]
 pub enum Network {
+    /// The connections of a real node.
     Rpc(Box<Connections>),
+    /// The network of a simulation.
     Simulated(Arc<SimulatedEnvironment>),
 }
 
+/// The RPC connections to other nodes, with limits on the calls in flight.
 #[derive(Debug)]
 pub struct Connections {
     peers: Peers,
@@ -116,7 +124,7 @@ impl Network {
         }
     }
 
-    /// Calls a node. After `None`, whether it acted is unknown.
+    /// Calls a node. `None` means that no reply arrived, so it is unknown whether the node acted.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -141,6 +149,7 @@ impl Network {
         }
     }
 
+    /// Runs `handler`, which computes the reply to another node's call, for at most `LIMIT`.
     pub(crate) async fn serve(
         &self,
         handler: impl Future<Output = Option<Payload>> + Send + 'static,

@@ -29,12 +29,13 @@ impl<M: Machine> Runtime<M> {
                         }
                     }
                 }
-                // Partitions change leadership a little after the metadata, so they are also
-                // polled.
+                // A local partition takes up or gives up its leadership a little after the metadata
+                // has changed, so the leaderships are also polled.
                 () = coalesced_timer::sleep(interval) => {}
             }
             self.follow_leaderships();
-            // The timeout keeps a proposal without a quorum from blocking this loop.
+            // This proposes more replicas for the internal topic if it needs them. The timeout
+            // keeps the proposal from blocking this loop while there is no quorum.
             let _ = timeout(interval, self.raise_replication_factor()).await;
         }
         self.retain(|_, _| false);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 /// The part of `purlin_metadata::Handle` that coordinators use.
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
+    /// The metadata of a real node, which Raft replicates.
     Quorum(purlin_metadata::Handle),
     Simulated(Arc<SimulatedEnvironment>),
 }
@@ -19,6 +20,8 @@ impl Source {
         }
     }
 
+    /// Whether the controller may have fenced this node without its knowledge, so that its metadata
+    /// may be stale.
     pub(crate) fn may_be_fenced(&self) -> bool {
         match self {
             Self::Quorum(handle) => handle.may_be_fenced(),

@@ -3,6 +3,10 @@
 //!
 //! A `fresh` argument is an unused producer id. An operation that needs one and has none responds
 //! with `NeedsProducerId`, and is repeated with one.
+//!
+//! A `step` collects the records that are appended together to the coordinator's log, and gives the
+//! current time. `held` is the id and epoch that the caller of InitProducerId already has. A
+//! `Mutant` is a deliberate bug that tests can switch on.
 
 use super::record::{State, Transaction};
 use super::{Operation, Producer, Response, Step, TxnShard};
@@ -48,6 +52,7 @@ impl Transaction {
         Ok(())
     }
 
+    /// Raises the epoch by one, and remembers the previous one so that a retry is recognised.
     fn bump(&mut self) {
         self.last_epoch = self.epoch;
         self.epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
@@ -62,6 +67,7 @@ impl Transaction {
 }
 
 impl TxnShard {
+    /// Runs one operation on the transactional id `id`.
     pub(super) fn operate(
         &mut self,
         step: &mut Step,
@@ -244,6 +250,7 @@ impl TxnShard {
         Ok(Response::Done(producer))
     }
 
+    /// EndTxn before transaction version 2, which keeps the producer's epoch.
     fn end_v1(
         &mut self,
         step: &mut Step,
@@ -263,6 +270,7 @@ impl TxnShard {
         }
     }
 
+    /// EndTxn in transaction version 2, which bumps the producer's epoch.
     fn end_v2(
         &mut self,
         step: &mut Step,

@@ -14,9 +14,11 @@ use purlin_metadata::state::configs::defaults::{self, Difference};
 use purlin_metadata::state::configs::remote_url;
 use purlin_settings::broker::{REMOTE_URL, RETAINED_DEFAULTS};
 
+/// The part of a finding that says what stops while this node's clock is unverified.
 const SUSPENDED: &str = "time-based retention, compaction and the expiry of offsets, producers and transactional ids \
      are suspended here";
 
+/// Reports config defaults that differ between nodes, and a wrong or unverified clock.
 pub(crate) fn findings<F: Fetchers>(
     reconciler: &Reconciler<F>,
     image: &Image,

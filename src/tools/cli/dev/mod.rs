@@ -114,8 +114,11 @@ struct Summary {
     bootstrap: String,
     schema_registry: Option<String>,
     http: Option<String>,
+    /// The URL of the web console.
     console: String,
+    /// The temporary directory that holds the nodes' data.
     directory: String,
+    /// The seed with which the faults of `--chaos` can be repeated.
     seed: Option<u64>,
     /// The variables that a command gets.
     environment: BTreeMap<String, String>,
@@ -166,6 +169,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     if let Some(topic) = args.topics.iter().find(|topic| !names.insert(&topic.name)) {
         return Err(Failure::plain(format!("--topic names '{}' twice", topic.name)));
     }
+    // This separates the cluster-wide settings from those that each node starts with.
     let mut settings = Settings::sort(&args.set)?;
     if args.chaos {
         settings.shorten_heartbeat_interval();
@@ -184,6 +188,8 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         if let Some(seed) = seed {
             chaos::report(&format!("repeat with --seed {seed}"));
         }
+        // The fixture is a test runner that has started this process. The cluster ends when it
+        // does.
         let fixture = Fixture::find().filter(|_| args.command.is_empty());
         let mut command = match args.command.split_first() {
             Some((program, arguments)) => match Command::start(program, arguments, &summary) {

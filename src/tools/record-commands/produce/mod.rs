@@ -190,6 +190,8 @@ impl ProduceArgs {
         }
     }
 
+    /// The options for reading CSV, or `None` for other input. Fails on flags that conflict with
+    /// that.
     fn csv(&self) -> Result<Option<purlin_records::typed::csv::Options>, Failure> {
         let is_csv = self.input == InputKind::Csv;
         if let Some(flag) = self.csv.given().filter(|_| !is_csv) {
@@ -207,6 +209,7 @@ impl ProduceArgs {
         Ok(is_csv.then(|| self.csv.options(self.schemas.has_schema())))
     }
 
+    /// Validates the flags that say how the input becomes records.
     fn settings(&self) -> Result<RecordSettings, Failure> {
         self.schemas.check()?;
         let json = self.input == InputKind::Jsonl;
@@ -331,6 +334,8 @@ async fn produce(
             record_limits.warn_of_unchecked(&args.topic);
         }
     }
+    // If the first value is JSON that no schema encodes, the registry is checked for a schema of
+    // the topic, so that the user can be warned. That check runs beside the sending.
     let (plain_json, has_plain_json) = oneshot::channel();
     let (ended, has_ended) = oneshot::channel::<()>();
     let sending = async {
@@ -385,6 +390,7 @@ async fn send(
     plain::produce(args, &Admin::new(cluster.clone()), &producer, chunks, is_finite).await
 }
 
+/// Converts a producer's error, and adds advice if a partition does not exist.
 fn explain(error: purlin_client_core::Error) -> Failure {
     match error {
         purlin_client_core::Error::UnknownPartition { .. } => Failure::new(

@@ -8,7 +8,7 @@ use purlin_base::plot::escaped;
 /// may quote.
 const TEXT_BYTES_MAX: usize = 2_400;
 
-/// Text from a history as HTML, shortened if it is long.
+/// Escapes text from the run's recorded history as HTML, and shortens it if it is long.
 pub(super) fn text(text: &str) -> String {
     clipped(text, TEXT_BYTES_MAX)
 }

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 /// One encoded record, with the fields that compaction needs.
 #[derive(Debug, Clone, Copy)]
 pub struct RawRecord<'a> {
-    /// All of the record, its length in front.
+    /// The whole encoded record, including its length prefix.
     pub bytes: &'a [u8],
     /// Offset, less the batch's base offset.
     pub offset_delta: i32,
@@ -20,7 +20,7 @@ pub struct RawRecord<'a> {
     /// Whether there is a value; without one the record is a tombstone.
     pub has_value: bool,
     attributes: u8,
-    /// What follows the timestamp.
+    /// The record's encoded bytes after its timestamp delta.
     rest: &'a [u8],
 }
 
@@ -35,10 +35,12 @@ impl RawRecord<'_> {
     }
 }
 
-/// The records of unpacked bytes, one by one. Ends after the first error.
+/// An iterator over the encoded records in a batch's decompressed bytes. It ends after the first
+/// error.
 #[derive(Debug, Clone)]
 pub struct RawRecords<'a> {
     rest: &'a [u8],
+    /// The number of records that have not been read yet.
     left: usize,
 }
 

@@ -27,7 +27,8 @@ use super::{Command, Delta, Response, State, TopicChange, sweep};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use purlin_base::types::NodeId;
 
-/// The leaderships that pass from a running node to another between two states.
+/// The leaderships that pass from one node to another between two states. Those of fenced nodes are
+/// left out.
 #[must_use]
 pub fn transfers(before: &State, after: &State, delta: &Delta) -> Vec<Transfer> {
     let mut transfers = Vec::new();
@@ -64,9 +65,10 @@ impl From<Command> for PlannedChange {
 }
 
 impl PlannedChange {
-    /// Another attempt at the leader moves that earlier changes left undone for lack of approval.
-    /// They concern leaders on brokers that should not lead (`State::is_avoided`), and leaders that
-    /// a reassignment removes. Each `attempt` tries another of the possible successors.
+    /// Builds another attempt at the leader moves that earlier changes left undone because the
+    /// transfers were not approved. They concern leaders on brokers that should not lead
+    /// (`State::is_avoided`), and leaders that a reassignment removes. Each `attempt` tries another
+    /// of the possible successors.
     #[must_use]
     pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
         state.can_hand_over().then_some(())?;
@@ -113,8 +115,8 @@ impl PlannedChange {
         (Self(Extension::MoveLeaders(moves.collect()).into()), transfers.iter().copied().collect())
     }
 
-    /// The transfers that this change would make at `index`, found by a dry run. A failover has
-    /// none, because a failed leader cannot drain.
+    /// The transfers that this change would make if it were applied at the Raft log index `index`.
+    /// A failover has none, because a failed leader cannot drain.
     #[must_use]
     pub fn dry_run(&self, state: &State, index: u64) -> DueTransfers {
         if !self.0.may_transfer() || !state.can_hand_over() {
@@ -141,7 +143,8 @@ impl PlannedChange {
 }
 
 impl State {
-    /// Whether leaders have another broker to drain to. Entries then carry [`ApprovedTransfers`].
+    /// Whether the cluster has more than one broker, so that a leader can have a successor. Raft
+    /// entries then carry [`ApprovedTransfers`].
     pub(crate) fn can_hand_over(&self) -> bool {
         self.broker_count() > 1
     }
@@ -178,6 +181,7 @@ impl Proposal {
                 Self::Command(Command::RegisterBroker(_) | Command::ReplicasFailed(_))
             );
         if elects && state.can_hand_over() {
+            // `Cleared` is a proposal together with the transfers that it is allowed to make.
             Extension::Cleared(approved_transfers, Box::new(self)).into()
         } else {
             self

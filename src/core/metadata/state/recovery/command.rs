@@ -1,6 +1,6 @@
 //! The command that ends recovery elections, in which the controller compares the replicas' logs to
 //! choose a leader for a partition whose ISR is empty. The command is stored in the Raft log, so
-//! the order of fields is a format.
+//! the order of its fields must not change.
 //!
 //! Invariant: an election takes effect only if the partition epoch and the chosen replica's broker
 //! epoch are still those on which the choice was based.
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ElectRecovered {
     pub(super) elections: Vec<Recovered>,
+    /// When the controller made the choice.
     pub(super) at: TimestampMs,
 }
 
@@ -33,7 +34,8 @@ pub(super) struct Recovered {
     /// The partition state that the choice was based on.
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) leader: NodeId,
-    /// The broker epoch in which the leader reported. A later incarnation may have another disk.
+    /// The broker epoch in which the new leader reported the end of its log. After a restart the
+    /// node may have another disk, so the report would no longer hold.
     pub(super) broker_epoch: BrokerEpoch,
     /// Why the election may lose acknowledged records, if it may.
     pub(super) risk: Option<Risk>,
@@ -51,6 +53,8 @@ impl ElectRecovered {
 /// Applies the command and returns the elections that took effect. Outdated ones are skipped.
 pub fn elect(state: &mut State, command: ElectRecovered, delta: &mut Delta) -> Vec<ElectionResult> {
     let statuses = BrokerStatuses::of(state);
+    // `need_reports` says that a replica outside the ISR must report its log's end before it may
+    // lead. Without that rule there are no recovery elections.
     if !statuses.need_reports {
         return Vec::new();
     }
@@ -75,8 +79,8 @@ fn elect_one(
     let mut next = before.clone();
     if chosen.risk == Some(Risk::NoEligibleLog) {
         next.lead_uncleanly(leader);
-        // The old ELR is cleared, because `settle` would derive the new one from it, and an unclean
-        // election must keep none of its members.
+        // The old ELR (eligible leader replicas) is cleared, because `settle` would derive the new
+        // one from it, and an unclean election must keep none of its members.
         before.elr.clear();
     } else {
         next.lead_alone(leader);

@@ -3,6 +3,9 @@
 //! Any node can read both of these from its metadata, for health checks. Such an election is a
 //! *risk*. It stays open until an operator acknowledges it or, if the log was only unconfirmed,
 //! until the absent replicas are back in sync.
+//!
+//! An `OldRule` is a rule of an earlier release that still applies when its Raft entries are
+//! replayed. A `Mutant` is a deliberate bug that tests can switch on.
 
 use super::super::migration::OldRule;
 use super::super::model::{Partition, State, Topic};
@@ -14,8 +17,9 @@ use purlin_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// How long a risky election cannot be replaced by a less severe one. This applies only to Raft
-/// entries that are replayed under `OldRule::WitnessesIgnored`.
+/// How long a risky election cannot be replaced by a less severe one. This applies only under
+/// `OldRule::WitnessesIgnored`, by which a new risk replaced the earlier one instead of being
+/// merged with it.
 const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Why an election may have lost acknowledged records, in order of severity.
@@ -76,8 +80,9 @@ impl Topic {
             .is_some_and(|election| election.at != RiskyElection::ACKNOWLEDGED)
     }
 
-    /// The latest commit of an older epoch's records that the metadata holds, which a new leader
-    /// must have. Returns `None` if a later unclean election may have lost those records.
+    /// The latest commit that the metadata has for the partition. It records that the log is
+    /// committed up to some offset in an older leader epoch, so a new leader must have those
+    /// records. Returns `None` if a later unclean election may have lost them.
     pub(super) fn binding_commit(&self, index: PartitionIndex) -> Option<Commit> {
         let unclean = self
             .risky_elections
@@ -130,8 +135,8 @@ impl State {
         topic.risky_elections.insert_mut(index, new);
     }
 
-    /// The node's latest registration that was unfenced. A data directory that only remembers an
-    /// earlier one was rolled back.
+    /// The broker epoch of the node's latest registration that was unfenced, and so could serve. A
+    /// data directory that remembers only an earlier epoch was rolled back to an older state.
     pub fn last_served(&self, node: NodeId) -> Option<BrokerEpoch> {
         self.served.get(&node).copied()
     }

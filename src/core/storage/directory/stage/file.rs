@@ -4,6 +4,8 @@
 //! holds that writer, and the memory budget of all files' queues. A reservation preallocates disk
 //! blocks, so that writing the queue cannot fail for lack of space. A direct write bypasses the
 //! page cache.
+//!
+//! A `Mutant` is a deliberate bug that tests can switch on.
 
 use super::Stage;
 use crate::directory::wal::buffer::misalignment;
@@ -30,7 +32,7 @@ const UNCOPIED_BATCH_BYTES_MIN: u64 = 2 * 1024;
 /// The approximate size of one vectored write of queued batches.
 const GATHERED_WRITE_BYTES: u64 = 512 * 1024;
 
-/// Behaves like a file that holds the queued bytes already.
+/// A segment file with its queue. Reads behave as if the queued bytes were already written.
 #[derive(Debug)]
 pub(crate) struct StagedFile {
     file: Arc<dyn DiskFile>,
@@ -53,7 +55,7 @@ struct Queue {
     cannot_reserve: bool,
     /// Whether the batches should end up in the page cache.
     is_cached: bool,
-    /// Whether the file is in the background writer's backlog.
+    /// Whether the file is on the background writer's list of files to write.
     is_in_backlog: bool,
     /// Whether the last write failed. Appends then bypass the queue, and so report the error.
     is_failing: bool,
@@ -97,14 +99,14 @@ impl StagedFile {
         queue.bytes.end - queue.bytes.start
     }
 
-    /// Whether the write can be put off: the file's descriptor is closed, and the queue would be
-    /// too small to be worth reopening it even with `added_bytes` more.
+    /// Whether writing the queue can be put off. That is so if the file's descriptor is closed, and
+    /// the queue, even with `added_bytes` more, is too small to be worth reopening the file.
     pub(crate) fn can_defer(&self, added_bytes: u64) -> bool {
         !self.file.has_descriptor() && self.queued_bytes() + added_bytes <= RESERVED_BYTES_MIN
     }
 
-    /// Queues `bytes` for `position`, the end of the batches so far, without a system call. After
-    /// `false` the caller has to write them.
+    /// Queues `bytes` for `position`, the end of the batches so far, without a system call. Returns
+    /// false if they were not queued, and the caller then has to write them itself.
     pub(crate) fn push(
         self: &Arc<Self>,
         bytes: &Bytes,
@@ -124,8 +126,8 @@ impl StagedFile {
         }
         let start = if queue.batches.is_empty() { position } else { queue.bytes.start };
         queue.bytes = start..position + length;
-        // A deferred batch is copied, because it stays queued too long to keep its request's buffer
-        // alive.
+        // A deferred batch stays queued for long. It is copied, so that it does not keep its
+        // request's whole buffer in memory meanwhile.
         queue.batches.push(if is_deferred { Bytes::copy_from_slice(bytes) } else { bytes.clone() });
         queue.holds_requests |= !is_deferred;
         queue.is_cached = is_cached;
@@ -142,6 +144,8 @@ impl StagedFile {
         self.write_queue(false)
     }
 
+    /// Writes the queue for the background writer. If the write can be deferred and the stage's
+    /// memory is less than half used, it is only scheduled again.
     pub(super) fn write_in_background(self: &Arc<Self>, stage: &Arc<Stage>) {
         if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_half_full(stage.bytes()) {
             self.queue.lock().release_requests();
@@ -165,6 +169,8 @@ impl StagedFile {
         }
     }
 
+    /// Writes the queue before a sync. A lack of space is wrapped in `StagedWriteError`, which
+    /// tells the caller that the bytes are still in memory.
     fn write_for_sync(&self) -> io::Result<()> {
         if Mutant::StagedNotSynced.is_active() {
             return Ok(());
@@ -178,6 +184,7 @@ impl StagedFile {
         })
     }
 
+    /// Returns `bytes` to the stage's memory budget.
     fn refund(&self, bytes: u64) {
         self.stage.iter().for_each(|stage| stage.refund(bytes));
     }

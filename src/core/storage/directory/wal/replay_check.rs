@@ -4,6 +4,9 @@
 //! Before a log is truncated or compacted, it writes a cancellation, which voids its earlier
 //! entries. That can be lost if the end of the write-ahead log is damaged. The earlier entries then
 //! describe batches that are gone, and other batches may lie in their place.
+//!
+//! A *history* is one sequence of a log's batches. A truncation or compaction starts another. A
+//! `Mutant` is a deliberate bug that tests can switch on.
 
 use super::scan::StoredEntry;
 use crate::batch::scan::{Scanner, Step};
@@ -24,17 +27,20 @@ use std::path::Path;
 pub(super) struct ReplayTarget<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) dir: &'a Path,
+    /// The segment's base offset.
     pub(super) base: Offset,
     pub(super) file: &'a dyn DiskFile,
+    /// The size of `file`, in bytes.
     pub(super) length: u64,
 }
 
 impl ReplayTarget<'_> {
-    /// How many of `entries` may be replayed. `next` is the base offset of the following segment.
+    /// How many of `entries` may be replayed. `next` is the base offset of the following segment,
+    /// and `durable` is the log's row in the file `durable-offsets`.
     ///
-    /// A segment is synced before its entries are cancelled. So once a cancellation is known to be
-    /// lost, no entry is needed, and only the leading entries whose bytes the segment already has
-    /// are counted.
+    /// If the entries belong to an earlier history, their cancellation was lost. A segment is
+    /// synced before its entries are cancelled, so none of them is needed then. In that case, only
+    /// the leading entries whose bytes the segment already has are counted.
     pub(super) fn replayable_count(
         &self,
         entries: &[StoredEntry],
@@ -46,6 +52,7 @@ impl ReplayTarget<'_> {
         }
         let mut matching_count = 0;
         for entry in entries {
+            // `first_batch` is `None` if the entry's own batches are corrupt.
             if entry.first_batch.is_some() && self.differs(entry, entry.in_segment())? {
                 break;
             }
@@ -166,9 +173,10 @@ impl ReplayTarget<'_> {
     }
 }
 
-/// Whether the batch that ends where `entry` begins is of a later history. Its newer leader epoch
-/// counts only if the file `durable-offsets` also records a newer epoch. Otherwise one flipped bit
-/// would discard acknowledged entries.
+/// Whether the batch that ends where `entry` begins is of a later history. A newer leader epoch in
+/// the batch counts as proof only if the file `durable-offsets` also records a newer epoch. No
+/// checksum covers that field, so one flipped bit in it would otherwise discard acknowledged
+/// entries.
 fn cannot_precede(
     batch: &BatchHeader,
     entry: &StoredEntry,

@@ -9,12 +9,15 @@
 //! groups catch up on that write, and their time therefore counts against the write-ahead log.
 //!
 //! This module reads no clock: callers pass the time since the flusher's start.
+//!
+//! A *group* is a set of streams whose segment syncs start together.
 
 use crate::limits::wal::{STREAM_FLUSH_BYTES, STREAMS_MAX};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// A sync of the write-ahead log that takes this long has waited behind other writes.
+/// A sync of the write-ahead log that takes this long counts as *stalled*: it has waited behind
+/// other writes.
 const STALL: Duration = Duration::from_millis(20);
 
 /// The device counts as short of bandwidth if the syncs of the write-ahead log compete with the
@@ -23,9 +26,10 @@ const STALL: Duration = Duration::from_millis(20);
 const CONTENDED_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
 
-/// If stalled syncs take `STALLED_SHARE_MIN` of the period, `CONTENDED_SHARE_MIN` need not be
-/// reached. If stalls during a background sync also add up to `STALLED_MIN`, `CONTENDED_MIN` need
-/// not be reached either. Other stalls do not count for that, because they may be transient.
+/// Stalls give an earlier sign that the device is short of bandwidth. If stalled syncs take
+/// `STALLED_SHARE_MIN` of the period, `CONTENDED_SHARE_MIN` need not be reached. If stalls during a
+/// background sync also add up to `STALLED_MIN`, `CONTENDED_MIN` need not be reached either. Stalls
+/// at other times do not count towards `STALLED_MIN`, because they may be transient.
 const STALLED_MIN: Duration = Duration::from_millis(200);
 const STALLED_SHARE_MIN: f64 = 0.2;
 
@@ -87,7 +91,8 @@ enum Route {
     WarmingUp(u32),
     /// Streams are being measured, and must reach `rate_min` bytes per second.
     Trial { rate_min: f64 },
-    /// Streams have won their trial.
+    /// Streams have won their trial. `poor_periods` counts the periods in a row in which they were
+    /// below `rate_min`.
     Streams { rate_min: f64, poor_periods: u32 },
 }
 
@@ -136,6 +141,7 @@ impl Period {
     }
 }
 
+/// Measures the current route, and decides when to change it.
 #[derive(Debug, Default)]
 pub(super) struct StreamPolicy {
     route: Route,
@@ -148,8 +154,11 @@ pub(super) struct StreamPolicy {
     was_contended: bool,
     /// The earliest time at which another trial may start.
     next_trial: Duration,
+    /// The current pause between the end of streams and the next trial (see `BACKOFF`).
     backoff: Duration,
+    /// How long streams last after their latest win (see `RETRIAL_INTERVAL`).
     retrial_interval: Duration,
+    /// Whether the routes alternate at a fixed interval, for failure tests.
     alternates: bool,
 }
 

@@ -39,6 +39,8 @@ pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let letters =
         letters.ok_or_else(|| Error::BadRequest(format!("the group has no {TOPIC_CONFIG}")))?;
     let action = "redrive these dead letters";
+    // A redrive keeps its progress in two consumer groups of its own, and sends in transactions.
+    // The user needs the rights to all of these.
     let redrive_id = format!("{REDRIVE_PREFIX}{group}");
     call.permissions.require(Operation::Read, Resource::group(&redrive_id), action)?;
     call.permissions.require(
@@ -53,6 +55,8 @@ pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     }
     let run = async { letters.redrive(options, &|_| ()).await.map_err(dead_letters::cause) };
     let report = audited(call, "redrive", &[format!("group {group}")], run).await?;
+    // `foreign` counts the letters from topics that the group does not consume. `rest` is where
+    // another request can continue.
     Ok(json!({
         "partitions": Vec::from_iter(report.rows.values()),
         "foreign": report.foreign.values().sum::<usize>(),

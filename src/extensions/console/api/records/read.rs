@@ -19,15 +19,17 @@ const FETCH_PARTITION_BYTES: usize = 128 * 1024;
 /// Compaction and aborted transactions leave gaps, so a backward read may have to look further.
 /// Each round looks this many times as far.
 const WIDENING_FACTOR: i64 = 8;
+/// The most rounds of a backward read.
 const ROUNDS_MAX: u32 = 6;
 
-/// All records of one partition in the offsets `from..to`.
+/// A run: all records of one partition in the offsets `from..to`.
 pub(super) struct PartitionRecords {
     pub(super) partition: i32,
     /// The log start offset.
     pub(super) start: i64,
     /// The offset after the last record that can be read.
     pub(super) end: i64,
+    /// Whether `end` comes from a read-only replica, so that newer records may exist.
     pub(super) is_read_only: bool,
     pub(super) from: i64,
     pub(super) to: i64,
@@ -37,19 +39,23 @@ pub(super) struct PartitionRecords {
 /// The parameters with which the records of a page are read.
 pub(super) struct PageRead<'a> {
     pub(super) topic: &'a str,
+    /// Where the page begins, and whether it is read forward or backward.
     pub(super) seek: &'a Seek,
+    /// The most records on the page.
     pub(super) limit: usize,
     pub(super) isolation: Isolation,
     /// Keys and values are truncated to this many bytes.
     pub(super) field_bytes: usize,
     /// The most bytes held for each partition. At least one record is always held.
     pub(super) budget_bytes: usize,
+    /// Decodes the records' keys and values for display.
     pub(super) decoding: &'a RequestDecoder<'a>,
 }
 
 /// The state of the read of one partition.
 struct PartitionRead {
     run: PartitionRecords,
+    /// The memory that the records in `run` take.
     bytes: usize,
     /// A backward read goes no further than this.
     min_offset: i64,

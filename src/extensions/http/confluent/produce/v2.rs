@@ -51,6 +51,7 @@ fn invalid(cause: impl Into<String>) -> Error {
     error::confluent_error(error::INVALID_BODY, cause)
 }
 
+/// Adds the position of the failed record to `error`.
 fn at_record(error: Error, index: usize) -> Error {
     error.at(&format!("records[{index}]"))
 }
@@ -99,8 +100,11 @@ async fn encoder(
 
 /// Parses the records of one request, with the settings that they share.
 struct RecordParser<'a> {
+    /// The topic to write to.
     target: &'a Target,
+    /// Whose spelling of JSON and Protobuf values to use: Confluent's or Purlin's own.
     dialect: Dialect,
+    /// The partition in the URL, which overrides that of each record.
     partition: Option<i32>,
     key: Option<Encoder>,
     value: Option<Encoder>,
@@ -153,8 +157,11 @@ impl RecordParser<'_> {
     }
 }
 
+/// Handles both produce routes.
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let format = format_of(&call)?;
+    // `key` is the request's idempotency key, if it has one. `call.name(0)` is the topic in the
+    // URL, and `call.name(1)` the partition.
     let mut key = Key::of(&call, call.name(0))?;
     let target = Target::open(call.caller(), call.name(0)).await?;
     let partition = Some(call.name(1)).filter(|text| !text.is_empty()).map(str::parse).transpose();
@@ -199,6 +206,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     })
 }
 
+/// Builds the response body. `failure` is the error that decides the response's status.
 fn render(outcomes: &[Outcome], schema_ids: [Option<i32>; 2], failure: Option<&Error>) -> String {
     let mut text = r#"{"offsets":["#.to_owned();
     for Outcome { partition, result } in outcomes {

@@ -70,12 +70,14 @@ impl TriggerBypass {
         }
     }
 
+    /// The advice on how to get triggers and foreign keys turned off.
     fn remedy(self) -> &'static str {
         if self == Self::NotRequested { "remove `triggers = true`" } else { GRANT }
     }
 }
 
 struct Trigger {
+    /// The index of the trigger's table among the sink's tables.
     table: usize,
     name: String,
     /// Whether the trigger has `ENABLE ALWAYS` or `ENABLE REPLICA`.
@@ -85,9 +87,12 @@ struct Trigger {
 /// A foreign key that changes the rows which refer to one of the sink's tables.
 struct Cascade {
     name: String,
+    /// The index of the table that the foreign key refers to.
     parent: usize,
-    /// `None` if the sink does not write that table.
+    /// The index of the table that has the foreign key, or `None` if the sink does not write that
+    /// table.
     child: Option<usize>,
+    /// Whether deleting a parent row changes or deletes the rows that refer to it.
     acts_on_delete: bool,
 }
 
@@ -100,7 +105,7 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) async fn load(client: &Client, tables: &[Table]) -> Result<Self, Error> {
-        // The bits of `tgtype` are those for INSERT, DELETE and UPDATE.
+        // The mask 28 selects the bits of `tgtype` for INSERT, DELETE and UPDATE.
         const QUERY: &str = "
             WITH part AS (
                 SELECT place::int - 1 AS place, coalesce(tree.relid::oid, given.oid) AS oid
@@ -147,7 +152,8 @@ impl Rules {
         self.triggers.iter().filter(|trigger| trigger.fires_on_replica).map(warning).collect()
     }
 
-    /// Fails if replicated changes may come from several partitions, whose order is lost.
+    /// Called if replicated changes may come from several partitions, so that their order is lost.
+    /// Fails if a cascading foreign key between the sink's tables depends on that order.
     pub(super) fn refuse_several_partitions(&self, bypass: TriggerBypass) -> Result<(), Error> {
         match self.cascades.iter().find(|cascade| cascade.child.is_some()) {
             Some(Cascade { name, .. }) => Err(Error::Fatal(format!(

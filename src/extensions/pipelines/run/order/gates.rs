@@ -1,6 +1,8 @@
 //! Tracks which records must wait for records of other partitions, so that a sink gets the records
 //! of a key in order although they are in several partitions. Such a wait is a *gate*. The module
 //! does no I/O.
+//!
+//! A partition is named by its index in `positions`. Its *position* is the next offset to be read.
 
 use purlin_base::types::Offset;
 use std::collections::BTreeMap;
@@ -48,7 +50,8 @@ impl Gates {
         closed.min().unwrap_or(NO_LIMIT)
     }
 
-    /// A record that would wait for ever, because records wait for each other.
+    /// Finds a record that would wait for ever, because records wait for each other. Returns its
+    /// partition and offset.
     pub(super) fn deadlock(&self, positions: &[Offset]) -> Option<(usize, Offset)> {
         let mut positions = positions.to_vec();
         loop {

@@ -6,8 +6,9 @@
 //!     └─release, expiry──┘
 //! ```
 //!
-//! An unfinished record is either *active* (`runs`), or it *waits* (`waiting`). Requests work
-//! through the few active ones only.
+//! An unfinished record is either *active* (in `runs`), or it *waits* (in `waiting`) for a
+//! back-off, a delay, an earlier record of its key or its dead letter. Requests look only at the
+//! few active records.
 //!
 //! A *job* is a record to deliver, and a *run* is a range of active records in the same state. A
 //! *scan* reads records' keys and delivery times ahead of their delivery. The *store* is the share
@@ -23,6 +24,9 @@
 //! - A record that needs a dead letter is finished only once the letter is replicated.
 //! - A job that leaves the log after it was scanned or delivered is counted, once.
 //! - Work is proportional to ranges, not records, unless records wait.
+//!
+//! A *dead letter* is the record that is written to another topic for a record that the group has
+//! *given up*. A `Mutant` is a deliberate bug that tests can switch on.
 
 mod acknowledge;
 mod acquire;
@@ -62,14 +66,20 @@ use waiting::{Time, WaitClass, Waiting};
 /// The group's settings that decide about delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Policy {
+    /// How long an acquired record stays locked for its owner.
     pub(crate) lock_ms: i64,
+    /// The number of deliveries after which a record is given up.
     pub(crate) delivery_limit: u16,
+    /// The most records that may be locked at once.
     pub(crate) locks_max: i64,
+    /// Whether an owner may extend its lock.
     pub(crate) may_renew: bool,
+    /// The wait after a record's first failed delivery. It doubles with each further failure.
     pub(crate) backoff_ms: i64,
     pub(crate) backoff_ms_max: i64,
     /// Whether the records of one key are delivered one at a time, in order.
     pub(crate) is_ordered: bool,
+    /// Whether a record that is given up gets a dead letter.
     pub(crate) has_dead_letters: bool,
     /// Whether a record's header may postpone its delivery.
     pub(crate) has_delays: bool,
@@ -89,8 +99,9 @@ impl Policy {
         self.backoff_ms > 0 || self.scans()
     }
 
-    /// The `Readiness` of a tracked offset that the log does not have. Only a scan or a delivery
-    /// shows that it was a job, and not a marker or an earlier gap.
+    /// The `Readiness` of a tracked offset that the log does not have: `Removed` if it is known to
+    /// have been a job, and otherwise `Gone`. Only a scan or a delivery shows that it was a job,
+    /// and not a transaction marker or an earlier gap.
     fn readiness_if_absent(&self, readiness: Readiness, deliveries: u16) -> Readiness {
         match readiness {
             Readiness::Gone | Readiness::Removed => readiness,
@@ -163,8 +174,11 @@ impl Policy {
 /// Records counted since the share-partition was loaded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
+    /// The records that were acknowledged as processed.
     pub accepted: u64,
+    /// The deliveries of records that had been delivered before.
     pub redelivered: u64,
+    /// The records that were given up and got a dead letter.
     pub dead_lettered: u64,
     /// The unfinished offsets that retention or DeleteRecords removed, plus the known jobs that
     /// compaction removed.
@@ -185,10 +199,15 @@ impl Totals {
 pub(crate) struct Counts {
     /// All unfinished offsets, including the kinds below.
     pub(crate) backlog: u64,
+    /// The records that are locked for an owner.
     pub(crate) acquired: u64,
+    /// The records that wait for their retry after a failed delivery.
     pub(crate) backing_off: u64,
+    /// The records that were given up, and wait for their dead letter to be written.
     pub(crate) archiving: u64,
+    /// The records whose delivery time has not come yet.
     pub(crate) delayed: u64,
+    /// The records that wait for an earlier record of their key.
     pub(crate) behind_key: u64,
 }
 
@@ -198,11 +217,14 @@ pub(crate) struct SharePartition {
     policy: Policy,
     runs: Runs,
     waiting: Waiting,
+    /// The unfinished records of each key, for ordered delivery.
     keys: Keys,
+    /// Tracks the pages in which the store keeps the waiting records.
     pub(crate) index: Index,
-    /// The offset below which no record is `Readiness::Unread`.
+    /// The offset below which every tracked record has been scanned.
     scanned: Offset,
-    /// Where [`Self::next_to_verify`] goes on, in each [`VerificationScope`].
+    /// For each `VerificationScope`, the offset at which `next_to_verify` continues to check that
+    /// the log still has the tracked records.
     verified: [Offset; 2],
     /// How often the log cleaner had run when the last [`VerificationScope::All`] began.
     verified_compactions: Option<u64>,
@@ -211,11 +233,14 @@ pub(crate) struct SharePartition {
     repeat_fetches: u8,
     now: Time,
     log_start: Offset,
+    /// The offset in the dead-letter partition from which to search for letters that were already
+    /// written.
     pub(crate) mark: MarkState,
     totals: Totals,
 }
 
 impl SharePartition {
+    /// The share-partition's start offset: the first one that is not stored as finished.
     pub(crate) fn start(&self) -> Offset {
         self.first_unfinished_from(Offset::ZERO)
     }
@@ -270,6 +295,7 @@ impl SharePartition {
             self.runs.insert(runs);
         }
         let policy = self.policy;
+        // A run has `undo` while its acknowledgement is still being stored.
         for run in self.runs.iter_mut().filter(|run| run.undo.is_none()) {
             if matches!(run.state, State::Acquired(lock) if lock.until_ms <= now_ms) {
                 policy.unlock(run, policy.retry_at_ms(run.deliveries, now_ms));

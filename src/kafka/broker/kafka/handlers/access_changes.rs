@@ -33,7 +33,8 @@ pub(super) fn outcome<T>(result: &Result<T, ResourceError>) -> (ErrorCode, Optio
     }
 }
 
-/// Fails without an authoriser, because ACLs that nothing enforces give a false sense of safety.
+/// Fails if this node has no authoriser, because ACLs that nothing enforces give a false sense of
+/// safety.
 pub(super) fn require_authorizer(broker: &Broker) -> Result<(), ResourceError> {
     if broker.policy.is_enabled() {
         return Ok(());
@@ -54,6 +55,7 @@ pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, ResourceError>
     Ok(applied(broker))
 }
 
+/// Refuses a request that changes more than `CHANGES_PER_REQUEST_MAX` items.
 pub(super) fn check_count(items: usize) -> Result<(), ResourceError> {
     if items <= CHANGES_PER_REQUEST_MAX {
         return Ok(());
@@ -80,7 +82,9 @@ pub(super) async fn commit(
     result
 }
 
-/// Refuses changes that exceed a limit. Concurrent requests can still exceed it by their own size.
+/// Refuses changes that would give the cluster too many ACLs, credentials, quotas or memberships of
+/// users in access groups. Concurrent requests do not see each other's changes, so together they
+/// can still exceed a limit.
 fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), ResourceError> {
     let mut acls = rules.acls().len();
     let mut credentials = rules.credentials().len();

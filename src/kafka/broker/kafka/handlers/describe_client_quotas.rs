@@ -13,6 +13,7 @@ use purlin_base::protocol::messages::describe_client_quotas::{
 };
 use purlin_security::access::{Entity, EntityName, EntityType, Rules};
 
+/// The wire values of a filter component's match type: an exact name, the default entity, or any.
 const MATCH_NAME: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;

@@ -20,8 +20,8 @@ const WAIT_MS_MAX: u64 = 10_000;
 /// The longest wait for current metadata. Without a controller the deletion fails anyway.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
-/// The metadata by which to validate a deletion. The caller may just have set or lifted a topic's
-/// protection through another node.
+/// The metadata by which to validate a deletion. This waits for the node to catch up, because the
+/// client may just have changed a topic's deletion protection through another node.
 pub(super) async fn image_for_deletion(broker: &Broker) -> Arc<Image> {
     broker.context.metadata.current_image(CATCH_UP_MAX).await
 }
@@ -46,6 +46,7 @@ impl UnsavedRecords {
         timeout_ms: i32,
         keeps_unsaved: bool,
     ) -> Self {
+        // The saver is the hook that uploads records to the bucket. A node may have none.
         let Some(saver) = broker.hooks.saver.clone() else { return Self::default() };
         // The upload gets at most half of the request's timeout, which leaves the rest for the
         // deletion. A timeout of 0 sets no limit, so only `WAIT_MS_MAX` applies.

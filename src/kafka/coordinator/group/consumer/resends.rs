@@ -1,9 +1,10 @@
 //! Repeats a member's assignment in ConsumerGroupHeartbeat responses until the member confirms it,
 //! by listing exactly those partitions in a heartbeat.
 //!
-//! The protocol expects a full heartbeat after a lost response. But librdkafka sends a heartbeat
-//! that timed out again as it was, also to a new coordinator, and would then never learn of the
-//! change.
+//! The protocol expects a member to send all of its fields after a lost response, which makes the
+//! coordinator send the assignment again. But librdkafka repeats a timed-out heartbeat unchanged,
+//! also to a new coordinator. Without these resends, it would never learn of an assignment that was
+//! in the lost response.
 
 use crate::group::memory::free_if_empty;
 use purlin_base::protocol::Str;

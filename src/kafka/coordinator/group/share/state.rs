@@ -1,4 +1,6 @@
-//! A share group's stored membership, which only replayed records change.
+//! A share group's members and their assignments. The stored fields change only when records of the
+//! coordinator's log are replayed. A member's *target* is the assignment that the coordinator has
+//! computed for it.
 
 use super::assignor::Assignment;
 use crate::group::Size;
@@ -34,10 +36,12 @@ pub(in crate::group) struct ShareGroup {
 
 #[derive(Debug, Default)]
 pub(super) struct Member {
+    /// The member's stored subscription and client details.
     pub(super) metadata: Option<ShareMemberValue>,
     pub(super) epoch: i32,
+    /// The member's epoch before the current one.
     pub(super) previous_epoch: i32,
-    /// What the member was last sent.
+    /// The assignment that the member was last sent.
     pub(super) assigned: Assignment,
     pub(super) target: Assignment,
     /// When the member was last sent its assignment, which is also when the share state of its
@@ -93,6 +97,7 @@ impl ShareGroup {
         if self.members.is_empty() { "Empty" } else { "Stable" }
     }
 
+    /// Adds or updates the member `id`, or removes it if `metadata` is `None`.
     pub(super) fn set_metadata(&mut self, id: Str, metadata: Option<ShareMemberValue>) {
         let mut member = self.members.remove(&id).unwrap_or_default();
         if let Some(old) = member.metadata.take() {

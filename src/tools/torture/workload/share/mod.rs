@@ -2,6 +2,8 @@
 //!
 //! Each queue has its own topic, group and dead-letter topic, and features that the seed draws. A
 //! job is a record of a queue. A redrive resends dead letters to their queue.
+//!
+//! The `World` is what all clients of one torture run share. A *process* is one such client's task.
 
 mod final_phase;
 mod http;
@@ -35,11 +37,13 @@ const PARTITIONS: i32 = 2;
 
 /// The members of each group.
 const MEMBERS: usize = 3;
+/// The workers of each queue that take jobs over HTTP, if the run uses HTTP.
 const HTTP_WORKERS: usize = 2;
 
 /// How often a partition's leader epoch is polled.
 const WATCH_EVERY: Duration = Duration::from_millis(300);
 
+/// The node setting that lets a group's record locks be as short as one second.
 pub(super) const SHORT_LOCKS: &str = "group.share.min.record.lock.duration.ms=1000";
 
 /// Settings of every node: short locks and sessions, and internal topics that roll and compact.
@@ -58,6 +62,7 @@ pub(crate) const NODE_SETTINGS: [&str; 8] = [
 #[derive(Debug, Clone)]
 pub(crate) struct QueueWorkload {
     world: Arc<World>,
+    /// The state that all queues of this workload share.
     share: Arc<Share>,
     queue: Queue,
 }
@@ -79,6 +84,7 @@ impl QueueWorkload {
         format!("dlq.{}", self.name())
     }
 
+    /// Creates the queue's topic and dead-letter topic, and configures its group.
     pub(super) async fn create(&self) -> Result<(), Error> {
         let world = &self.world;
         let queue = self.queue;
@@ -115,6 +121,8 @@ impl QueueWorkload {
         let set = |(key, value): (&str, String)| ConfigChange::Set(key.to_owned(), value);
         let changes: Vec<_> = configs.into_iter().map(set).collect();
         admin.alter_group_configs(&self.name(), &changes, false).await?;
+        // Older releases refuse this config. A queue without delays only validates the change, to
+        // learn whether the cluster supports delayed jobs and redrives (`has_waiting_jobs`).
         let delays = [set(("purlin.share.delay.enable", "true".to_owned()))];
         let altered = admin.alter_group_configs(&self.name(), &delays, !self.has_delays()).await;
         let has_waiting_jobs = requests::none_if(ErrorCode::InvalidConfig, altered)?.is_some();
@@ -189,6 +197,7 @@ impl QueueWorkload {
         }
     }
 
+    /// Asks the partition's leader whether it still leads in its epoch, and records that if so.
     async fn query_leader(&self, cluster: &Cluster, partition: i32) -> Option<()> {
         let name = self.name();
         if cluster.topic(&name).is_none() {
@@ -211,6 +220,7 @@ impl QueueWorkload {
         self.world.cluster("torture-share").await
     }
 
+    /// Identifies a record as a job: its place (queue, partition and offset), its id and its key.
     fn job(&self, record: &ConsumerRecord) -> Job {
         let at = (self.queue.number, record.partition, record.offset.0);
         // No record has the id 0, so a value that is no number shows as a wrong record.

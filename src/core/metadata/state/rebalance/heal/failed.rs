@@ -9,9 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) type Replica = (TopicId, PartitionIndex, NodeId);
 
+/// The timers of the replicas that are offline on running nodes.
 #[derive(Debug, Default)]
 pub(super) struct FailedReplicas {
+    /// When this controller first saw each replica offline.
     since_ms: BTreeMap<Replica, u64>,
+    /// The replicas that have been offline for the node timeout.
     overdue: BTreeSet<Replica>,
 }
 

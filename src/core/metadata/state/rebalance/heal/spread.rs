@@ -16,13 +16,13 @@ use purlin_base::types::version::Feature;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The controller's memory of the repair of racks, for one term.
+/// The state of rack repair, which the controller keeps in memory for one Raft term.
 #[derive(Debug, Default)]
 pub(super) struct RackRepair {
-    /// The nodes that may be given replicas, each with its broker epoch and the time since which it
-    /// may. A restart, which can change the node's rack, resets the time.
+    /// The nodes that may be given replicas, each with its broker epoch and the time at which it
+    /// became usable. A restart, which can change the node's rack, resets the time.
     usable: BTreeMap<NodeId, (BrokerEpoch, u64)>,
-    /// The usable nodes that have stayed long enough to get replicas.
+    /// The nodes that have been usable for long enough to be the target of a move.
     settled: BTreeSet<NodeId>,
     /// Whether the repair may start moves by itself.
     is_automatic: bool,
@@ -31,12 +31,13 @@ pub(super) struct RackRepair {
     resolved_cancelled_run: Option<u64>,
     /// Whether some partition waits only for [`Self::plan`].
     is_due: bool,
+    /// The counts of the replicas that should move, and why they wait, as of the last scan or plan.
     progress: Progress,
 }
 
 impl RackRepair {
-    /// Updates `usable` and `settled`. Nodes of one rack that return together count as settled
-    /// together, or the first of them would get all replicas.
+    /// Updates `usable` and `settled`. Nodes of one rack that return at about the same time count
+    /// as settled together. Otherwise the first of them would get all of that rack's replicas.
     pub(super) fn tick(&mut self, now_ms: u64, state: &State) {
         let before = std::mem::take(&mut self.usable);
         let mut uptimes = Vec::new();
@@ -88,6 +89,7 @@ impl RackRepair {
         &self.progress
     }
 
+    /// Adds a move to `planner` for each partition that may move now.
     pub(super) fn plan(&mut self, state: &State, planner: &mut Planner<'_>) {
         planner.prepare_to_spread();
         self.progress = self.visit(state, &mut |view, racks| {

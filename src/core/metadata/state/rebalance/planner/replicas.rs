@@ -1,5 +1,7 @@
 //! The part of the rebalance planner that spreads replicas over racks, and evens out their counts.
-//! An *item* is one partition, and is identified by its index in `items`.
+//! An *item* is one partition, and is identified by its index in `items`. A *layout* says which
+//! nodes have each item's replicas. An item is *fixed* if the plan must not change it. A node's
+//! *share* is its intended proportion of the replicas.
 //!
 //! No move puts more of a partition's replicas into one rack, changes a fixed partition, or exceeds
 //! a disk's capacity.
@@ -27,14 +29,17 @@ pub(super) struct WorkingLayout<'a> {
     /// How many more replicas the search for even bytes may examine.
     pub(super) search_budget: usize,
     racks: BTreeMap<NodeId, &'a str>,
+    /// The nodes of each item in the plan so far.
     replicas: Vec<Vec<NodeId>>,
+    /// The bytes that each node holds in the plan so far.
     pub(super) bytes: BTreeMap<NodeId, u64>,
     /// How many bytes each node should hold less than the node with the largest disk.
     byte_offsets: BTreeMap<NodeId, u64>,
     /// The bytes that each node may still receive, as in [`Capacity::free`]. A replica that leaves
     /// frees nothing, because it is deleted only after its move.
     free: BTreeMap<NodeId, Option<u64>>,
-    /// The topic that was tried last to even out the totals. The next search starts after it.
+    /// The topic that was tried last to even out the nodes' total replica counts. The next search
+    /// starts after it.
     next_topic: usize,
 }
 
@@ -146,10 +151,12 @@ impl<'a> WorkingLayout<'a> {
         (self.replicas_in_rack(item, to, from) < rack_peers).then_some((from, to))
     }
 
+    /// Moves replicas until each node has its share of them.
     pub(super) fn even_counts(&mut self) {
         self.even_out(&self.nodes.clone());
     }
 
+    /// Adds items of `topic` that can move from `from` to `to`, until there are `CANDIDATES_MAX`.
     fn add_candidates(
         &mut self,
         topic: usize,

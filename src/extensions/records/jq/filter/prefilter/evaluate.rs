@@ -2,8 +2,8 @@
 //! sending them to the child process that runs jq. Throughout, `None` means that only jq itself can
 //! compute the result.
 //!
-//! It runs outside the jq process, so its work is bounded by a multiple of the record's size. It
-//! evaluates at least what jq would, and thus misses none of its errors.
+//! A prefilter runs without the jq process's limits, so this module bounds its work by a multiple
+//! of the record's size. It evaluates at least what jq would, and thus misses none of jq's errors.
 
 use super::expression::{Expression, Needle, Step};
 use super::value::{Kind, Value};
@@ -32,6 +32,7 @@ pub(super) struct Evaluation<'a> {
     record: &'a ConsumerRecord,
     numbers: &'a Numbers,
     wants_warning: bool,
+    /// The remaining work budget, in scanned bytes.
     bytes_left: Cell<usize>,
     depth: Cell<usize>,
 }
@@ -65,6 +66,7 @@ impl<'a> Evaluation<'a> {
 
     /// Orders two values. With `is_equality`, any order but `Equal` only means unequal.
     fn compare(&self, left: Value<'_>, right: Value<'_>, is_equality: bool) -> Option<Ordering> {
+        // A `Declared` value is a JSON string that the record's schema declares numeric.
         use Value::{Declared, Float, Integer, Text};
         // Numbers that are equal as doubles are left to jq. Rounding to a double keeps the order,
         // but can make two different numbers equal.
@@ -100,6 +102,7 @@ impl<'a> Evaluation<'a> {
         Some(())
     }
 
+    /// Runs `work` one nesting level deeper, after charging the size of `input`.
     #[inline]
     fn nested(&self, input: Value<'_>, work: impl FnOnce() -> Option<()>) -> Option<()> {
         let depth = self.depth.replace(self.depth.get() + 1);
@@ -107,6 +110,7 @@ impl<'a> Evaluation<'a> {
         work().map(|()| self.depth.set(depth))
     }
 
+    /// Evaluates `expression` on `input`, and passes each result to `emit`.
     pub(super) fn run(
         &self,
         expression: &Expression,
@@ -124,6 +128,7 @@ impl<'a> Evaluation<'a> {
             Expression::If(parts) => self.run(&parts[0], input, &mut |test| {
                 self.run(&parts[if test.is_true() { 1 } else { 2 }], input, emit)
             }),
+            // `outcomes` has the results for less, equal and greater.
             Expression::Compare(operands, outcomes) => self.run(&operands[0], input, &mut |left| {
                 self.run(&operands[1], input, &mut |right| {
                     self.charge(right.size())?;
@@ -147,6 +152,7 @@ impl<'a> Evaluation<'a> {
                 if has_result { Some(()) } else { self.run(&operands[1], input, emit) }
             }
             Expression::Logic { stop, terms } => self.logic(*stop, terms, input, emit),
+            // This is jq's `any` if `stop` is true, and `all` if it is false.
             Expression::Quantifier { stop, results } => {
                 let mut is_found = false;
                 self.run(results, input, &mut |value| {
@@ -220,6 +226,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    /// Whether `text` contains one of `needles`, each of which may be anchored to the start or the
+    /// end.
     fn find(&self, needles: &[Needle], text: &[u8]) -> Option<bool> {
         let text = str::from_utf8(text).ok()?;
         self.charge((text.len() + PREFILTER_STEP_BYTES).saturating_mul(needles.len()))?;
@@ -239,6 +247,7 @@ impl<'a> Evaluation<'a> {
         Some(matching.map(|header| header.value.as_deref().unwrap_or(b"null")))
     }
 
+    /// Follows the path `steps` into `input`. The flag of a step says whether it has jq's `?`.
     fn walk(&self, steps: &[(Step, bool)], input: Value<'_>, emit: Emit<'_>) -> Option<()> {
         let [(step, is_optional), rest @ ..] = steps else { return emit(input) };
         let record = self.record;
