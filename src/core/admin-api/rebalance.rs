@@ -1,5 +1,7 @@
 //! What `purlin cluster rebalance` and a broker exchange, as JSON in a tagged field. A rebalance
-//! moves replicas between nodes to even out their load, and leaves *pinned* partitions alone.
+//! moves replicas between nodes to even out their load, and leaves *pinned* partitions alone, such
+//! as those whose replicas were assigned explicitly. A *drained* node has handed over its
+//! leaderships, and a *cordoned* one gets no new replicas.
 
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -8,35 +10,29 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
+    /// Asks for the status of the latest rebalance.
     Status,
+    /// Asks what a rebalance would do now.
     Plan,
     /// Lists the topic's pinned partitions.
-    Pins {
-        topic: String,
-    },
+    Pins { topic: String },
     /// Lists the topic's partitions whose pin stops only rebalancing, and no other automatic move.
     /// An older cluster refuses this query.
-    SoftPins {
-        topic: String,
-    },
+    SoftPins { topic: String },
 }
 
 /// A request that changes the cluster. The reply holds the status after the change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
-    Start {
-        throttle: Option<u64>,
-    },
+    /// Starts a rebalance. `throttle` limits its copying, in bytes per second and node.
+    Start { throttle: Option<u64> },
+    /// Cancels the running rebalance.
     Cancel,
-    Pin {
-        topic: String,
-        pinned: bool,
-    },
+    /// Pins or unpins the topic's partitions.
+    Pin { topic: String, pinned: bool },
     /// Stops the replication factor of this topic, or of all topics, from growing as nodes join.
-    KeepFactor {
-        topic: Option<String>,
-    },
+    KeepFactor { topic: Option<String> },
 }
 
 /// A broker's response.
@@ -113,6 +109,7 @@ pub struct Status {
     pub done: Work,
     /// The work that is not done yet, which includes `moving`.
     pub remaining: Work,
+    /// The moves that are in progress.
     pub moving: Vec<MoveRow>,
     /// What the rebalance waits for, other than copying.
     pub waiting_for: Option<String>,
@@ -130,7 +127,7 @@ pub struct HealingStatus {
     pub node_timeout_ms: Option<u64>,
     /// The nodes in maintenance, which are not replaced while they are down.
     pub maintenance: Vec<NodeId>,
-    /// The nodes that are down. Only the controller knows them, and likewise `disks` and `racks`.
+    /// The nodes that are down. Only the controller fills in this field, `disks` and `racks`.
     pub down: Vec<DownNode>,
     /// The disks whose usage has passed their threshold.
     pub disks: Vec<FullDisk>,
@@ -171,11 +168,13 @@ pub struct DownNode {
 pub enum DownState {
     /// The node keeps its replicas, because replacement is off.
     Kept,
+    /// The node is not replaced, because it is in maintenance.
     Maintenance,
     /// It is replaced after the node timeout, if nothing else changes.
     Waiting,
     /// The node is not replaced for now, because too many nodes are down together.
     Paused,
+    /// The node's replicas are being rebuilt on other nodes.
     Replacing,
     /// It holds no replica any more.
     Replaced,
@@ -214,9 +213,13 @@ pub struct Blocked {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BlockReason {
+    /// The partition has no leader to copy from.
     NoLeader,
+    /// The partition is pinned to its replicas.
     Pinned,
+    /// Every suitable node already has a replica of the partition.
     NoSpareNode,
+    /// No other node has enough free disk space.
     NoSpace,
     /// The replica must stay until other replicas are in sync, because committed records depend on
     /// it.

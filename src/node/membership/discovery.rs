@@ -14,7 +14,8 @@ use std::time::Duration;
 /// Interval at which a node without a controller asks its seeds who they are.
 const DISCOVERY_MS: u64 = 300;
 
-/// Asks the seeds who they are while no controller is in contact, until the shutdown.
+/// Until the shutdown, asks the seeds for their cluster and node ids whenever this node is fenced
+/// or has lost the controller. The seeds are the configured addresses of other nodes.
 pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown: Shutdown) {
     let checking = broker.seeds.watch(&broker, &seeds);
     let seeds: Vec<String> = seeds.iter().map(HostPort::to_string).collect();
@@ -36,6 +37,8 @@ pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
     }
 }
 
+/// Identifies one seed. Notes its address if it is a member, and makes this node exit if the seed's
+/// cluster is a later generation.
 async fn query(broker: &Broker, seed: &str) {
     let Ok(identity) = broker.peers.identify(seed).await else { return };
     let ours = broker.metadata.image().cluster_id();

@@ -11,23 +11,15 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Note {
+    /// How the run was set up.
     Setup(Setup),
     /// The run has started, ended, paused or resumed the process of a node.
-    Process {
-        node: usize,
-        state: State,
-    },
+    Process { node: usize, state: State },
     /// A node has a new id. `node` is its number in the run, which a replacement keeps.
-    Id {
-        node: usize,
-        id: i32,
-    },
+    Id { node: usize, id: i32 },
     /// The ids of the controller, and of the leaders of the main partitions. Both are empty
     /// while no node responds.
-    Leaders {
-        controller: Option<i32>,
-        leaders: Vec<i32>,
-    },
+    Leaders { controller: Option<i32>, leaders: Vec<i32> },
 }
 
 /// Whether a process runs.
@@ -51,6 +43,7 @@ pub(super) struct Setup {
     /// The wall clock at time 0 of the history, in milliseconds since 1970.
     pub(super) started_ms: i64,
     pub(super) workloads: Vec<String>,
+    /// A description of the run's topics.
     pub(super) topics: String,
     /// Whether the cluster is external (`--cluster`), so that the run injected no faults.
     pub(super) is_standing: bool,
