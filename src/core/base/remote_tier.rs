@@ -28,8 +28,8 @@ pub const LOAD_WAIT_MS: u64 = 30_000;
 ///
 /// A method that returns a [`Miss`] never waits: it starts the download of what is not cached.
 pub trait RemoteReader: std::fmt::Debug + Send + Sync {
-    /// The batches from the one that holds `offsets.start` on, within `bytes_max`. The first may
-    /// exceed that if `at_least_one`.
+    /// Reads up to `bytes_max` of batches, starting with the one that holds `offsets.start`. With
+    /// `at_least_one`, the first batch is returned even if it is larger.
     fn read(
         &self,
         tier: TierRef,
@@ -41,7 +41,8 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
     /// The size of the block that holds `offset`, if reading there needs a download.
     fn missing_bytes(&self, tier: TierRef, offset: Offset) -> Option<u64>;
 
-    /// The newest leader epoch up to `epoch` and its end offset, if a later epoch is uploaded too.
+    /// Returns the newest leader epoch that is not above `epoch`, and its end offset. Returns
+    /// `None` unless the remote tier also has a later epoch.
     fn epoch_end(
         &self,
         tier: TierRef,
@@ -65,9 +66,9 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
         offsets: Range<Offset>,
     ) -> BoxFuture<'static, Result<Option<TimestampedOffset>, Error>>;
 
-    /// Reads the first batches of `offsets` from a snapshot, which is a copy of the partition's
-    /// records that was uploaded for a restore point. `prefix` is the cluster under whose id the
-    /// bucket stores those restore points.
+    /// Reads the first batches of `offsets` from a snapshot. A snapshot is a copy of the
+    /// partition's log that was uploaded for a restore point. The bucket stores it under the
+    /// cluster id `prefix`.
     fn read_snapshot(
         &self,
         snapshot: TierRef,

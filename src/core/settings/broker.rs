@@ -9,9 +9,9 @@
 //! also for all. The arguments of `define` are the name, type, default, valid values and help text.
 //!
 //! Methods after `define` add details. For example, `unused` marks a config without effect, `owner`
-//! says who sets it, `unset` gives the value that applies if nobody does, and `instead` gives
+//! says who sets it, and `unset` gives the value that applies if nobody does. `instead` gives
 //! advice to a user who tries to change it. `deletes` marks a config that decides which data is
-//! deleted, with the rule that picks the safe value if nodes disagree.
+//! deleted. Its argument picks the safe value if nodes disagree.
 
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use super::ValidValues::{
@@ -38,11 +38,11 @@ const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "g
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 const VOTER_COUNTS: &[&str] = &["1", "3", "5"];
 /// The advice to a user who tries to change the path of a TLS file on a running node.
-const REPLACE_FILE: &str =
+const REPLACE_FILE_ADVICE: &str =
     "replace the file, which the node then loads by itself; another path needs a restart";
 /// The rule for retention settings on which nodes disagree: the largest value is the safe one, and
 /// -1 means unlimited.
-const LARGEST: SafeValueRule = SafeValueRule::Largest { unlimited: -1 };
+const LARGEST_IS_SAFE: SafeValueRule = SafeValueRule::Largest { unlimited: -1 };
 
 /// The size of the smallest record batch: a batch header and one empty record.
 const BATCH_BYTES_MIN: i64 = 68;
@@ -268,7 +268,7 @@ super::table::table! {
         .reloadable();
     LOG_CLEANER_DELETE_RETENTION_MS: ClusterWide<i64> = define("log.cleaner.delete.retention.ms", Long, Some("86400000"), FROM_0,
         "Default of the topic config delete.retention.ms.")
-        .deletes(LARGEST);
+        .deletes(LARGEST_IS_SAFE);
     LOG_CLEANER_ENABLE: ReadOnly<bool> = define("log.cleaner.enable", Boolean, Some("true"), Any,
         "Whether compacted topics are compacted.");
     LOG_CLEANER_IO_BUFFER_LOAD_FACTOR: ClusterWide<f64> = define("log.cleaner.io.buffer.load.factor", Double, Some("0.9"), Any,
@@ -282,12 +282,12 @@ super::table::table! {
         .reloadable();
     LOG_CLEANER_MAX_COMPACTION_LAG_MS: ClusterWide<i64> = define("log.cleaner.max.compaction.lag.ms", Long, Some(NEVER), FROM_1,
         "Default of the topic config max.compaction.lag.ms.")
-        .deletes(LARGEST);
+        .deletes(LARGEST_IS_SAFE);
     LOG_CLEANER_MIN_CLEANABLE_RATIO: ClusterWide<f64> = define("log.cleaner.min.cleanable.ratio", Double, Some("0.5"), BetweenFractions(0.0, 1.0),
         "Default of the topic config min.cleanable.dirty.ratio.");
     LOG_CLEANER_MIN_COMPACTION_LAG_MS: ClusterWide<i64> = define("log.cleaner.min.compaction.lag.ms", Long, Some("0"), FROM_0,
         "Default of the topic config min.compaction.lag.ms.")
-        .deletes(LARGEST).warn_above(&[LOG_CLEANER_MAX_COMPACTION_LAG_MS.row], "compaction cannot keep the maximum");
+        .deletes(LARGEST_IS_SAFE).warn_above(&[LOG_CLEANER_MAX_COMPACTION_LAG_MS.row], "compaction cannot keep the maximum");
     LOG_CLEANER_THREADS: ClusterWide<i32> = define("log.cleaner.threads", Int, Some("1"), FROM_0,
         "Kafka's threads that compact. Not a setting here: one log is compacted at a time.")
         .unused();
@@ -338,7 +338,7 @@ super::table::table! {
         "Default of the topic config remote.copy.lag.ms.");
     LOG_RETENTION_BYTES: ClusterWide<i64> = define("log.retention.bytes", Long, Some("-1"), Any,
         "Default of the topic config retention.bytes.")
-        .deletes(LARGEST);
+        .deletes(LARGEST_IS_SAFE);
     LOG_RETENTION_CHECK_INTERVAL_MS: ReadOnly<u64> = define("log.retention.check.interval.ms", Long, Some("300000"), FROM_1,
         "Milliseconds between two looks for segments past their retention.");
     LOG_RETENTION_HOURS: ReadOnly<i32> = define("log.retention.hours", Int, Some("168"), Any,
@@ -347,7 +347,7 @@ super::table::table! {
         "Default of the topic config retention.ms, in minutes.");
     LOG_RETENTION_MS: ClusterWide<Option<i64>> = define("log.retention.ms", Long, None, AtLeast(-1),
         "Default of the topic config retention.ms.")
-        .deletes(LARGEST);
+        .deletes(LARGEST_IS_SAFE);
     LOG_ROLL_HOURS: ReadOnly<i32> = define("log.roll.hours", Int, Some("168"), FROM_1,
         "Default of the topic config segment.ms, in hours.");
     LOG_ROLL_JITTER_HOURS: ReadOnly<i32> = define("log.roll.jitter.hours", Int, Some("0"), FROM_0,
@@ -415,7 +415,7 @@ super::table::table! {
         "Milliseconds between two looks for offsets past their retention.");
     OFFSETS_RETENTION_MINUTES: ReadOnly<i64> = define("offsets.retention.minutes", Int, Some("10080"), FROM_1,
         "Minutes that the offsets of an empty group are kept.")
-        .deletes(LARGEST);
+        .deletes(LARGEST_IS_SAFE);
     OFFSETS_TOPIC_NUM_PARTITIONS: ReadOnly<i32> = define("offsets.topic.num.partitions", Int, Some("50"), FROM_1,
         "Partitions of the topic that holds groups and offsets, if it has to be made; where it is not set, 10 in a cluster of one node.")
         .unset(UnsetValue::InternalTopicPartitions);
@@ -430,7 +430,7 @@ super::table::table! {
         .owner(Owner::Derived);
     PRODUCER_ID_EXPIRATION_MS: ClusterWide<i64> = define("producer.id.expiration.ms", Int, Some("86400000"), FROM_1,
         "Milliseconds after which a silent producer's state is forgotten.")
-        .reloadable().deletes(LARGEST);
+        .reloadable().deletes(LARGEST_IS_SAFE);
     ACL_GROUPS_ENABLE: ClusterWide<bool> = define("purlin.acl.groups.enable", Boolean, Some("false"), Any,
         "Whether ACLs for a principal Group:NAME apply to the members of that group.")
         .reloadable();
@@ -670,16 +670,16 @@ super::table::table! {
         .per_listener().any_case();
     SSL_KEY_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.key.location", Text, None, Any,
         "PEM file with the private key, if ssl.keystore.location does not hold it.")
-        .per_listener().instead(REPLACE_FILE);
+        .per_listener().instead(REPLACE_FILE_ADVICE);
     SSL_KEYSTORE_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.keystore.location", Text, None, Any,
         "PEM file with the certificate chain of TLS listeners; if unset, the built-in certificate.")
-        .per_listener().instead(REPLACE_FILE);
+        .per_listener().instead(REPLACE_FILE_ADVICE);
     SSL_PRINCIPAL_MAPPING_RULES: ReadOnly<String> = define("ssl.principal.mapping.rules", Text, Some("DEFAULT"), Any,
         "Rules that turn a client certificate's subject into a user name.")
         .per_listener();
     SSL_TRUSTSTORE_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.truststore.location", Text, None, Any,
         "PEM file with the CAs of client certificates.")
-        .per_listener().instead(REPLACE_FILE);
+        .per_listener().instead(REPLACE_FILE_ADVICE);
     SUPER_USERS: ReadOnly<Option<String>> = define("super.users", Text, None, Any,
         "Principals that ACLs do not apply to, separated by semicolons.");
     TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS: ReadOnly<i32> = define("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"), FROM_1,
@@ -711,7 +711,7 @@ super::table::table! {
         .unused().any_case();
     TRANSACTIONAL_ID_EXPIRATION_MS: ReadOnly<i64> = define("transactional.id.expiration.ms", Int, Some("604800000"), FROM_1,
         "Milliseconds after which an unused transactional id is removed.")
-        .deletes(LARGEST);
+        .deletes(LARGEST_IS_SAFE);
     UNCLEAN_LEADER_ELECTION_ENABLE: ClusterWide<bool> = define("unclean.leader.election.enable", Boolean, Some("false"), Any,
         "Default of the topic config of this name.")
         .owner(Owner::TopicOrCluster);

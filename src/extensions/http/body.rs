@@ -22,7 +22,7 @@ pub const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The memory reserved for a body, as a multiple of its size. A handler builds record batches from
 /// the body, and holds both at once.
-const BODY_COPIES: usize = 2;
+const RESERVED_BYTES_PER_BODY_BYTE: usize = 2;
 
 /// The time limit for a whole body, and between two chunks of a stream.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -86,7 +86,7 @@ struct Gunzip {
 impl Gunzip {
     /// Decompresses the next piece of the input. The output is bounded by the decoder's buffer,
     /// however high the compression ratio is.
-    fn step(&mut self) -> io::Result<Bytes> {
+    fn decompress_some(&mut self) -> io::Result<Bytes> {
         match self.decoder.write(&self.input)? {
             0 => return Err(io::ErrorKind::InvalidData.into()),
             consumed => self.input.advance(consumed),
@@ -186,7 +186,7 @@ impl BodyStream {
                     None => return gzip.decoder.try_finish().map(|()| None).map_err(corrupt),
                 }
             }
-            let output = gzip.step().map_err(corrupt)?;
+            let output = gzip.decompress_some().map_err(corrupt)?;
             if !output.is_empty() {
                 return Ok(Some(output));
             }
@@ -209,9 +209,9 @@ impl BodyStream {
             if length > BODY_BYTES_MAX {
                 return Err(too_large());
             }
-            if length * BODY_COPIES > SMALL_BYTES {
+            if length * RESERVED_BYTES_PER_BODY_BYTE > SMALL_BYTES {
                 self.memory
-                    .grow(&mut reservation, length, length_max * BODY_COPIES, deadline)
+                    .grow(&mut reservation, length, length_max * RESERVED_BYTES_PER_BODY_BYTE, deadline)
                     .await?;
             }
             buffer.push(&chunk);
@@ -219,7 +219,7 @@ impl BodyStream {
                 break;
             }
         }
-        let bytes = length * BODY_COPIES;
+        let bytes = length * RESERVED_BYTES_PER_BODY_BYTE;
         if bytes <= SMALL_BYTES {
             return Ok(self.memory.for_small_body(bytes).await?.attach(buffer.join()));
         }

@@ -26,7 +26,7 @@ use std::time::Duration;
 /// The most bytes in a record's key, value and headers, unless `max_record_bytes` is set.
 const RECORD_BYTES_DEFAULT: usize = 1024 * 1024;
 /// The most consecutive dead letters that a keyed sink allows, unless `max_consecutive` is set.
-const KEYED_BAD_RUN_DEFAULT: u64 = 100;
+const KEYED_CONSECUTIVE_DEAD_LETTERS_DEFAULT: u64 = 100;
 
 /// A valid pipeline.
 pub struct Pipeline {
@@ -61,8 +61,8 @@ pub(super) struct TopicSource {
     pub(super) topics: Vec<String>,
     /// Whether to continue after records that were deleted before they were read.
     pub(super) skips_deleted: bool,
-    /// Whether a sink continues at its stored offset even without proof that the log still has the
-    /// same records before it, which a failover or restore may have changed.
+    /// Whether a sink continues at its stored offset without proof that the records before it are
+    /// unchanged. A failover or a restore may have changed them.
     pub(super) trusts_offsets: bool,
     /// Where a new pipeline begins. `None` means the earliest offsets.
     pub(super) start: Option<Start>,
@@ -71,8 +71,8 @@ pub(super) struct TopicSource {
     /// What to do with rows that a PostgreSQL source has written to the topic again, in a new
     /// snapshot. With `None`, the kind of sink decides.
     pub(super) repeated_rows: Option<RepeatedRows>,
-    /// What to do with rows of such a snapshot that the topic may or may not have had before. With
-    /// `None`, such a row stops a pipeline that skips repeated rows.
+    /// What to do with a row of such a snapshot if the source cannot tell whether it is a repeat.
+    /// With `None`, such a row stops a pipeline that skips repeated rows.
     pub(super) doubtful_rows: Option<RepeatedRows>,
 }
 
@@ -90,8 +90,9 @@ pub(super) enum MovedKeys {
     Stop,
     /// The sink orders the key's records by their timestamps.
     Continue,
-    /// The sink does not look for such keys. It only orders the records from before an increase of
-    /// the partition count ahead of later ones, by the end offsets that were recorded then.
+    /// The sink does not look for such keys. If the partition count was increased, it only puts the
+    /// records from before the increase first. The end offsets at the increase tell which those
+    /// are.
     Ignore,
 }
 
@@ -410,7 +411,7 @@ fn parse_dead_letter(
     // A keyed sink has a limit by default, because its table would differ more from the source with
     // each skipped change.
     let is_keyed = matches!(route, Route::Export(_, sink) if sink.is_keyed());
-    Ok((topic, run_max.or(is_keyed.then_some(KEYED_BAD_RUN_DEFAULT))))
+    Ok((topic, run_max.or(is_keyed.then_some(KEYED_CONSECUTIVE_DEAD_LETTERS_DEFAULT))))
 }
 
 fn check_topic(settings: &Settings<'_>, key: &str, topic: &str) -> Result<(), Error> {

@@ -20,7 +20,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 /// How long an export waits for a shard that is loading.
-const CATALOG_LOAD_WAIT_MS: u64 = 20;
+const SHARD_LOAD_WAIT_MS: u64 = 20;
 
 /// The positions that could be read, and the shards and share groups that could not.
 #[derive(Debug, Default)]
@@ -64,7 +64,7 @@ impl Runtime<Groups> {
         shard: PartitionIndex,
         from: &OffsetsCursor,
     ) -> Option<OffsetsPage> {
-        let loaded = timeout(Duration::from_millis(CATALOG_LOAD_WAIT_MS), self.loaded_shard(shard));
+        let loaded = timeout(Duration::from_millis(SHARD_LOAD_WAIT_MS), self.loaded_shard(shard));
         loaded.await.ok()?.ok()?.inspect(|groups| groups.export(from))
     }
 }
@@ -72,25 +72,25 @@ impl Runtime<Groups> {
 impl Coordinators {
     /// Reads the positions of all consumer groups and share groups that can be reached.
     pub async fn export(&self) -> Export {
-        let mut all = self.export_shards().await;
+        let mut all = self.export_offset_shards().await;
 
         let mut by_shard = BTreeMap::<_, Vec<_>>::new();
         for group in std::mem::take(&mut all.unread_share_groups) {
             by_shard.entry(self.shares.runtime.partition_of(&group)).or_default().push(group);
         }
-        all.merge(join_all(by_shard.values().map(|groups| self.export_shares(groups))).await);
+        all.merge(join_all(by_shard.values().map(|groups| self.export_share_groups(groups))).await);
         all
     }
 
     /// The offsets of all consumer groups, unless a coordinator is unavailable.
     pub async fn export_offsets(&self) -> Option<Positions> {
-        Some(self.export_shards().await)
+        Some(self.export_offset_shards().await)
             .filter(|export| export.unread_shards.is_empty())
             .map(|export| export.positions)
     }
 
     /// Reads all shards of `__consumer_offsets`, from their leaders in parallel.
-    async fn export_shards(&self) -> Export {
+    async fn export_offset_shards(&self) -> Export {
         let mut all = Export::default();
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         let image = self.groups.local.metadata.image();
@@ -104,7 +104,7 @@ impl Coordinators {
         }
         all.merge(
             join_all(
-                by_leader.iter().map(|(node, led_shards)| self.export_node(*node, led_shards)),
+                by_leader.iter().map(|(node, led_shards)| self.export_shards_led_by(*node, led_shards)),
             )
             .await,
         );
@@ -112,13 +112,13 @@ impl Coordinators {
     }
 
     /// Reads the committed offsets in the shards that `node` leads. Share groups are only noted as
-    /// unread, for `export_shares` to read.
-    async fn export_node(&self, node: NodeId, shards: &[PartitionIndex]) -> Export {
+    /// unread, for `export_share_groups` to read.
+    async fn export_shards_led_by(&self, node: NodeId, shards: &[PartitionIndex]) -> Export {
         let mut part = Export::default();
         part.unread_shards.extend(shards);
         for shard in shards {
             let started_at = Instant::now();
-            let Ok(pages) = self.export_shard(node, *shard).await else { break };
+            let Ok(pages) = self.read_shard_pages(node, *shard).await else { break };
             let Some(pages) = pages else { continue };
             for page in pages {
                 part.unread_share_groups.extend(page.share_groups);
@@ -133,7 +133,7 @@ impl Coordinators {
     }
 
     /// Reads all pages of a shard. Returns `None` if any page is unavailable.
-    async fn export_shard(
+    async fn read_shard_pages(
         &self,
         node: NodeId,
         shard: PartitionIndex,
@@ -155,7 +155,7 @@ impl Coordinators {
     }
 
     /// Reads the progress of share groups whose state is in the same shard.
-    async fn export_shares(&self, groups: &[String]) -> Export {
+    async fn export_share_groups(&self, groups: &[String]) -> Export {
         let mut part = Export::default();
         part.unread_share_groups.extend(groups.iter().cloned());
         let limit = Duration::from_millis(CATALOG_CALL_MS + LISTING_WAIT_MS_MAX);

@@ -51,12 +51,12 @@ impl Update<'_> {
                     purlin_base::info!(topic = %old.name, %id, "topic deleted");
                 }
                 (Some(old), Some(new), TopicChange::Changed(indexes)) => {
-                    self.topic(old, new, indexes);
+                    self.log_topic(old, new, indexes);
                 }
                 _ => {}
             }
         }
-        delta.configs.iter().for_each(|resource| self.configs(resource));
+        delta.configs.iter().for_each(|resource| self.log_configs(resource));
         for (kind, count) in self.counts {
             if count > LOGGED_CHANGES_MAX {
                 purlin_base::info!(
@@ -75,7 +75,7 @@ impl Update<'_> {
         *count <= LOGGED_CHANGES_MAX
     }
 
-    fn topic(&mut self, old: &Topic, new: &Topic, indexes: &BTreeSet<PartitionIndex>) {
+    fn log_topic(&mut self, old: &Topic, new: &Topic, indexes: &BTreeSet<PartitionIndex>) {
         let from = old.partition_count();
         let to = new.partition_count();
         if from != to && self.count_and_should_log("topic") {
@@ -83,12 +83,12 @@ impl Update<'_> {
         }
         for index in indexes {
             if let (Some(before), Some(after)) = (old.partition(*index), new.partition(*index)) {
-                self.partition(&format!("{}-{index}", new.name), before, after);
+                self.log_partition(&format!("{}-{index}", new.name), before, after);
             }
         }
     }
 
-    fn partition(&mut self, partition: &str, old: &Partition, new: &Partition) {
+    fn log_partition(&mut self, partition: &str, old: &Partition, new: &Partition) {
         let is_replica = old.replicas.contains(&self.node) || new.replicas.contains(&self.node);
         if !is_replica && self.after.controller() != Some(self.node) {
             return;
@@ -115,7 +115,7 @@ impl Update<'_> {
         }
     }
 
-    fn configs(&mut self, resource: &ConfigResource) {
+    fn log_configs(&mut self, resource: &ConfigResource) {
         if matches!(resource, ConfigResource::Topic(name) if self.after.topic_by_name(name.as_str()).is_none())
         {
             return;

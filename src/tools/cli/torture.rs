@@ -36,12 +36,12 @@ const ALL: &str = "all";
 /// The `--faults` value for all composed faults.
 const COMPOSED: &str = "composed";
 
-/// The `--faults` value for a subset of the composed faults and of [`SWARM_SINGLES`], which the
-/// seed picks.
+/// The `--faults` value that lets the seed pick some of the composed faults and some of
+/// `SWARM_SINGLE_FAULTS`.
 const SWARM: &str = "swarm";
 
 /// The single faults that leave every node's storage intact, and so mix with composed ones.
-const SWARM_SINGLES: [FaultKind; 5] =
+const SWARM_SINGLE_FAULTS: [FaultKind; 5] =
     [FaultKind::Kill, FaultKind::Stop, FaultKind::Pause, FaultKind::Partition, FaultKind::Power];
 
 /// This and the next three constants are the `--workload` values that `Workload` has no variant
@@ -55,10 +55,10 @@ const PIPELINED: &str = "pipelined";
 const ROUTINE: &str = "routine";
 
 /// The default of `--stall-max`.
-const STALL_SECONDS: u64 = 15;
+const STALL_MAX_SECONDS_DEFAULT: u64 = 15;
 
 /// The default of `--follower-lag`.
-const LAG_SECONDS: u64 = 20;
+const FOLLOWER_LAG_SECONDS_DEFAULT: u64 = 20;
 
 /// The `--faults` value for no faults.
 const NONE: &str = "none";
@@ -321,7 +321,7 @@ fn run_test(args: &TortureArgs) -> Result<u8, Failure> {
         let mut interrupts = Interrupts::listen()?;
         let (trigger, stop) = shutdown::channel();
         if args.inside.is_some() {
-            end_with_stdin(trigger)?;
+            end_when_stdin_closes(trigger)?;
         } else {
             interrupts.on_first_interrupt(move || {
                 note(FIRST_INTERRUPT_MESSAGE);
@@ -345,7 +345,7 @@ fn run_test(args: &TortureArgs) -> Result<u8, Failure> {
     print_notice(&format!(
         "{rare_states}{}{}results: {}\nagain:   {}",
         report::summary(&check_results),
-        args.not_injected(&check_results),
+        args.untried_faults_line(&check_results),
         results.display(),
         options.again
     ));
@@ -395,7 +395,7 @@ fn unused_folder(seed: u64) -> PathBuf {
 }
 
 /// Ends the run early when stdin closes. The parent closes it at an interrupt, or by exiting.
-fn end_with_stdin(trigger: Trigger) -> Result<(), Failure> {
+fn end_when_stdin_closes(trigger: Trigger) -> Result<(), Failure> {
     let wait = move || {
         // A read error counts as the end of stdin.
         let _ = std::io::stdin().read(&mut [0]);
@@ -454,7 +454,7 @@ impl TortureArgs {
         let wants_usual = self.faults.is_empty() || has(ALL);
         let all = FaultKind::ALL.iter().copied();
         let is_drawn = |kind: &FaultKind| {
-            has(SWARM) && SWARM_SINGLES.contains(kind) && is_in_swarm(kind.name(), seed)
+            has(SWARM) && SWARM_SINGLE_FAULTS.contains(kind) && is_in_swarm(kind.name(), seed)
         };
         Ok(all
             .filter(|kind| has(kind.name()) || is_drawn(kind) || wants_usual && kind.is_usual())
@@ -469,8 +469,8 @@ impl TortureArgs {
     fn routine(&self) -> Option<Routine> {
         let must_do_all = !self.chores.is_empty();
         let chores = if must_do_all { &self.chores } else { Chore::value_variants() };
-        let stall_max = Duration::from_secs(self.stall_max.unwrap_or(STALL_SECONDS));
-        let follower_lag = Duration::from_secs(self.follower_lag.unwrap_or(LAG_SECONDS));
+        let stall_max = Duration::from_secs(self.stall_max.unwrap_or(STALL_MAX_SECONDS_DEFAULT));
+        let follower_lag = Duration::from_secs(self.follower_lag.unwrap_or(FOLLOWER_LAG_SECONDS_DEFAULT));
         self.is_routine().then(|| Routine {
             chores: chores.to_vec(),
             must_do_all,
@@ -479,8 +479,8 @@ impl TortureArgs {
         })
     }
 
-    /// Refuses flags that do not fit `--faults routine`, and flags that apply only to it if it is
-    /// not given.
+    /// With `--faults routine`, refuses the flags that conflict with it. Without it, refuses the
+    /// flags that need it.
     fn check_routine(&self) -> Result<(), Failure> {
         let others = [
             ("--workload", !self.workload.is_empty()),
@@ -511,7 +511,7 @@ impl TortureArgs {
     }
 
     /// A line that names the usual faults that the run did not inject, and so has not tested.
-    fn not_injected(&self, results: &CheckResults) -> String {
+    fn untried_faults_line(&self, results: &CheckResults) -> String {
         if self.cluster.is_some() || self.faults.iter().any(|name| name == NONE) {
             return String::new();
         }

@@ -22,7 +22,7 @@ use std::fmt;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
+const CONTROL_CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
 /// The part of a [`Handle`] that requests planned handovers.
 #[derive(Clone, Copy)]
@@ -55,7 +55,7 @@ impl<'a> HandoverClient<'a> {
     /// result.
     pub fn pass_on(self, transfers: Vec<Transfer>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if let Err(error) = self.channel.commit(ControlCall::PassOn(transfers), CALL_MAX).await
+            if let Err(error) = self.channel.commit(ControlCall::PassOn(transfers), CONTROL_CALL_TIMEOUT).await
             {
                 purlin_base::debug!(%error, "leaderships were not passed on");
                 sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
@@ -63,8 +63,8 @@ impl<'a> HandoverClient<'a> {
         })
     }
 
-    /// Waits briefly until the replicas on `node`, a partition's new leader, reflect
-    /// `applied_count` metadata entries. Writes that wait for the same node share one call to it.
+    /// Waits briefly until `node`, a partition's new leader, has applied `applied_count` metadata
+    /// entries to its replicas. Writes that wait for the same node share one call to it.
     pub fn wait_for_successor(self, node: NodeId, applied_count: u64) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let confirmed_count = self.proposer.handovers.reconciled_count_of(node);
@@ -122,7 +122,7 @@ impl<'a> HandoverClient<'a> {
                 // A failure is ignored: the node stops anyway, and the other voters then elect a
                 // controller.
                 let _ =
-                    timeout(CALL_MAX, succession.transfer_leadership(SuccessorCriteria::Survivor))
+                    timeout(CONTROL_CALL_TIMEOUT, succession.transfer_leadership(SuccessorCriteria::Survivor))
                         .await;
             }
         })

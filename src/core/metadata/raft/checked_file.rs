@@ -21,7 +21,7 @@ use std::path::Path;
 const HEADER_BYTES: usize = 20;
 
 /// The suffix of a file that is still being written.
-pub(super) const TEMPORARY: &str = ".tmp";
+pub(super) const TEMPORARY_SUFFIX: &str = ".tmp";
 
 /// The first bytes of a file, which identify its kind.
 pub(super) type Magic = [u8; 8];
@@ -60,14 +60,15 @@ pub(super) fn replace(
     replace_with(disk, dir, name, [&header(magic, payload), payload])
 }
 
-/// As [`replace`], for content that brings its own checksums.
+/// As [`replace`], but writes `head` and `rest` as they are. It adds no header, so the content must
+/// have its own checksums.
 pub(super) fn replace_with(
     disk: &dyn Disk,
     dir: &Path,
     name: &str,
     [head, rest]: [&[u8]; 2],
 ) -> io::Result<()> {
-    let temporary = dir.join(format!("{name}{TEMPORARY}"));
+    let temporary = dir.join(format!("{name}{TEMPORARY_SUFFIX}"));
     let file = disk.open(&temporary, OpenMode::CreateOrTruncate)?;
     file.write_all_at(head, 0)?;
     file.write_all_at(rest, head.len() as u64)?;
@@ -146,7 +147,7 @@ pub(super) fn remove(disk: &dyn Disk, dir: &Path, name: &str) -> io::Result<()> 
 /// Removes what an interrupted [`replace`] left in a directory.
 pub(super) fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     for entry in disk.list(dir)? {
-        if !entry.is_dir && entry.name.ends_with(TEMPORARY) {
+        if !entry.is_dir && entry.name.ends_with(TEMPORARY_SUFFIX) {
             disk.remove_file(&dir.join(entry.name))?;
         }
     }

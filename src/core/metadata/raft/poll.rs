@@ -24,10 +24,10 @@ pub(super) fn request() -> VoteRequest {
     VoteRequest::new(NO_VOTE, None)
 }
 
-/// A request that a member waive Raft's rule that a candidate's log must be as long as its own. It
-/// is a vote request for term 0, which its node id of 3 tells apart from a poll. It is granted if
-/// the member would vote for a log that ends at `last`, although its own is longer. The response
-/// names an entry that the candidate must have.
+/// Asks whether a member would vote for a log that ends at `last`, although its own is longer. This
+/// waives Raft's rule that a candidate's log must be as long as the voter's. The response names an
+/// entry that the candidate must have. Like a poll, this is a vote request for term 0, and its node
+/// id of 3 tells the two apart.
 pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest {
     VoteRequest::new(Vote::new(0, 3), last)
 }

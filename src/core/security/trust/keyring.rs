@@ -19,7 +19,7 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// The version of the stored JSON format.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 /// One CA.
 #[derive(Clone)]
@@ -138,7 +138,7 @@ impl Authority {
         Ok(Self { pem: stored.certificate, der, key_pem })
     }
 
-    fn stored(&self) -> StoredAuthority {
+    fn to_stored(&self) -> StoredAuthority {
         StoredAuthority { certificate: self.pem.clone(), key: self.key_pem.to_string() }
     }
 
@@ -195,7 +195,7 @@ impl Keyring {
         // keys.
         let mut stored: StoredKeyring = serde_json::from_slice(bytes)
             .map_err(|error| Error(format!("it is malformed in line {}", error.line())))?;
-        if stored.format != FORMAT {
+        if stored.format != FORMAT_VERSION {
             return Err(Error(format!("its format {} is of a newer release", stored.format)));
         }
         if std::mem::take(&mut stored.checksum) != crc32c::crc32c(&stored.encode()) {
@@ -211,12 +211,12 @@ impl Keyring {
 
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         let mut stored = StoredKeyring {
-            format: FORMAT,
+            format: FORMAT_VERSION,
             cluster: self.cluster.clone(),
             serial: self.serial,
             stage: self.stage,
-            newest: self.newest.stored(),
-            previous: self.previous.as_ref().map(Authority::stored),
+            newest: self.newest.to_stored(),
+            previous: self.previous.as_ref().map(Authority::to_stored),
             checksum: 0,
         };
         stored.checksum = crc32c::crc32c(&stored.encode());

@@ -52,7 +52,7 @@ pub struct Trust {
     /// that handshakes never wait for a disk.
     current: Mutex<Arc<CredentialState>>,
     /// The lock that serialises changes. It holds what was last written to `DIR/tls`.
-    writer: Mutex<Option<Arc<CredentialState>>>,
+    last_published: Mutex<Option<Arc<CredentialState>>>,
 }
 
 /// The credentials in use, and what a refresh needs to decide whether to replace them.
@@ -184,7 +184,7 @@ impl Trust {
             secret: None,
             allows_plaintext: false,
             current: Mutex::new(Arc::new(current)),
-            writer: Mutex::default(),
+            last_published: Mutex::default(),
         })
     }
 
@@ -231,7 +231,7 @@ impl Trust {
 
     /// Switches to a certificate for the node id that the cluster assigned. Blocks on the disk.
     pub fn switch_to_node_id(&self, node: NodeId) -> Result<(), Error> {
-        let _writer = self.writer.lock();
+        let _writer = self.last_published.lock();
         let current = self.current();
         if current.credentials.subject.node != Some(node) {
             let next =
@@ -244,7 +244,7 @@ impl Trust {
     /// Renews a built-in certificate that is due, or reloads changed files, and updates `DIR/tls`.
     /// After an error the last valid certificate stays in use. Blocks on the disk.
     pub fn refresh(&self, now_s: i64) -> Result<(), Error> {
-        let mut written = self.writer.lock();
+        let mut written = self.last_published.lock();
         let current = self.current();
         if current.is_stale(&self.issuance, now_s)? {
             let node = current.credentials.subject.node;
@@ -259,7 +259,7 @@ impl Trust {
     /// Stores and uses `keyring` if it is newer, and returns the revision in use. Blocks on the
     /// disk.
     pub fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
-        let mut written = self.writer.lock();
+        let mut written = self.last_published.lock();
         let Some(current_keyring) =
             self.keyring().filter(|current_keyring| current_keyring.cluster() == keyring.cluster())
         else {
@@ -281,7 +281,7 @@ impl Trust {
 
     /// Deletes the keys from the disk, as the last act of a removed node.
     pub fn erase(&self) -> Result<(), Error> {
-        let _writer = self.writer.lock();
+        let _writer = self.last_published.lock();
         store::erase(&self.dir)
     }
 

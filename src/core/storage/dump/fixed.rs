@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Reads a file entry by entry; `decode` sees the entry before it, and may report a problem.
-struct Rows<E, D> {
+struct EntryReader<E, D> {
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,
     /// The file position of the next entry.
@@ -26,22 +26,22 @@ struct Rows<E, D> {
     /// Returns the next value of `previous`, the entry to show, and any problem with it.
     decode: D,
     /// A problem with the entry that was just returned, which is returned next.
-    pending_entry: Option<Entry>,
+    pending_problem: Option<Entry>,
     /// Whether reading has stopped, at the end of the entries or after an error.
     ended: bool,
 }
 
-impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Rows<E, D> {
+impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> EntryReader<E, D> {
     fn new(file: Arc<dyn DiskFile>, path: Arc<Path>, size: usize, decode: D) -> Self {
         let position = 0;
         let previous = None;
-        let pending_entry = None;
+        let pending_problem = None;
         let ended = false;
-        Self { file, path, position, size, previous, decode, pending_entry, ended }
+        Self { file, path, position, size, previous, decode, pending_problem, ended }
     }
 
     /// Reads and decodes the next entry. A partial entry, or one of zeros, yields a problem.
-    fn row(&mut self) -> Result<Option<Entry>, Error> {
+    fn read_entry(&mut self) -> Result<Option<Entry>, Error> {
         let mut bytes = [0u8; 64];
         let bytes = &mut bytes[..self.size];
         let read = self.file.read_at(bytes, self.position).map_err(Error::io(&self.path))?;
@@ -62,25 +62,25 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Ro
         }
         let (entry, dump_entry, defect) = (self.decode)(bytes, self.previous);
         self.previous = Some(entry);
-        self.pending_entry = defect.map(|defect| problem(self.position, defect));
+        self.pending_problem = defect.map(|defect| problem(self.position, defect));
         self.position += self.size as u64;
         Ok(Some(dump_entry))
     }
 }
 
 impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Iterator
-    for Rows<E, D>
+    for EntryReader<E, D>
 {
     type Item = Result<Entry, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let Some(pending_entry) = self.pending_entry.take() {
-            return Some(Ok(pending_entry));
+        if let Some(pending_problem) = self.pending_problem.take() {
+            return Some(Ok(pending_problem));
         }
         if self.ended {
             return None;
         }
-        let next = self.row();
+        let next = self.read_entry();
         self.ended |= next.is_err();
         next.transpose()
     }
@@ -94,7 +94,7 @@ pub(super) fn positions(
     path: Arc<Path>,
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
-    Rows::new(file, path, PositionEntry::SIZE, move |bytes, previous: Option<PositionEntry>| {
+    EntryReader::new(file, path, PositionEntry::SIZE, move |bytes, previous: Option<PositionEntry>| {
         let entry = PositionEntry::decode(bytes, base);
         let dump_entry = Entry::Position { offset: entry.offset, position: entry.position };
         let ascends = previous.is_none_or(|previous| {
@@ -110,7 +110,7 @@ pub(super) fn times(
     path: Arc<Path>,
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
-    Rows::new(file, path, TimeEntry::SIZE, move |bytes, previous: Option<TimeEntry>| {
+    EntryReader::new(file, path, TimeEntry::SIZE, move |bytes, previous: Option<TimeEntry>| {
         let entry = TimeEntry::decode(bytes, base);
         let dump_entry = Entry::Time { timestamp: entry.timestamp, offset: entry.offset };
         let ascends = previous.is_none_or(|previous| {
@@ -126,7 +126,7 @@ pub(super) fn aborted(
     path: Arc<Path>,
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
-    Rows::new(file, path, txn_index::ENTRY_BYTES, move |bytes, previous: Option<Offset>| {
+    EntryReader::new(file, path, txn_index::ENTRY_BYTES, move |bytes, previous: Option<Offset>| {
         let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } =
             txn_index::decode(bytes);
         let dump_entry =

@@ -25,8 +25,7 @@ pub(crate) enum FileKind {
     TimeIndex,
     /// Aborted transactions.
     TxnIndex,
-    /// The base offsets of the batches that lie next to a gap in the offsets, such as compaction
-    /// leaves.
+    /// The base offsets of the batches next to a gap in the offsets. Compaction makes such gaps.
     GapIndex,
     /// A snapshot of the producers' state at an offset.
     Snapshot,

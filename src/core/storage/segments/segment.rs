@@ -49,9 +49,9 @@ pub struct Segment {
     first_timestamp: OnceLock<TimestampMs>,
     /// Largest timestamp, and the last offset of its batch.
     max: OnceLock<TimeEntry>,
-    /// If recovery resumed from a checkpoint in this segment, this has the checkpoint's position
-    /// and offset, and the largest timestamp before the checkpoint.
-    resumed_max: Option<((u64, Offset), TimeEntry)>,
+    /// The position and offset of the checkpoint from which recovery resumed, and the largest
+    /// timestamp before it. It is set only if that checkpoint is in this segment.
+    max_at_checkpoint: Option<((u64, Offset), TimeEntry)>,
     /// The offset index.
     pub(crate) positions: SegmentIndex<PositionEntry>,
     /// The time index.
@@ -123,7 +123,7 @@ impl Segment {
             created,
             first_timestamp: OnceLock::new(),
             max: OnceLock::new(),
-            resumed_max: None,
+            max_at_checkpoint: None,
             positions: SegmentIndex::new(FileKind::Index),
             times: SegmentIndex::new(FileKind::TimeIndex),
             bytes_since_entry: 0,
@@ -270,7 +270,7 @@ impl Segment {
         resume: &RecoveryCheckpoint,
         mut scanned: IndexEntries,
     ) -> io::Result<()> {
-        self.resumed_max = Some((resume.cursor, resume.max));
+        self.max_at_checkpoint = Some((resume.cursor, resume.max));
         self.positions.keep(&self.files, resume.index_entries[0])?;
         self.times.keep(&self.files, resume.index_entries[1])?;
         scanned.add_time();
@@ -297,8 +297,8 @@ impl Segment {
         self.replace_indexes(scanned).map_err(self.io())
     }
 
-    /// Where a scan for `target` may begin, by the index: the start of a batch at or before the
-    /// one that holds it.
+    /// Looks up in the offset index where a scan for `target` may begin. That is the start of the
+    /// batch that holds `target`, or of an earlier batch.
     pub(crate) fn scan_start(&self, target: Offset) -> io::Result<u64> {
         let Some(entry) = self.positions.find(&self.files, |entry| entry.offset <= target) else {
             return Ok(0);
@@ -381,7 +381,7 @@ impl Segment {
         // If timestamps do not grow, the time index's last entry lies far before the segment's end,
         // and the scan would be long. It therefore skips ahead to the recovery checkpoint if it
         // can.
-        if let Some((cursor, resumed)) = self.resumed_max
+        if let Some((cursor, resumed)) = self.max_at_checkpoint
             && start < cursor.0
             && cursor.1 <= upto
         {
@@ -425,7 +425,7 @@ impl Segment {
         file.sync_data().map_err(self.io())?;
         self.size = position;
         self.length = position;
-        self.resumed_max.take_if(|(cursor, _)| position < cursor.0);
+        self.max_at_checkpoint.take_if(|(cursor, _)| position < cursor.0);
         self.dirty = false;
         self.gaps = GapTracker::default();
         self.files.truncate_gap_index(position).map_err(self.io())?;

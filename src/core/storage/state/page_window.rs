@@ -12,7 +12,7 @@
 //! - Written pages are not released while a reader uses the log's files, or has done so recently,
 //!   because it may still come to them.
 //! - Pages that one reader has read are not released while others read the same log elsewhere.
-//! - The number of tracked pieces is bounded, however small they are.
+//! - The number of pieces in the window is bounded, however small they are.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::Offset;
@@ -27,18 +27,19 @@ const CACHED_AFTER_READ_BYTES: u64 = 256 * 1024 * 1024;
 /// A smaller piece counts as this many bytes, which bounds the number of pieces in the window.
 const PIECE_BYTES_MIN: u64 = 16 * 1024;
 
-/// A piece that leaves the window is queued again only while fewer than this many are tracked.
+/// A piece that leaves the window is queued again only while the window has fewer than this many.
 const REQUEUED_PIECES_MAX: usize = 16 * 1024;
 
 /// A reader counts as active until this many windows of bytes have passed since its last read.
 const WINDOWS_REMEMBERED: u64 = 4;
 
 /// Bytes that are written or scanned sequentially leave the page cache in pieces of this size.
-const STEP_BYTES: u64 = 1024 * 1024;
+const SEQUENTIAL_PIECE_BYTES: u64 = 1024 * 1024;
 
-/// The byte range of the `STEP_BYTES` pieces of a file that end between two positions.
+/// Returns the bytes of the pieces that are completed when a sequential write or scan advances from
+/// `from` to `upto`. Both ends are multiples of `SEQUENTIAL_PIECE_BYTES`.
 pub(crate) fn completed_steps(from: u64, upto: u64) -> Range<u64> {
-    from - from % STEP_BYTES..upto - upto % STEP_BYTES
+    from - from % SEQUENTIAL_PIECE_BYTES..upto - upto % SEQUENTIAL_PIECE_BYTES
 }
 
 /// Whether a piece was written or read.
@@ -71,7 +72,7 @@ pub(crate) struct Readers {
 #[derive(Debug, Default)]
 struct Reads {
     /// The segment's base offset and the position at which the last read ended.
-    next: (Offset, u64),
+    last_end: (Offset, u64),
     /// When the last read happened.
     last: Option<u64>,
     /// When a read last began somewhere other than at the end of the previous one.
@@ -92,20 +93,21 @@ impl Readers {
     }
 
     /// Records a read of `piece`, and whether it continued the previous read.
-    fn note<F>(&self, piece: &Span<F>, now: u64) {
+    fn note_piece_read<F>(&self, piece: &Span<F>, now: u64) {
         let mut reads = self.reads.lock();
         // A read at the start of a segment counts as sequential, because the reader may have just
         // finished the segment before.
-        let is_sequential = piece.bytes.start == 0 || reads.next == (piece.base, piece.bytes.start);
+        let is_sequential = piece.bytes.start == 0 || reads.last_end == (piece.base, piece.bytes.start);
         if !is_sequential && reads.last.is_some() {
             reads.last_seek = Some(now);
         }
-        reads.next = (piece.base, piece.bytes.end);
+        reads.last_end = (piece.base, piece.bytes.end);
         reads.last = Some(now);
     }
 
-    /// Whether a reader that was active at or after `since` may still need a piece with this kind
-    /// of access.
+    /// Whether a reader may still need a piece that had this kind of access. A written piece is
+    /// needed if the log was read at or after `since`. A piece that was read is needed only if such
+    /// a read was not sequential, which suggests a second reader.
     fn may_need(&self, access: Access, since: u64) -> bool {
         let reads = self.reads.lock();
         let last = match access {
@@ -168,7 +170,7 @@ impl<F: Clone> PageWindow<F> {
         let mut state = self.state.lock();
         let since = state.passed_bytes;
         if access == Access::Read {
-            readers.note(&piece, since);
+            readers.note_piece_read(&piece, since);
         }
         state.passed_bytes += (piece.bytes.end - piece.bytes.start).max(PIECE_BYTES_MIN);
         let readers = Arc::clone(readers);

@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 /// The features that Purlin lacks, each as a broker setting, a text, and the feature's name. The
 /// source uses the feature if it has set that setting to a value that contains the text.
-const FEATURES: [(&str, &str, &str); 7] = [
+const UNSUPPORTED_FEATURES: [(&str, &str, &str); 7] = [
     ("sasl.enabled.mechanisms", "GSSAPI", "Kerberos logins"),
     ("delegation.token.secret.key", "", "delegation tokens"),
     ("log.dirs", ",", "several data directories per node"),
@@ -42,7 +42,7 @@ const FEATURES: [(&str, &str, &str); 7] = [
 
 /// The items that a mirror would have after its first pass over the source. This changes nothing,
 /// apart from filling in the report's counts.
-async fn preview(
+async fn preview_items(
     task: &Task,
     source: &Source,
     source_topics: &SourceTopics,
@@ -99,7 +99,7 @@ pub(crate) async fn check_failback(
     let scope =
         Scope { topics: Vec::new(), waivers: old.map(|mirror| mirror.waivers).unwrap_or_default() };
     let mut items =
-        Box::pin(preview(task, source, source_topics, inherited, &mut Report::default())).await?;
+        Box::pin(preview_items(task, source, source_topics, inherited, &mut Report::default())).await?;
     items.retain(|item| {
         item.kind() != "topic" || !item.topics.iter().any(|topic| returning.contains(topic))
     });
@@ -126,7 +126,7 @@ pub(crate) async fn write(
 ) -> Result<Report> {
     let mut report = Report { source_cluster: source.id.clone(), ..Report::default() };
     let items =
-        Box::pin(preview(task, source, source_topics, Preview::default(), &mut report)).await?;
+        Box::pin(preview_items(task, source, source_topics, Preview::default(), &mut report)).await?;
     let list = Readiness::of(&items, &Scope::default());
     report.acls = list.equal.get("acl").copied().unwrap_or_default();
     report.gaps = list.with(ItemState::LeftOut).cloned().collect();
@@ -153,9 +153,9 @@ pub(crate) async fn write(
         }),
     );
     let parts = [
-        ("sizes and message formats", records(source, source_topics, &mut report).await),
-        ("transactional ids", transactions(source, &mut report).await),
-        ("broker settings", features(source, &mut report).await),
+        ("sizes and message formats", add_sizes_and_formats(source, source_topics, &mut report).await),
+        ("transactional ids", add_transactional_ids(source, &mut report).await),
+        ("broker settings", add_configs_and_features(source, &mut report).await),
     ];
     report.not_copied.extend(parts.into_iter().filter_map(|(what, outcome)| {
         Some(format!("{what} could not be checked: {}", outcome.err()?.0))
@@ -164,7 +164,7 @@ pub(crate) async fn write(
 }
 
 /// Adds to the report each selected topic's size, and the partitions with an old message format.
-async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Report) -> Result<()> {
+async fn add_sizes_and_formats(source: &Source, source_topics: &SourceTopics, report: &mut Report) -> Result<()> {
     let topics = &source_topics.selected;
     report.topics = topics
         .values()
@@ -192,14 +192,14 @@ async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Rep
         ends.get(topic_partition) > Some(start) && topics.contains_key(&topic_partition.0)
     });
     if !source.admin.features().is_purlin().await? {
-        timeout(STALL_TIMEOUT, old_formats(source, source_topics, &starts, report)).await??;
+        timeout(STALL_TIMEOUT, add_old_formats(source, source_topics, &starts, report)).await??;
     }
     Ok(())
 }
 
 /// Reports the partitions that have an old message format. Old messages come first in a log, so it
 /// reads only the first batch.
-async fn old_formats(
+async fn add_old_formats(
     source: &Source,
     source_topics: &SourceTopics,
     starts: &Offsets,
@@ -231,7 +231,7 @@ async fn old_formats(
 }
 
 /// Adds the source's transactional ids to the report, as not copied.
-async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
+async fn add_transactional_ids(source: &Source, report: &mut Report) -> Result<()> {
     let ids: Vec<_> =
         or_empty(source.admin.list_transactions(&TransactionFilter::default()).await)?
             .into_iter()
@@ -246,9 +246,9 @@ async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Adds to the report the source's resource configs that are not copied, and the `FEATURES` that it
-/// uses.
-async fn features(source: &Source, report: &mut Report) -> Result<()> {
+/// Adds to the report the source's resource configs that are not copied, and the
+/// `UNSUPPORTED_FEATURES` that it uses.
+async fn add_configs_and_features(source: &Source, report: &mut Report) -> Result<()> {
     let all = source.session().resource_configs().await?;
     for config in all.into_iter().filter(|config| config.resource != bulk::Resource::Group) {
         report.not_copied.push(format!(
@@ -264,7 +264,7 @@ async fn features(source: &Source, report: &mut Report) -> Result<()> {
             false,
         )
         .await?;
-    for (key, text, feature) in FEATURES {
+    for (key, text, feature) in UNSUPPORTED_FEATURES {
         if configs.iter().any(|config| {
             config.name == key
                 && config.source != "default"

@@ -68,7 +68,8 @@ pub(super) struct Tail {
     pub(super) file: Arc<File>,
     pub(super) path: PathBuf,
     pub(super) position: Position,
-    /// The first bytes, as seen before the last listing. They reveal a truncation at offset 0.
+    /// A mark of the file's first bytes, taken before the last listing. It reveals a truncation
+    /// while the position is still at offset 0.
     pub(super) head_mark: Mark,
     pub(super) stamp: FileStamp,
     /// When a change was last noticed.
@@ -84,7 +85,8 @@ pub(super) struct Tail {
     pub(super) is_waiting: bool,
     /// Whether its last row waits for a program that has the file open for writing.
     pub(super) awaits_writer: bool,
-    /// Whether its content must be compared with the position again.
+    /// Whether the file must be checked against the position's checksums again, to detect a
+    /// truncation.
     pub(super) needs_verification: bool,
     /// Why the rest of the file is not read. The text continues a sentence that starts with its
     /// path.
@@ -136,7 +138,8 @@ impl Tail {
         self.stamp.size.saturating_sub(self.position.mark.offset)
     }
 
-    /// Returns the key and the value under which the position is stored.
+    /// Updates the position's `has_unread`, and returns the key and the value for the caller to
+    /// store.
     pub(super) fn store(&mut self) -> (String, Option<serde_json::Value>) {
         self.position.has_unread = self.unread_bytes() > 0;
         (self.id.key(), Some(self.position.to_json()))
@@ -181,8 +184,8 @@ impl Tail {
         self.position.mark.offset == 0 && self.head_mark.offset == 0
     }
 
-    /// The checksummed bytes before the position, and up to `count` new ones. `None` if the file
-    /// may have been truncated.
+    /// Reads the bytes before the position that its mark covers, followed by up to `count` new
+    /// bytes. Returns `None` if the file may have been truncated.
     pub(super) fn fetch(&self, count: usize) -> io::Result<Option<Bytes>> {
         let mark = self.position.mark;
         let count = self.unread_bytes().min(count as u64) as usize;
@@ -214,7 +217,8 @@ impl Tail {
         }
     }
 
-    /// How much longer the file must stay unchanged, before a last row needs no line end.
+    /// How much longer the file must stay unchanged before its end may count as the end of a CSV
+    /// row.
     pub(super) fn time_until_stable(&self, framing: &Framing) -> Duration {
         framing.rotate_wait.saturating_sub(self.written_at.elapsed())
     }
@@ -276,7 +280,7 @@ impl Tail {
                 None if mark.offset == 0 && is_wide(&buffer) => {
                     Err("is UTF-16 or UTF-32, and is not read; save it as UTF-8".to_owned())
                 }
-                None => Ok(self.split(&new, framing, is_complete && has_all)),
+                None => Ok(self.split_lines(&new, framing, is_complete && has_all)),
                 Some(options) => {
                     let end_state = match has_all {
                         false => EndState::Unknown,
@@ -333,7 +337,7 @@ impl Tail {
     }
 
     /// Returns the records of `new`, and how many bytes they take.
-    fn split(&mut self, new: &Bytes, framing: &Framing, is_last: bool) -> (Vec<Record>, usize) {
+    fn split_lines(&mut self, new: &Bytes, framing: &Framing, is_last: bool) -> (Vec<Record>, usize) {
         let Framing { bytes_max, multiline, .. } = framing;
         let path = Arc::<str>::from(&*self.position.path);
         let offset = self.position.mark.offset;

@@ -71,9 +71,9 @@ impl Field {
     }
 
     /// Whether JSON's null is a value of this field. For other fields, null means absent.
-    fn holds_null(&self) -> bool {
+    fn accepts_null(&self) -> bool {
         !self.is_list
-            && (is_null(&self.kind)
+            && (is_null_value_enum(&self.kind)
                 || matches!(
                     self.kind.as_message().and_then(well_known_type),
                     Some(WellKnownType::Value)
@@ -81,7 +81,7 @@ impl Field {
     }
 }
 
-fn is_null(kind: &Kind) -> bool {
+fn is_null_value_enum(kind: &Kind) -> bool {
     kind.as_enum().is_some_and(|values| values.full_name() == "google.protobuf.NullValue")
 }
 
@@ -135,16 +135,16 @@ fn members(node: &Node) -> Result<&[(String, Node)], Mismatch> {
 }
 
 /// Appends the length of `bytes` as a varint, and then the bytes.
-fn delimit(out: &mut Vec<u8>, bytes: &[u8]) {
+fn write_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
     encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
 /// Appends a length-delimited field, unless `bytes` is empty.
-fn delimited_field(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
+fn write_field_unless_empty(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     if !bytes.is_empty() {
         encode_key(number, WireType::LengthDelimited, out);
-        delimit(out, bytes);
+        write_length_prefixed(out, bytes);
     }
 }
 
@@ -160,7 +160,7 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     /// The encoder for the next level of nesting. Fails beyond `DEPTH_MAX`.
-    fn deeper(self) -> Result<Self, Mismatch> {
+    fn nested_encoder(self) -> Result<Self, Mismatch> {
         if self.depth >= DEPTH_MAX {
             return Err(Mismatch::limit(format!("messages are nested more than {DEPTH_MAX} deep")));
         }
@@ -168,12 +168,12 @@ impl Encoder<'_> {
     }
 
     fn message(self, message: &MessageDescriptor, node: &Node) -> Result<Vec<u8>, Mismatch> {
-        let inner = self.deeper()?;
+        let inner = self.nested_encoder()?;
         let mut out = Vec::new();
         match well_known_type(message) {
             None => return inner.fields(message, &mut members(node)?.iter()),
             Some(WellKnownType::Any) => return inner.any(message, node),
-            Some(WellKnownType::Text) => return formatted(message, node),
+            Some(WellKnownType::Text) => return encode_from_string(message, node),
             Some(WellKnownType::Wrapper(field)) => {
                 inner.field(&mut out, &Field::of(&field), node)?
             }
@@ -204,7 +204,7 @@ impl Encoder<'_> {
         for (name, node) in members {
             let field = Field::named(message, name)
                 .ok_or_else(|| Mismatch::new(format!("{UNKNOWN_FIELD} '{}'", cause(name))))?;
-            if matches!(node.value, Value::Null) && !field.holds_null() {
+            if matches!(node.value, Value::Null) && !field.accepts_null() {
                 continue;
             }
             if let Some(oneof) = &field.oneof
@@ -258,30 +258,30 @@ impl Encoder<'_> {
             }
         };
         let mut out = Vec::new();
-        delimited_field(&mut out, 1, url.as_bytes());
-        delimited_field(&mut out, 2, &bytes);
+        write_field_unless_empty(&mut out, 1, url.as_bytes());
+        write_field_unless_empty(&mut out, 2, &bytes);
         Ok(out)
     }
 
     fn field(self, out: &mut Vec<u8>, field: &Field, node: &Node) -> Result<(), Mismatch> {
         if let Some(entry) = field.kind.as_message().filter(|_| field.is_map) {
-            return self.deeper()?.map(out, field.number, entry, node);
+            return self.nested_encoder()?.map(out, field.number, entry, node);
         }
         if !field.is_list {
-            return self.single(out, field, node);
+            return self.write_tagged_value(out, field, node);
         }
         let mut packed = Vec::new();
         for (index, item) in
             node.as_array().ok_or_else(|| expected("an array", node))?.iter().enumerate()
         {
             let written = if field.is_packed {
-                scalar(&mut packed, &field.kind, item)
+                write_scalar(&mut packed, &field.kind, item)
             } else {
-                self.single(out, field, item)
+                self.write_tagged_value(out, field, item)
             };
             written.map_err(|mismatch| mismatch.in_item(index))?;
         }
-        delimited_field(out, field.number, &packed);
+        write_field_unless_empty(out, field.number, &packed);
         Ok(())
     }
 
@@ -302,7 +302,7 @@ impl Encoder<'_> {
                 .filter(|_| keys.kind == Kind::Bool)
                 .map_or_else(|| name.as_str().into(), |flag| Value::Bool(flag).into());
             let mut bytes = Vec::new();
-            self.single(&mut bytes, &keys, &key).map_err(|mismatch| mismatch.in_field(name))?;
+            self.write_tagged_value(&mut bytes, &keys, &key).map_err(|mismatch| mismatch.in_field(name))?;
             if let Some((other, _)) = entries.insert(bytes, (name, value)) {
                 return Err(
                     Mismatch::new(format!("it is also given as {}", cause(other))).in_field(name)
@@ -315,14 +315,14 @@ impl Encoder<'_> {
             entries.sort_unstable_by_key(|(_, (_, value))| value.at);
         }
         for (mut bytes, (name, value)) in entries {
-            self.single(&mut bytes, &values, value).map_err(|mismatch| mismatch.in_field(name))?;
-            delimited_field(out, number, &bytes);
+            self.write_tagged_value(&mut bytes, &values, value).map_err(|mismatch| mismatch.in_field(name))?;
+            write_field_unless_empty(out, number, &bytes);
         }
         Ok(())
     }
 
     /// Appends one value of `field` with its tag. For a repeated field, that is one item.
-    fn single(self, out: &mut Vec<u8>, field: &Field, node: &Node) -> Result<(), Mismatch> {
+    fn write_tagged_value(self, out: &mut Vec<u8>, field: &Field, node: &Node) -> Result<(), Mismatch> {
         let start = out.len();
         encode_key(
             field.number,
@@ -334,10 +334,10 @@ impl Encoder<'_> {
                 out.extend(self.message(group, node)?);
                 encode_key(field.number, WireType::EndGroup, out);
             }
-            Kind::Message(message) => delimit(out, &self.message(message, node)?),
+            Kind::Message(message) => write_length_prefixed(out, &self.message(message, node)?),
             kind => {
                 let value = out.len();
-                scalar(out, kind, node)?;
+                write_scalar(out, kind, node)?;
                 // A field without presence is omitted if it has its default value, which for every
                 // type is encoded as zero bytes only.
                 if !field.has_presence
@@ -353,7 +353,7 @@ impl Encoder<'_> {
 }
 
 /// Encodes a message whose JSON is a string: a timestamp, a duration or a field mask.
-fn formatted(message: &MessageDescriptor, node: &Node) -> Result<Vec<u8>, Mismatch> {
+fn encode_from_string(message: &MessageDescriptor, node: &Node) -> Result<Vec<u8>, Mismatch> {
     let text = node
         .as_str()
         .ok_or_else(|| expected(&format!("a {} as a string", message.name()), node))?;
@@ -379,16 +379,16 @@ pub(super) fn integer_range(kind: &Kind) -> Option<(i128, i128)> {
 }
 
 /// Appends a value that is not a message, without a tag.
-fn scalar(out: &mut Vec<u8>, kind: &Kind, node: &Node) -> Result<(), Mismatch> {
+fn write_scalar(out: &mut Vec<u8>, kind: &Kind, node: &Node) -> Result<(), Mismatch> {
     let mismatch_for = |what: String| expected(&what, node);
     match (kind, &node.value, integer_range(kind)) {
         (Kind::Bool, Value::Bool(value), _) => out.push(u8::from(*value)),
-        (Kind::String, Value::String(text), _) => delimit(out, text.as_bytes()),
+        (Kind::String, Value::String(text), _) => write_length_prefixed(out, text.as_bytes()),
         (Kind::Bytes, Value::String(text), _) => {
             let standard = text.trim_end_matches('=').replace('-', "+").replace('_', "/");
-            delimit(out, &BASE64.decode(standard).map_err(|_| expected("bytes in base64", node))?);
+            write_length_prefixed(out, &BASE64.decode(standard).map_err(|_| expected("bytes in base64", node))?);
         }
-        (_, Value::Null, _) if is_null(kind) => out.push(0),
+        (_, Value::Null, _) if is_null_value_enum(kind) => out.push(0),
         (Kind::Enum(values), Value::String(name), _) => {
             let value = values
                 .get_value_by_name(name)

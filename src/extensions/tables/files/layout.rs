@@ -69,7 +69,7 @@ pub(crate) enum Storage {
 impl Layout {
     pub(crate) fn new(schema: &Schema) -> Result<Arc<Self>, IncompatibleSchema> {
         let mut leaves = Vec::new();
-        let root = nodes(&schema.fields, 0, false, &mut leaves)
+        let root = to_parquet_nodes(&schema.fields, 0, false, &mut leaves)
             .and_then(|fields| Node::group_type_builder("table").with_fields(fields).build())
             .map_err(|error| IncompatibleSchema(format!("the table cannot be written: {error}")))?;
         if leaves.len() > LEAVES_MAX {
@@ -132,7 +132,7 @@ fn properties(leaves: &[Leaf], descriptor: &SchemaDescriptor) -> Arc<WriterPrope
 /// Converts `fields` to nodes of a Parquet schema, and appends their primitive columns to `leaves`.
 /// `parent_level` is their parent's definition level, and `is_repeated` says whether they are
 /// within a list or a map.
-fn nodes(
+fn to_parquet_nodes(
     fields: &[Field],
     parent_level: u8,
     is_repeated: bool,
@@ -148,7 +148,7 @@ fn nodes(
                 return Err(ParquetError::General(format!("column {name:?} is an empty struct")));
             }
             Type::Struct(inner) => {
-                group.with_fields(nodes(inner, max_definition, is_repeated, leaves)?).build()?
+                group.with_fields(to_parquet_nodes(inner, max_definition, is_repeated, leaves)?).build()?
             }
             Type::List(_) | Type::Map(_) => {
                 let (logical, name) = match kind {
@@ -157,7 +157,7 @@ fn nodes(
                 };
                 let entry = Node::group_type_builder(name)
                     .with_repetition(Repetition::REPEATED)
-                    .with_fields(nodes(kind.children(), max_definition + 1, true, leaves)?)
+                    .with_fields(to_parquet_nodes(kind.children(), max_definition + 1, true, leaves)?)
                     .build()?;
                 group.with_logical_type(Some(logical)).with_fields(vec![Arc::new(entry)]).build()?
             }
@@ -173,14 +173,14 @@ fn nodes(
                     is_repeated,
                     has_metrics: false,
                 });
-                primitive(field, repetition)?
+                primitive_node(field, repetition)?
             }
         }));
     }
     Ok(parquet_nodes)
 }
 
-fn primitive(field: &Field, repetition: Repetition) -> Result<Node, ParquetError> {
+fn primitive_node(field: &Field, repetition: Repetition) -> Result<Node, ParquetError> {
     let of = |physical| Node::primitive_type_builder(&field.name, physical);
     let mut builder = match Storage::of(&field.kind) {
         Storage::Boolean => of(Physical::BOOLEAN),

@@ -129,9 +129,9 @@ struct ConnectionMemory {
 struct QueuedResponse {
     outcome: QueuedOutcome,
     /// The request's memory, which stays reserved until its response is written.
-    request: Leases,
+    request_leases: Leases,
     /// The response's share of [`ConnectionMemory::responses`].
-    _response: Option<Lease>,
+    _response_lease: Option<Lease>,
 }
 
 /// A response that is ready, or the wait for one.
@@ -169,7 +169,7 @@ impl Queue {
                 Poll::Ready(Some(
                     queued @ QueuedResponse { outcome: QueuedOutcome::Later(_), .. },
                 )) => {
-                    waiting.push(queued.resolved().boxed());
+                    waiting.push(queued.wait_until_ready().boxed());
                 }
                 Poll::Pending | Poll::Ready(None) if !waiting.is_empty() => break,
                 received => return received,
@@ -183,7 +183,7 @@ impl Queue {
 #[derive(Default)]
 struct WriteBuffer {
     output: Output,
-    /// Each request, and the lease of its records.
+    /// Each request of this write, with the lease for the record batches in its response.
     in_flight: SmallVec<(QueuedResponse, Option<Lease>), 1>,
 }
 
@@ -221,13 +221,13 @@ pub(super) async fn run(
     let mut frames = FrameReader::new(read_half, budgets, options.frames);
     let (sender, receiver) = mpsc::channel(CONNECTION_REQUESTS_IN_FLIGHT_MAX);
 
-    let backlog = ConnectionMemory {
+    let connection_memory = ConnectionMemory {
         responses: Budget::new(CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
         has_oversize: AtomicBool::new(false),
     };
-    let writer = write_responses(write_half, Queue { receiver, waiting }, options, &backlog);
+    let writer = write_responses(write_half, Queue { receiver, waiting }, options, &connection_memory);
     tokio::pin!(writer);
-    let reader = read_requests(&mut frames, service, sender, &backlog, &options.pools, shutdown)
+    let reader = read_requests(&mut frames, service, sender, &connection_memory, &options.pools, shutdown)
         .map(|why| why.unwrap_or_else(|| options.pools.evict(peer)));
 
     let why = tokio::select! {
@@ -253,7 +253,7 @@ async fn read_requests(
     frames: &mut FrameReader<impl AsyncRead + Unpin>,
     service: &impl Service,
     sender: mpsc::Sender<QueuedResponse>,
-    backlog: &ConnectionMemory,
+    connection_memory: &ConnectionMemory,
     pools: &Pools,
     mut shutdown: Shutdown,
 ) -> Option<String> {
@@ -270,7 +270,7 @@ async fn read_requests(
             if sends_large_batch {
                 // Wait until the large response is written. Otherwise the client's next request
                 // could wait for that response's memory, and so evict its own connection.
-                drop(backlog.responses.take(backlog.responses.bytes()).await);
+                drop(connection_memory.responses.take(connection_memory.responses.bytes()).await);
             }
             if let Some(left) = service.muted_for() {
                 tokio::time::sleep(left).await;
@@ -308,7 +308,7 @@ async fn read_requests(
             frame.leases.1.shrink_to(0);
         }
         let is_oversize = frame.leases.2.is_some();
-        backlog.has_oversize.fetch_or(is_oversize, Relaxed);
+        connection_memory.has_oversize.fetch_or(is_oversize, Relaxed);
         let outcome = tokio::select! {
             biased;
             outcome = service.call(frame.bytes) => outcome,
@@ -328,14 +328,14 @@ async fn read_requests(
                 return Some(why);
             }
         };
-        // This wait is the backpressure: no request is read until the response fits the backlog.
+        // This wait is the backpressure: no request is read until the response fits the budget.
         let response = match &outcome {
             QueuedOutcome::ResponseFrame(encoded) => {
-                Some(backlog.responses.take(encoded.bytes()).await)
+                Some(connection_memory.responses.take(encoded.bytes()).await)
             }
             QueuedOutcome::Later(_) => None,
         };
-        let queued = QueuedResponse { outcome, request: frame.leases, _response: response };
+        let queued = QueuedResponse { outcome, request_leases: frame.leases, _response_lease: response };
         if sender.send(queued).await.is_err() {
             return Some("the writer ended".to_owned());
         }
@@ -350,7 +350,7 @@ async fn write_responses(
     mut socket: impl AsyncWrite + Unpin + Send,
     mut queue: Queue,
     options: &ConnectionOptions,
-    backlog: &ConnectionMemory,
+    connection_memory: &ConnectionMemory,
 ) -> io::Result<()> {
     let mut next = queue.next().await;
     let mut write_buffer = WriteBuffer::default();
@@ -371,10 +371,10 @@ async fn write_responses(
         // Only a connection that may hold request memory is evicted for the sake of waiting
         // requests. No request is read while a large batch is written, so then only the requests of
         // this write can hold any.
-        let holds_requests = !watch.has_large_batch()
-            || write_buffer.in_flight.iter().any(|(queued, _)| queued.request.1.bytes() > 0);
+        let holds_request_memory = !watch.has_large_batch()
+            || write_buffer.in_flight.iter().any(|(queued, _)| queued.request_leases.1.bytes() > 0);
         let eviction = async {
-            Box::pin(eviction(&options.pools, &left, watch, holds_requests, backlog)).await
+            Box::pin(wait_for_eviction(&options.pools, &left, watch, holds_request_memory, connection_memory)).await
         };
         tokio::select! {
             biased;
@@ -391,7 +391,7 @@ async fn write_responses(
 
 impl QueuedResponse {
     /// Waits until the response is ready, and keeps it in `outcome`.
-    async fn resolved(mut self) -> Self {
+    async fn wait_until_ready(mut self) -> Self {
         self.outcome = QueuedOutcome::ResponseFrame(self.take_response().await);
         self
     }
@@ -417,19 +417,19 @@ impl QueuedResponse {
 }
 
 /// Resolves when a client with `left` bytes to read is too slow while others need its memory.
-async fn eviction(
+async fn wait_for_eviction(
     pools: &Pools,
     left: &AtomicUsize,
     mut watch: Watch<'_>,
-    holds_requests: bool,
-    backlog: &ConnectionMemory,
+    holds_request_memory: bool,
+    connection_memory: &ConnectionMemory,
 ) {
     let responses = async {
         loop {
             let before = left.load(Relaxed);
             tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
             let now = left.load(Relaxed);
-            if watch.is_too_slow(before - now, now, backlog.responses.held()) {
+            if watch.is_too_slow(before - now, now, connection_memory.responses.held()) {
                 return;
             }
         }
@@ -438,14 +438,14 @@ async fn eviction(
         // The wait restarts periodically to read `has_oversize` again, because an oversized request
         // may arrive while this write is stalled.
         let period = Duration::from_millis(2 * FRAME_STEP_MS_MAX);
-        while timeout(period, pools.wait_for_request_stall(backlog.has_oversize.load(Relaxed)))
+        while timeout(period, pools.wait_for_request_stall(connection_memory.has_oversize.load(Relaxed)))
             .await
             .is_err()
         {}
     };
     tokio::select! {
         () = responses => {}
-        () = requests, if holds_requests => {}
+        () = requests, if holds_request_memory => {}
     }
 }
 

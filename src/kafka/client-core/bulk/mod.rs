@@ -126,9 +126,9 @@ impl Bulk {
         Ok(self.cluster.snapshot())
     }
 
-    /// Whether the principal may not describe every topic and transactional id, which is tested
-    /// with an unused name. Listings silently omit what such a principal may not describe, so a
-    /// backup cannot be sure that it has each transaction in full.
+    /// Whether ACLs may hide some topics or transactional ids from the principal. The test is to
+    /// describe a random name. Listings silently omit what is hidden, so a backup cannot be sure
+    /// that it has each transaction in full.
     pub async fn is_restricted(&self) -> bool {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];
@@ -210,12 +210,12 @@ impl Bulk {
             let (node, epoch) = self.leader(topic, partition)?;
             by_leader.entry(node).or_default().push((topic, partition, epoch));
         }
-        let requests = by_leader.iter().map(|(node, rows)| self.offsets_at(*node, rows, bound));
+        let requests = by_leader.iter().map(|(node, rows)| self.offsets_from_leader(*node, rows, bound));
         Ok(futures::future::try_join_all(requests).await?.into_iter().flatten().collect_tree())
     }
 
     /// Asks the leader `node` for a bound of each partition in `rows`.
-    async fn offsets_at(
+    async fn offsets_from_leader(
         &self,
         node: NodeId,
         rows: &[PartitionWithEpoch<'_>],

@@ -13,8 +13,7 @@ use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A batch's position among those of its partition: its number, and the index of its first record
-/// in the batch that it was split from (or 0).
+/// The key that orders the batches of a partition: `Batch::number`, then `Batch::first_index`.
 pub(super) type BatchOrder = (u64, u32);
 
 /// The producer id, epoch and first sequence number of a batch.
@@ -54,8 +53,8 @@ enum Records {
     Open(BatchBuilder),
     /// The batch takes no more records, and is not encoded yet.
     Closed(BatchBuilder),
-    /// The encoded batch, and the stamp that its header has.
-    Packed(Bytes, Option<ProducerSequence>),
+    /// The encoded batch, and the producer id, epoch and sequence in its header.
+    Encoded(Bytes, Option<ProducerSequence>),
 }
 
 impl Batch {
@@ -113,7 +112,7 @@ impl Batch {
     }
 
     pub(super) fn close(&mut self) {
-        let empty = Records::Packed(Bytes::new(), None);
+        let empty = Records::Encoded(Bytes::new(), None);
         self.records = match std::mem::replace(&mut self.records, empty) {
             Records::Open(builder) => Records::Closed(builder),
             other => other,
@@ -124,18 +123,18 @@ impl Batch {
         self.count
     }
 
-    /// The batch's size, which is an upper bound until it is packed (encoded).
+    /// The batch's size, which is an upper bound until `pack` has encoded it.
     pub(super) fn bytes(&self) -> usize {
         match &self.records {
             Records::Open(builder) | Records::Closed(builder) => builder.estimated_bytes(),
-            Records::Packed(bytes, _) => bytes.len(),
+            Records::Encoded(bytes, _) => bytes.len(),
         }
     }
 
-    /// The bytes to send, packed at the first call, with the current producer id, epoch and
-    /// sequence.
+    /// Returns the bytes to send. The first call encodes the batch. A later call rewrites the
+    /// header if the producer id, epoch or sequence has changed.
     pub(super) fn pack(&mut self) -> Bytes {
-        let placeholder = Records::Packed(Bytes::new(), None);
+        let placeholder = Records::Encoded(Bytes::new(), None);
         let packed = match std::mem::replace(&mut self.records, placeholder) {
             Records::Open(mut builder) | Records::Closed(mut builder) => {
                 if let Some(stamp) = self.stamp {
@@ -145,10 +144,10 @@ impl Batch {
                 builder.set_transactional(self.is_transactional);
                 builder.build()
             }
-            Records::Packed(bytes, stamp) if stamp == self.stamp => bytes,
-            Records::Packed(bytes, _) => restamp(bytes, self.stamp),
+            Records::Encoded(bytes, stamp) if stamp == self.stamp => bytes,
+            Records::Encoded(bytes, _) => rewrite_producer_sequence(bytes, self.stamp),
         };
-        self.records = Records::Packed(packed.clone(), self.stamp);
+        self.records = Records::Encoded(packed.clone(), self.stamp);
         packed
     }
 
@@ -172,13 +171,13 @@ impl Batch {
         };
         let (front, back) = records.split_at(records.len() / 2);
         let memory_front = self.memory / 2;
-        let first = self.part(&header, front, 0, memory_front);
-        let second = self.part(&header, back, front.len() as u32, self.memory - memory_front);
+        let first = self.build_half(&header, front, 0, memory_front);
+        let second = self.build_half(&header, back, front.len() as u32, self.memory - memory_front);
         Ok((first, second))
     }
 
     /// Builds one half of a split. `skip` is how many of this batch's records precede `records`.
-    fn part(&self, header: &BatchHeader, records: &[Record], skip: u32, memory: usize) -> Self {
+    fn build_half(&self, header: &BatchHeader, records: &[Record], skip: u32, memory: usize) -> Self {
         let mut builder = BatchBuilder::new(self.compression);
         for record in records {
             let timestamp = header.record_timestamp(record.timestamp_delta);
@@ -209,8 +208,8 @@ impl Batch {
     }
 }
 
-/// Writes another producer id, epoch and sequence into a packed batch.
-fn restamp(bytes: Bytes, stamp: Option<ProducerSequence>) -> Bytes {
+/// Writes another producer id, epoch and sequence into an encoded batch.
+fn rewrite_producer_sequence(bytes: Bytes, stamp: Option<ProducerSequence>) -> Bytes {
     let Ok(mut header) = BatchHeader::parse(&bytes) else { return bytes };
     let (id, epoch, sequence) = match stamp {
         Some(stamp) => (stamp.identity.id, stamp.identity.epoch, stamp.sequence),

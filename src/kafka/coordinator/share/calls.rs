@@ -31,7 +31,7 @@ const QUEUED_OPERATIONS_MAX: usize = 65_536;
 /// How long an operation is retried, which covers a coordinator's failover.
 const OPERATION_MS_MAX: u64 = 5_000;
 /// How long a leader waits to learn of a state topic that another node has just created.
-const TOPIC_WAIT_MS: u64 = 1_000;
+const STATE_TOPIC_WAIT_MS: u64 = 1_000;
 /// Interval at which a call to a shard checks that its node still leads the shard.
 const LEADER_CHECK_MS: u64 = 100;
 
@@ -88,7 +88,7 @@ impl Shares {
             loop {
                 let outcome = match self.runtime.partition_of(operation.group()) {
                     Some(shard) => self.submit(shard, operation.clone()).await,
-                    None if started_at.elapsed() < Duration::from_millis(TOPIC_WAIT_MS) => {
+                    None if started_at.elapsed() < Duration::from_millis(STATE_TOPIC_WAIT_MS) => {
                         Err(StateError::Unavailable)
                     }
                     None => Err(StateError::Gone),
@@ -137,7 +137,7 @@ impl Shares {
         tokio::task::yield_now().await;
         while let Some((operations, replies)) = self.queues.take(shard) {
             // A reply that is dropped reads as `Unavailable`.
-            let outcomes = self.send(shard, operations).await.unwrap_or_default();
+            let outcomes = self.send_to_shard_leader(shard, operations).await.unwrap_or_default();
             for (reply, outcome) in replies.into_iter().zip(outcomes) {
                 let _ = reply.send(outcome);
             }
@@ -146,7 +146,7 @@ impl Shares {
     }
 
     /// Makes one call to the shard's leader. Returns `None` if the call as a whole failed.
-    async fn send(&self, shard: PartitionIndex, operations: Vec<Operation>) -> Option<Outcomes> {
+    async fn send_to_shard_leader(&self, shard: PartitionIndex, operations: Vec<Operation>) -> Option<Outcomes> {
         let local = &self.runtime.local;
         let leader = || {
             let image = local.metadata.image();
@@ -154,7 +154,7 @@ impl Shares {
         };
         let node = leader()?;
         if node == local.node_id {
-            return self.apply_local(shard, operations).await;
+            return self.run_on_local_shard(shard, operations).await;
         }
         // The call is abandoned once another node leads the shard. Otherwise a call to a silent
         // node would wait for its timeout, long after a successor was elected.
@@ -182,7 +182,7 @@ impl Shares {
         self.network.as_ref()?.call(node, |reply| PeerRequest::Share(call(reply))).await
     }
 
-    async fn apply_local(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {
+    async fn run_on_local_shard(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {
         self.runtime.loaded_shard(shard).await.ok()?.call(batch).await.ok()
     }
 
@@ -275,7 +275,7 @@ impl Shares {
     pub(crate) async fn serve_peer(&self, call: ShareCall) -> Payload {
         match call {
             ShareCall::Apply { shard, operations, reply } => {
-                reply.with(&self.apply_local(shard, operations).await)
+                reply.with(&self.run_on_local_shard(shard, operations).await)
             }
             ShareCall::List { leader, reply } => reply.with(&self.list_local(leader)),
             ShareCall::Backlogs(keys, reply) => {

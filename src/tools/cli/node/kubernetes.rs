@@ -12,8 +12,8 @@ use std::time::Duration;
 const API_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// How many attempts are made to restore an object's `managedFields`.
-const RESTORE_TRIES_MAX: usize = 5;
-const RESTORE_PAUSE: Duration = Duration::from_millis(500);
+const OWNER_RESTORE_TRIES_MAX: usize = 5;
+const OWNER_RESTORE_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) enum ApiError {
@@ -138,11 +138,10 @@ impl<'a> Api<'a> {
     }
 
     pub(super) async fn stateful_set(&self) -> Result<StatefulSet, ApiError> {
-        Ok(StatefulSet::of(&self.call(self.set_url(), Request::Get).await?))
+        Ok(StatefulSet::of(&self.call(self.stateful_set_url(), Request::Get).await?))
     }
 
-    /// The URL of the StatefulSet.
-    fn set_url(&self) -> &str {
+    fn stateful_set_url(&self) -> &str {
         self.scale_url.strip_suffix("/scale").unwrap_or(self.scale_url)
     }
 
@@ -165,7 +164,7 @@ impl<'a> Api<'a> {
     ) -> Result<(), ApiError> {
         let expected = Field { path: "/metadata/generation", value: set.generation.into() };
         let desired = Field { path: "/spec/updateStrategy", value: strategy };
-        self.change(self.set_url(), expected, desired).await
+        self.compare_and_set(self.stateful_set_url(), expected, desired).await
     }
 
     /// Scales a Deployment to zero, unless it is of another `revision` of the Helm release.
@@ -173,7 +172,7 @@ impl<'a> Api<'a> {
         let url = format!("{}/deployments/{name}", namespace_url(self.scale_url));
         let path = "/spec/template/metadata/annotations/helm-revision";
         let expected = Field { path, value: revision.into() };
-        self.change(&url, expected, Field { path: "/spec/replicas", value: 0.into() }).await
+        self.compare_and_set(&url, expected, Field { path: "/spec/replicas", value: 0.into() }).await
     }
 
     /// Sets the field `desired` if the field `expected` has its value, and keeps Helm as the
@@ -183,7 +182,7 @@ impl<'a> Api<'a> {
     /// would then fail with a conflict if it sets the field, and keep our value if it omits the
     /// field. The patch that changes the field cannot also keep the owners in `managedFields`, so a
     /// second patch restores them.
-    async fn change(&self, url: &str, expected: Field, desired: Field) -> Result<(), ApiError> {
+    async fn compare_and_set(&self, url: &str, expected: Field, desired: Field) -> Result<(), ApiError> {
         let object = self.call(url, Request::Get).await?;
         let patch = json!([
             { "op": "test", "path": expected.path, "value": expected.value },
@@ -198,11 +197,11 @@ impl<'a> Api<'a> {
         }
         let restore = json!([{ "op": "add", "path": "/metadata/managedFields", "value": owners }]);
         let mut restored = self.call(url, Request::Patch(restore.clone())).await;
-        for _ in 1..RESTORE_TRIES_MAX {
+        for _ in 1..OWNER_RESTORE_TRIES_MAX {
             if restored.is_ok() {
                 break;
             }
-            tokio::time::sleep(RESTORE_PAUSE).await;
+            tokio::time::sleep(OWNER_RESTORE_PAUSE).await;
             restored = self.call(url, Request::Patch(restore.clone())).await;
         }
         changed.and(restored).map(drop)

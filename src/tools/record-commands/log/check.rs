@@ -90,7 +90,7 @@ impl Row {
 
 const COLUMNS: [&str; 6] = ["log", "status", "first_offset", "last_offset", "detail", "repair"];
 /// The advice to let the node recover from other replicas, which loses no records.
-const PREFER_PEERS: &str = "if another replica is healthy, start the node and it repairs itself";
+const REPAIR_FROM_REPLICA_ADVICE: &str = "if another replica is healthy, start the node and it repairs itself";
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let rows = check(args, false)?;
@@ -99,7 +99,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let dir = shell_word(args.data_dir.display());
-    let next = format!("{PREFER_PEERS}; otherwise run `purlin log repair --data-dir {dir}`");
+    let next = format!("{REPAIR_FROM_REPLICA_ADVICE}; otherwise run `purlin log repair --data-dir {dir}`");
     Err(Failure::new("corruption was found", next))
 }
 
@@ -112,7 +112,7 @@ pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
     if rows.iter().all(|row| row.status == Status::Ok) {
         note("nothing to repair");
     } else if !args.apply {
-        note(&format!("dry run: nothing was changed; {PREFER_PEERS}; otherwise add --apply"));
+        note(&format!("dry run: nothing was changed; {REPAIR_FROM_REPLICA_ADVICE}; otherwise add --apply"));
     }
     Ok(())
 }
@@ -167,12 +167,12 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
 
 /// A lock on the data directory of a stopped node. On drop, files that root owns there are given to
 /// the directory's owner, because the node could not start with them.
-pub struct Held {
+pub struct DataDirLock {
     dir: PathBuf,
     _lock: FileLock,
 }
 
-impl Drop for Held {
+impl Drop for DataDirLock {
     fn drop(&mut self) {
         if let Err(error) = owner::restore_owner(&self.dir) {
             let dir = shell_word(self.dir.join("").display());
@@ -184,7 +184,7 @@ impl Drop for Held {
 }
 
 /// Locks a data directory, so that no node can start on it. Fails if a node is running there.
-pub fn lock_stopped_data_dir(dir: &Path) -> Result<Held, Failure> {
+pub fn lock_stopped_data_dir(dir: &Path) -> Result<DataDirLock, Failure> {
     let display_path = dir.display();
     if !dir.join(META_PROPERTIES).exists() {
         return Err(Failure::new(
@@ -193,7 +193,7 @@ pub fn lock_stopped_data_dir(dir: &Path) -> Result<Held, Failure> {
         ));
     }
     match lock::hold(&dir.join("lock")) {
-        Ok(LockOutcome::Held(lock)) => Ok(Held { dir: dir.to_owned(), _lock: lock }),
+        Ok(LockOutcome::Held(lock)) => Ok(DataDirLock { dir: dir.to_owned(), _lock: lock }),
         Ok(LockOutcome::HeldByOther(holder)) => Err(Failure::new(
             format!("{display_path} is in use by {holder}"),
             "stop the node first; `purlin cluster health` shows what a running node has found",

@@ -63,7 +63,7 @@ struct Registry {
     /// Files that a thread has taken out of `open` to close them.
     closing: usize,
     /// The descriptors that connections hold.
-    leased: usize,
+    held_by_connections: usize,
     /// The number of descriptors for files and connections. It is recomputed when all seem taken.
     budget: usize,
 }
@@ -74,7 +74,7 @@ pub struct Lease(Arc<FileCache>);
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.0.registry().leased -= 1;
+        self.0.registry().held_by_connections -= 1;
     }
 }
 
@@ -97,7 +97,7 @@ impl FileCache {
 
     /// Takes a descriptor for a connection, and closes files if no descriptor is left then.
     pub async fn lease(self: &Arc<Self>) -> Lease {
-        self.registry().leased += 1;
+        self.registry().held_by_connections += 1;
         let lease = Lease(Arc::clone(self));
         if self.is_full() {
             let cache = Arc::clone(self);
@@ -125,7 +125,7 @@ impl FileCache {
     /// Whether files and connections use all descriptors of the budget.
     fn is_full(&self) -> bool {
         let mut registry = self.registry();
-        let used = registry.open.len() + registry.closing + registry.leased;
+        let used = registry.open.len() + registry.closing + registry.held_by_connections;
         if used >= registry.budget {
             registry.budget =
                 self.fixed_budget.unwrap_or_else(|| Shares::current().files_and_clients());

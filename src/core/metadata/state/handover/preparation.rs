@@ -83,9 +83,9 @@ pub enum Next {
 enum Stage {
     /// The successor is not known to be close yet, and the leader takes writes.
     Approaching,
-    /// The successor has yet to reach the seal. `responded_ms` is when the leader last responded,
+    /// The successor has yet to reach the seal. `responded_at_ms` is when the leader last responded,
     /// or when this stage began.
-    Draining { responded_ms: u64 },
+    Draining { responded_at_ms: u64 },
     /// At `at_ms`, the leader reported that the successor has reached the seal.
     Drained { at_ms: u64 },
     /// The leader's response was `Unready`.
@@ -97,12 +97,12 @@ enum Stage {
 pub struct Preparation {
     /// How long forced transfers may take to drain.
     forced_ms_max: u64,
-    /// Whether a stopping node prepares the transfers, as the successor of all of them.
+    /// Whether this was created by `collecting`, so that leaders get `Collect` instead of `Drain`.
     is_collecting: bool,
     /// When `next` was first called.
-    began_ms: Option<u64>,
+    began_at_ms: Option<u64>,
     /// When leaders were first asked to seal.
-    sealed_ms: Option<u64>,
+    sealed_at_ms: Option<u64>,
     stages: BTreeMap<Transfer, Stage>,
 }
 
@@ -111,16 +111,17 @@ impl Default for Preparation {
         Self {
             forced_ms_max: FORCED_MS,
             is_collecting: false,
-            began_ms: None,
-            sealed_ms: None,
+            began_at_ms: None,
+            sealed_at_ms: None,
             stages: BTreeMap::new(),
         }
     }
 }
 
 impl Preparation {
-    /// The preparation of a stopping node, which is the successor of every transfer. The transfers
-    /// get `forced_ms_max`, as long as their leaders respond.
+    /// Creates the preparation with which a stopping node fetches the last records from its
+    /// leaders. That node is the successor of every transfer. It waits up to `forced_ms_max`, as
+    /// long as the leaders respond.
     #[must_use]
     pub fn collecting(forced_ms_max: u64) -> Self {
         Self { forced_ms_max, is_collecting: true, ..Self::default() }
@@ -128,8 +129,8 @@ impl Preparation {
 
     /// Decides the next step, given the transfers that the change would make in `state`.
     pub fn next(&mut self, now_ms: u64, state: &State, due: &DueTransfers) -> Next {
-        let waited_ms = now_ms.saturating_sub(*self.began_ms.get_or_insert(now_ms));
-        let draining = Stage::Draining { responded_ms: now_ms };
+        let waited_ms = now_ms.saturating_sub(*self.began_at_ms.get_or_insert(now_ms));
+        let draining = Stage::Draining { responded_at_ms: now_ms };
         let first =
             if Mutant::SealedWhileBehind.is_active() { draining } else { Stage::Approaching };
         for transfer in &due.optional {
@@ -155,10 +156,10 @@ impl Preparation {
         if !calls.is_empty() {
             return Next::Query(calls);
         }
-        let sealed_for_ms = now_ms.saturating_sub(*self.sealed_ms.get_or_insert(now_ms));
+        let sealed_for_ms = now_ms.saturating_sub(*self.sealed_at_ms.get_or_insert(now_ms));
         let is_awaited = |transfer: &Transfer, ms_max: u64| match self.stages.get(transfer) {
-            Some(Stage::Draining { responded_ms }) => {
-                sealed_for_ms < ms_max && now_ms.saturating_sub(*responded_ms) < FORCED_MS
+            Some(Stage::Draining { responded_at_ms }) => {
+                sealed_for_ms < ms_max && now_ms.saturating_sub(*responded_at_ms) < FORCED_MS
             }
             _ => false,
         };
@@ -193,7 +194,7 @@ impl Preparation {
             (_, Readiness::Unready) => Stage::GivenUp,
             (HandoverRequest::Approach, Readiness::Pending) => Stage::Approaching,
             (HandoverRequest::Approach, Readiness::Ready) | (_, Readiness::Pending) => {
-                Stage::Draining { responded_ms: now_ms }
+                Stage::Draining { responded_at_ms: now_ms }
             }
             (_, Readiness::Ready) => Stage::Drained { at_ms: now_ms },
         };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::Wake;
 use tokio::sync::Notify;
 
-/// Milliseconds for which a new high watermark waits for a response with records to carry it.
+/// How long a new high watermark is held back, so that it can be sent along with the next batches.
 pub(crate) const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
 
 /// The partitions of one session that have something for its follower. Each partition is queued at
@@ -38,7 +38,7 @@ struct Queue {
     urgent: VecDeque<Index>,
     /// Whether `urgent` has a change to send. A partition that is queued only for the follower's
     /// acknowledgement needs no response.
-    has_response: bool,
+    is_response_due: bool,
     /// The partitions in which only the high watermark or the log start has moved. Such a change
     /// waits briefly to be sent with another response. Those that have become urgent since are
     /// skipped.
@@ -70,7 +70,7 @@ enum Urgency {
 
 impl Queue {
     /// Raises the urgency of a partition's changes to `urgency`. Returns whether it was lower.
-    fn raise(&mut self, index: Index, urgency: Urgency, update: Option<&Update>) -> bool {
+    fn raise_urgency(&mut self, index: Index, urgency: Urgency, update: Option<&Update>) -> bool {
         if index >= self.by_index.len() {
             self.by_index.resize_with(index + 1, Entry::default);
         }
@@ -108,8 +108,8 @@ impl ReadyQueue {
     ) {
         let first = {
             let mut queue = self.queue.lock();
-            queue.has_response |= at_once;
-            if !queue.raise(
+            queue.is_response_due |= at_once;
+            if !queue.raise_urgency(
                 index,
                 if at_once { Urgency::Urgent } else { Urgency::Deferred },
                 update,
@@ -133,7 +133,7 @@ impl ReadyQueue {
     /// the new position. The caller must wake the session's requests.
     pub(super) fn push_acknowledged(&self, index: Index) {
         let mut queue = self.queue.lock();
-        if queue.raise(index, Urgency::Urgent, None) {
+        if queue.raise_urgency(index, Urgency::Urgent, None) {
             queue.urgent.push_back(index);
         }
     }
@@ -145,9 +145,9 @@ impl ReadyQueue {
             return;
         }
         let mut queue = self.queue.lock();
-        queue.has_response = true;
+        queue.is_response_due = true;
         for index in indexes.into_iter().rev() {
-            if queue.raise(index, Urgency::Urgent, None) {
+            if queue.raise_urgency(index, Urgency::Urgent, None) {
                 queue.urgent.push_front(index);
             }
         }
@@ -161,7 +161,7 @@ impl ReadyQueue {
         let due = queue
             .deferred_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
-        let Queue { urgent, has_response, deferred, deferred_since_ms, by_index, update_bytes } =
+        let Queue { urgent, is_response_due, deferred, deferred_since_ms, by_index, update_bytes } =
             &mut *queue;
         let mut take = |at: Index| {
             let Entry { urgency, update } = std::mem::take(&mut by_index[at]);
@@ -172,7 +172,7 @@ impl ReadyQueue {
         if has_urgent {
             taken.extend(urgent.drain(..).filter_map(&mut take));
         }
-        if std::mem::take(has_response) || due || include_deferred {
+        if std::mem::take(is_response_due) || due || include_deferred {
             taken.extend(deferred.drain(..).filter_map(take));
         } else if has_urgent {
             deferred.retain(|at| by_index[*at].urgency == Urgency::Deferred);

@@ -1,11 +1,10 @@
 //! Encodes the PostgreSQL source's change events in Debezium's JSON envelope. If schemas are
 //! registered, the schema's id precedes the JSON.
 //!
-//! A *copy* is a snapshot of all rows of a table. After an `ALTER TABLE`, the source sends a
-//! truncate event and a new copy. Record headers tell sinks about that. An event is *superseded* if
-//! a coming copy will have its effect too, and *repeated* if the topic has already had its row. An
-//! *alteration* is a change of a table's definition, and a *neighbour* is another table that shares
-//! its topic.
+//! After an *alteration* (`ALTER TABLE`), the source sends a truncate event and then a *copy*: a
+//! snapshot of all the table's rows. Record headers tell sinks about that. An event is *superseded*
+//! if a coming copy will include its effect. It is *repeated* if its row is already in the topic. A
+//! *neighbour* is another table whose events go to the same topic.
 
 use super::position::{Lsn, Sequence};
 use crate::columns::{
@@ -36,14 +35,14 @@ pub(super) struct Layout {
     /// The table's name, as `schema.table`.
     label: Arc<str>,
     /// The record header that names the table.
-    header: Header,
+    table_header: Header,
     /// `"source":{` and its constant fields.
     source: String,
     fields: Vec<Field>,
     has_key: bool,
     /// The id of the events' schema, if it is registered.
     schema_id: Option<i32>,
-    /// The header about alterations or superseding that row events get, if any.
+    /// The header that marks row events as superseded, or tells sinks of the table's alterations.
     row_header: Option<Header>,
     /// The corresponding header for truncate events.
     truncation_header: Option<Header>,
@@ -87,10 +86,10 @@ impl Layout {
             source.push_str(r#","keyless":true"#);
         }
         let label = format!("{schema}.{table}");
-        let header = Header { key: TABLE_HEADER.into(), value: Some(label.clone().into()) };
+        let table_header = Header { key: TABLE_HEADER.into(), value: Some(label.clone().into()) };
         Self {
             label: label.into(),
-            header,
+            table_header,
             source,
             fields,
             has_key,
@@ -109,7 +108,7 @@ impl Layout {
 
     /// Marks all events as those of a table that is going to be copied again.
     pub(super) fn supersede(&mut self) {
-        self.row_header = Some(flag(SUPERSEDED_HEADER));
+        self.row_header = Some(true_header(SUPERSEDED_HEADER));
         self.truncation_header.clone_from(&self.row_header);
     }
 
@@ -121,8 +120,8 @@ impl Layout {
         }
     }
 
-    /// Makes rows list the column names that they lack after an ignored alteration, unless they
-    /// already have such a header.
+    /// Makes rows list the columns that are gone after an alteration that was ignored. It does
+    /// nothing if rows already have a `row_header`.
     pub(super) fn set_ignored_gone_columns(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
             self.row_header.get_or_insert_with(|| Alteration::gone_header(GONE_HEADER, gone));
@@ -139,8 +138,8 @@ impl Layout {
         self.repetition = repetition;
     }
 
-    /// Sets the LSN that identifies the copy to which the next events belong, if it replaces
-    /// earlier rows.
+    /// Sets the LSN that identifies the copy to which the next events belong. Only a copy that
+    /// replaces earlier rows has one.
     pub(super) fn set_copy(&mut self, copy: Option<Lsn>) {
         self.copy = copy.map(copy_header);
     }
@@ -213,7 +212,7 @@ impl Layout {
 }
 
 /// Returns a header with the value `true`.
-fn flag(key: &'static str) -> Header {
+fn true_header(key: &'static str) -> Header {
     Header { key: key.into(), value: Some("true".into()) }
 }
 
@@ -262,20 +261,20 @@ pub(super) enum Change<'a> {
 pub(super) struct Events {
     buffer: Vec<u8>,
     /// The batch's records, in order.
-    spans: Vec<Span>,
+    buffered_records: Vec<BufferedRecord>,
     now_ms: i64,
 }
 
 /// One record of the batch: where its key and value are in the buffer, and its headers.
-struct Span {
+struct BufferedRecord {
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
     /// The offsets in the value of the strings that hold `numeric` values.
     numbers: Vec<u32>,
     origin: Origin,
     /// The record header that names the table.
-    header: Header,
-    /// The header about alterations or superseding, if any.
+    table_header: Header,
+    /// The header that marks the record as superseded, or tells sinks of the table's alterations.
     alteration_header: Option<Header>,
     neighbour: Option<Header>,
     /// The JSON list of the columns whose large values the WAL omitted as unchanged. It is `None`
@@ -291,12 +290,12 @@ struct Span {
 impl Events {
     /// An empty batch, processed at `now_ms`.
     pub(super) fn new(now_ms: i64) -> Self {
-        Self { buffer: Vec::new(), spans: Vec::new(), now_ms }
+        Self { buffer: Vec::new(), buffered_records: Vec::new(), now_ms }
     }
 
     /// The number of records so far.
     pub(super) fn count(&self) -> usize {
-        self.spans.len()
+        self.buffered_records.len()
     }
 
     /// The bytes of the records so far.
@@ -363,13 +362,13 @@ impl Events {
         let _ = write!(out, r#"}},"transaction":null,"op":"{op}","ts_ms":{}}}"#, self.now_ms);
         let has_stand_in = !unchanged.is_empty()
             || after.unwrap_or_default().iter().any(|cell| cell.as_bytes() == UNCHANGED.as_bytes());
-        self.spans.push(Span {
+        self.buffered_records.push(BufferedRecord {
             unchanged: has_stand_in.then(|| format!("[{}]", unchanged.join(",")).into()),
             key: Some(key_start..value_start).filter(|key| !key.is_empty()),
             value: Some(value_start..out.len()),
             numbers: numbers.into_iter().map(|at| (at - value_start) as u32).collect(),
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
-            header: layout.header.clone(),
+            table_header: layout.table_header.clone(),
             alteration_header: if op == 't' {
                 &layout.truncation_header
             } else {
@@ -386,16 +385,16 @@ impl Events {
 
     /// Appends a tombstone for the key of the last event.
     pub(super) fn push_tombstone(&mut self) {
-        let last = self.spans.last().expect("invariant: a tombstone follows its delete event");
+        let last = self.buffered_records.last().expect("invariant: a tombstone follows its delete event");
         let key = last.key.clone();
         let origin = last.origin.clone();
-        let header = last.header.clone();
-        self.spans.push(Span {
+        let table_header = last.table_header.clone();
+        self.buffered_records.push(BufferedRecord {
             key,
             value: None,
             numbers: Vec::new(),
             origin,
-            header,
+            table_header,
             alteration_header: last.alteration_header.clone(),
             neighbour: None,
             copy: last.copy.clone(),
@@ -406,43 +405,43 @@ impl Events {
 
     /// Leaves these records out of the batch.
     pub(super) fn discard(&mut self, records: Range<usize>) {
-        self.spans[records].iter_mut().for_each(|span| span.is_discarded = true);
+        self.buffered_records[records].iter_mut().for_each(|buffered| buffered.is_discarded = true);
     }
 
     /// Marks these records as superseded, because the copy in progress has yet to send their rows.
     pub(super) fn supersede(&mut self, records: Range<usize>, copy: Option<Lsn>) {
-        for span in &mut self.spans[records] {
-            span.alteration_header = Some(flag(SUPERSEDED_HEADER));
-            span.copy = copy.map(copy_header);
+        for buffered in &mut self.buffered_records[records] {
+            buffered.alteration_header = Some(true_header(SUPERSEDED_HEADER));
+            buffered.copy = copy.map(copy_header);
         }
     }
 
     /// Marks these records as repeated rows of the copy in progress. The change that caused them is
     /// already published in another event.
     pub(super) fn repeat(&mut self, records: Range<usize>, copy: Option<Lsn>) {
-        for span in &mut self.spans[records] {
-            span.repetition = Some(Repetition::Certain);
-            span.copy = copy.map(copy_header);
+        for buffered in &mut self.buffered_records[records] {
+            buffered.repetition = Some(Repetition::Certain);
+            buffered.copy = copy.map(copy_header);
         }
     }
 
     /// The records, which share one allocation.
     pub(super) fn into_records(self) -> Vec<Record> {
         let buffer = Bytes::from(self.buffer.into_boxed_slice());
-        let record = |span: Span| {
-            let value = span.value.map(|value| buffer.slice(value));
-            let mut record = Record::new(span.key.map(|key| buffer.slice(key)), value, span.origin);
-            (record.headers, record.numbers) = (vec![span.header], span.numbers);
-            if span.unchanged.is_some() {
-                record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: span.unchanged });
+        let record = |buffered: BufferedRecord| {
+            let value = buffered.value.map(|value| buffer.slice(value));
+            let mut record = Record::new(buffered.key.map(|key| buffer.slice(key)), value, buffered.origin);
+            (record.headers, record.numbers) = (vec![buffered.table_header], buffered.numbers);
+            if buffered.unchanged.is_some() {
+                record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: buffered.unchanged });
             }
-            record.headers.extend(span.alteration_header);
-            record.headers.extend(span.repetition.map(Repetition::to_header));
-            record.headers.extend(span.copy);
-            record.headers.extend(span.neighbour);
-            record.broadcast = span.is_truncate;
+            record.headers.extend(buffered.alteration_header);
+            record.headers.extend(buffered.repetition.map(Repetition::to_header));
+            record.headers.extend(buffered.copy);
+            record.headers.extend(buffered.neighbour);
+            record.broadcast = buffered.is_truncate;
             record
         };
-        self.spans.into_iter().filter(|span| !span.is_discarded).map(record).collect()
+        self.buffered_records.into_iter().filter(|buffered| !buffered.is_discarded).map(record).collect()
     }
 }

@@ -20,7 +20,7 @@ use std::ops::Range;
 /// batch would be decoded again for every few records.
 const SCAN_RECORDS_MIN: i64 = 2_000;
 /// The most waiting records that one call of `next_to_verify` passes over.
-const VERIFIED_RECORDS_MAX: usize = 4_096;
+const VERIFY_SEARCH_JOBS_MAX: usize = 4_096;
 
 /// The waiting jobs that a leader looks for in a compacted log.
 #[derive(Debug, Clone, Copy)]
@@ -67,7 +67,7 @@ impl SharePartition {
     }
 
     /// Whether enough further records may be tracked to make a scan worthwhile.
-    fn has_space(&self) -> bool {
+    fn has_capacity_for_scan(&self) -> bool {
         self.tracking_capacity() > SCAN_RECORDS_MIN.min(self.policy.tracked_max / 8)
     }
 
@@ -75,14 +75,15 @@ impl SharePartition {
         self.first_unfinished_from(self.scanned.max(self.log_start))
     }
 
-    /// The offset from which the log has to be read in order.
+    /// The first offset that still has to be read. It is the first unread offset if the policy
+    /// needs scans, and otherwise the end of the tracked records.
     pub(crate) fn first_unknown(&self) -> Offset {
         if self.policy.scans() { self.first_unread() } else { self.runs.end() }
     }
 
-    /// Whether records below `end` cannot be tracked yet, because too many records are waiting.
+    /// Whether too many jobs are waiting for the remaining records below `end` to be tracked.
     pub(crate) fn is_full(&self, end: Offset) -> bool {
-        self.first_unknown() < end && self.waiting.len() > 0 && !self.has_space()
+        self.first_unknown() < end && self.waiting.len() > 0 && !self.has_capacity_for_scan()
     }
 
     /// The offsets to scan next, if `acquisition` needs more records. They may lie beyond the log's
@@ -106,7 +107,7 @@ impl SharePartition {
             self.policy.is_ordered
                 && self.runs.iter().any(|run| run.readiness.is_gone() && holds_unknown_key(run))
         };
-        if !self.has_space() || self.runs.write_capacity() == 0 || has_unknown_key() {
+        if !self.has_capacity_for_scan() || self.runs.write_capacity() == 0 || has_unknown_key() {
             return None;
         }
         let first = self.first_unread();
@@ -222,7 +223,7 @@ impl SharePartition {
         {
             return None;
         }
-        for job in self.waiting.within(from..self.runs.end()).take(VERIFIED_RECORDS_MAX) {
+        for job in self.waiting.within(from..self.runs.end()).take(VERIFY_SEARCH_JOBS_MAX) {
             let offset = job.offset;
             *cursor = offset.next();
             let is_wanted = match scope {
@@ -247,7 +248,8 @@ impl SharePartition {
         self.drop_absent(scan);
     }
 
-    /// Whether a fetch has passed `offset`, which may have had a record then.
+    /// Whether `offset` lies before the end of the tracked records. It may then have had a record
+    /// when it was first read, even if it has none now.
     pub(crate) fn is_below_tracked_end(&self, offset: Offset) -> bool {
         offset < self.runs.end()
     }

@@ -18,10 +18,10 @@ use purlin_metadata::Image;
 use purlin_metadata::state::{Command, DeleteTopics, DeletedTopic, Response, Topic, TopicSelector};
 
 /// The first version that lists topics as `DeleteTopicState`s, which can name a topic by id.
-const STATES_SINCE: i16 = 6;
+const TOPIC_IDS_SINCE: i16 = 6;
 
 /// First version whose clients know `TOPIC_DELETION_DISABLED`.
-const DISABLED_SINCE: i16 = 3;
+const DISABLED_ERROR_SINCE: i16 = 3;
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 5;
 
@@ -31,7 +31,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let requested: Vec<DeleteTopicState> = if call.version >= STATES_SINCE {
+    let requested: Vec<DeleteTopicState> = if call.version >= TOPIC_IDS_SINCE {
         request.topics
     } else {
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
@@ -39,11 +39,11 @@ pub(in crate::kafka) async fn handle(
     };
     if !DELETE_TOPIC_ENABLE.get(&broker.context.config) {
         let code = match call.version {
-            DISABLED_SINCE.. => ErrorCode::TopicDeletionDisabled,
+            DISABLED_ERROR_SINCE.. => ErrorCode::TopicDeletionDisabled,
             _ => ErrorCode::InvalidRequest,
         };
         let refuse = |topic: &DeleteTopicState| {
-            failed(topic.name.clone(), topic, code, "delete.topic.enable is false on this node")
+            error_row(topic.name.clone(), topic, code, "delete.topic.enable is false on this node")
         };
         return DeleteTopicsResponse {
             responses: requested.iter().map(refuse).collect(),
@@ -62,7 +62,7 @@ pub(in crate::kafka) async fn handle(
                     selectors.push(selector);
                 }
             }
-            None => rows.push(failed(
+            None => rows.push(error_row(
                 topic.name.clone(),
                 topic,
                 ErrorCode::InvalidRequest,
@@ -90,8 +90,8 @@ pub(in crate::kafka) async fn handle(
         } else {
             return true;
         };
-        let (name, topic) = name_and_state(selector);
-        rows.push(failed(name, &topic, code, message));
+        let (name, topic) = name_and_request_entry(selector);
+        rows.push(error_row(name, &topic, code, message));
         false
     });
     // With this tagged field, which Purlin adds, the client asks to keep a topic whose records
@@ -137,7 +137,7 @@ async fn save_and_delete(
         };
         let Some((code, message)) = refusal else { return true };
         let topic = DeleteTopicState { topic_id: *id, ..Default::default() };
-        rows.push(failed(Some(Str::from(name.as_str())), &topic, code, &message));
+        rows.push(error_row(Some(Str::from(name.as_str())), &topic, code, &message));
         false
     });
     if !selectors.is_empty() {
@@ -160,7 +160,7 @@ pub(in crate::kafka) fn selector(topic: &DeleteTopicState) -> Option<TopicSelect
     }
 }
 
-fn name_and_state(selector: &TopicSelector) -> (Option<Str>, DeleteTopicState) {
+fn name_and_request_entry(selector: &TopicSelector) -> (Option<Str>, DeleteTopicState) {
     let mut topic = DeleteTopicState::default();
     match selector {
         TopicSelector::Name(name) => topic.name = Some(Str::from(name.as_str())),
@@ -169,7 +169,7 @@ fn name_and_state(selector: &TopicSelector) -> (Option<Str>, DeleteTopicState) {
     (topic.name.clone(), topic)
 }
 
-fn failed(
+fn error_row(
     name: Option<Str>,
     topic: &DeleteTopicState,
     error_code: ErrorCode,
@@ -187,21 +187,21 @@ fn failed(
 async fn delete(broker: &Broker, selectors: Vec<TopicSelector>) -> Vec<DeletableTopicResult> {
     let command = Command::DeleteTopics(DeleteTopics { topics: selectors.clone() });
     match broker.context.metadata.propose(command).await {
-        Ok(Response::DeleteTopics(results)) => results.into_iter().map(row).collect(),
+        Ok(Response::DeleteTopics(results)) => results.into_iter().map(result_row).collect(),
         Ok(other) => unreachable!("DeleteTopics returned an unexpected result: {other:?}"),
         Err(error) => {
             let code = errors::metadata_code(&error);
             let message = error.to_string();
             let row = |selector| {
-                let (name, topic) = name_and_state(selector);
-                failed(name, &topic, code, &message)
+                let (name, topic) = name_and_request_entry(selector);
+                error_row(name, &topic, code, &message)
             };
             selectors.iter().map(row).collect()
         }
     }
 }
 
-fn row(result: DeletedTopic) -> DeletableTopicResult {
+fn result_row(result: DeletedTopic) -> DeletableTopicResult {
     let refusal = result.outcome.err();
     DeletableTopicResult {
         name: result.name.map(Str::from),

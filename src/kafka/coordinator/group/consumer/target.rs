@@ -20,8 +20,8 @@ use purlin_base::types::hash::fnv1a;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl ConsumerGroup {
-    /// The topics that members read, by names and patterns, as far as they exist.
-    fn topics(&self, topics: &dyn Topics) -> BTreeMap<Str, Topic> {
+    /// The existing topics to which members subscribe, by name or by pattern.
+    fn subscribed_topics(&self, topics: &dyn Topics) -> BTreeMap<Str, Topic> {
         let of_patterns = self.patterns.values().flat_map(|pattern| &pattern.topics);
         let names: BTreeSet<&Str> = self.named_topics().chain(of_patterns).collect_tree();
         let existing =
@@ -33,7 +33,7 @@ impl ConsumerGroup {
     pub(super) fn hash_topics(&self, topics: &dyn Topics) -> i64 {
         // The hash is FNV-1a, because it is stored and must be the same in every release. A change
         // that is missed through a collision is noticed when the topics change again.
-        let topics = self.topics(topics);
+        let topics = self.subscribed_topics(topics);
         if topics.is_empty() {
             return 0;
         }
@@ -58,8 +58,8 @@ impl ConsumerGroup {
     }
 
     /// Computes the target assignment of each member, in the order of their ids.
-    fn assign(&self, config: &GroupConfig, topics: &dyn Topics) -> Vec<Partitions> {
-        let topics = self.topics(topics);
+    fn compute_target(&self, config: &GroupConfig, topics: &dyn Topics) -> Vec<Partitions> {
+        let topics = self.subscribed_topics(topics);
         let mut by_id: Vec<&Topic> = topics.values().collect();
         by_id.sort_unstable_by_key(|topic| topic.id);
         let topic_index = |name: &Str| {
@@ -145,7 +145,7 @@ impl ConsumerGroups<'_> {
             return;
         }
         let epoch = group.epoch;
-        let assigned = group.assign(config, step.topics);
+        let assigned = group.compute_target(config, step.topics);
         let changed: Vec<(Str, Partitions)> = group
             .members
             .iter()

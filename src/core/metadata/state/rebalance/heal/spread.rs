@@ -26,10 +26,10 @@ pub(super) struct RackRepair {
     settled: BTreeSet<NodeId>,
     /// Whether the repair may start moves by itself.
     is_automatic: bool,
-    /// A cancelled rebalance blocks the repair until a scan finds nothing to repair. This is the
-    /// number of the cancelled rebalance for which that has happened.
-    resolved_cancelled_run: Option<u64>,
-    /// Whether some partition waits only for [`Self::plan`].
+    /// A cancelled rebalance blocks the repair until a scan finds nothing to repair. That scan
+    /// stores the rebalance's number here, and the cancellation then blocks nothing.
+    expired_cancellation: Option<u64>,
+    /// Whether the last scan found a partition that may move now.
     is_due: bool,
     /// The counts of the replicas that should move, and why they wait, as of the last scan or plan.
     progress: Progress,
@@ -64,18 +64,18 @@ impl RackRepair {
         // A cancelled rebalance suspends the repair, or the moves that an operator has just
         // reverted would start again at once.
         let is_cancelled =
-            run.phase == Phase::Cancelled && self.resolved_cancelled_run != Some(run.number);
+            run.phase == Phase::Cancelled && self.expired_cancellation != Some(run.number);
         self.is_automatic = rebalances_on_join
             && !is_cancelled
             && state.metadata_version().supports(Feature::RackSpread);
         let mut is_due = false;
-        self.progress = self.visit(state, &mut |_, _| {
+        self.progress = self.start_and_count_moves(state, &mut |_, _| {
             is_due = true;
             Err(Delay::Queued)
         });
         self.is_due = is_due;
         if is_cancelled && self.progress.is_empty() {
-            self.resolved_cancelled_run = Some(run.number);
+            self.expired_cancellation = Some(run.number);
         }
     }
 
@@ -92,14 +92,14 @@ impl RackRepair {
     /// Adds a move to `planner` for each partition that may move now.
     pub(super) fn plan(&mut self, state: &State, planner: &mut Planner<'_>) {
         planner.prepare_to_spread();
-        self.progress = self.visit(state, &mut |view, racks| {
+        self.progress = self.start_and_count_moves(state, &mut |view, racks| {
             let all = racks.improvements(&view.partition.replicas);
             planner.spread(view, all.filter(|option| self.is_move_allowed(*option)))
         });
     }
 
     /// Calls `start` for each partition that may move now, and counts all that should.
-    fn visit(&self, state: &State, start: &mut StartMove<'_>) -> Progress {
+    fn start_and_count_moves(&self, state: &State, start: &mut StartMove<'_>) -> Progress {
         let mut progress = Progress::default();
         let racks = Racks::of(state);
         if !racks.can_spread() {
@@ -123,7 +123,7 @@ impl RackRepair {
                     moves::count_replica(&mut progress, view, delay);
                 }
             } else if racks.is_misplaced(&partition.replicas) {
-                let delay = self.delay(view, &racks, is_rebalancing);
+                let delay = self.reason_to_wait(view, &racks, is_rebalancing);
                 moves::count_replica(
                     &mut progress,
                     view,
@@ -135,7 +135,7 @@ impl RackRepair {
     }
 
     /// Why the partition cannot move now, or `None` if it can.
-    fn delay(
+    fn reason_to_wait(
         &self,
         view: PartitionView<'_>,
         racks: &Racks<'_>,
