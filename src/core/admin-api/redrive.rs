@@ -45,7 +45,8 @@ impl Done {
         self.0.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
     }
 
-    /// The first and last offsets of the ranges above the first offset that is not done.
+    /// The done ranges, each as its first and last offset. A range that starts at offset 0 is left
+    /// out.
     pub fn later(&self) -> Vec<[Offset; 2]> {
         self.0.range(Offset(1)..).map(|(first, end)| [*first, end.plus(-1)]).collect()
     }
@@ -61,8 +62,8 @@ pub struct Intent {
     pub min_offset: Offset,
     /// The offsets of the batch's dead letters, ascending.
     letters: Vec<Offset>,
-    /// The letters that earlier batches of this producer included, but that were then found invalid
-    /// and removed from `letters`. Those that were removed last come first.
+    /// The letters that were removed from `letters` because they were found invalid. An earlier
+    /// batch of this producer may include them. Those that were removed last come first.
     omitted: Vec<Offset>,
 }
 
@@ -153,14 +154,14 @@ pub struct Attempt {
     step: Step,
     /// Whether this attempt will write no more, because it has written, has fenced the producer, or
     /// may only search.
-    has_sent: bool,
+    is_done_writing: bool,
     /// Whether another run's batch may still arrive.
-    is_in_flight: bool,
+    earlier_batch_may_arrive: bool,
 }
 
 impl Attempt {
     pub fn begin(intent: Intent) -> Self {
-        Self { intent, step: Step::Announce, has_sent: false, is_in_flight: false }
+        Self { intent, step: Step::Announce, is_done_writing: false, earlier_batch_may_arrive: false }
     }
 
     /// Continues the intent of an earlier run, whose batch may still be on its way. If this run's
@@ -170,9 +171,9 @@ impl Attempt {
         let (id, epoch) = intent.producer;
         let can_fence = own.is_some_and(|own| own.0 == id && own.1 > epoch);
         let is_open = intent.all_letters().any(|letter| done.next_open(letter) == letter);
-        let has_sent = !can_fence;
-        let is_in_flight = can_fence;
-        is_open.then_some(Self { intent, step: Step::Search, has_sent, is_in_flight })
+        let is_done_writing = !can_fence;
+        let earlier_batch_may_arrive = can_fence;
+        is_open.then_some(Self { intent, step: Step::Search, is_done_writing, earlier_batch_may_arrive })
     }
 
     pub fn step(&self) -> Step {
@@ -193,8 +194,8 @@ impl Attempt {
                     .for_each(|letter| done.add(letter..letter.next()));
                 Step::Save
             }
-            None if !self.has_sent => Step::Validate,
-            None if self.is_in_flight => Step::Fence,
+            None if !self.is_done_writing => Step::Validate,
+            None if self.earlier_batch_may_arrive => Step::Fence,
             // The attempt ends if no batch was found and none can arrive. It also ends if the batch
             // is shorter than the intent: a later run wrote that batch, and only that run knows its
             // letters.
@@ -221,7 +222,7 @@ impl Attempt {
 
     /// Records that `Step::Fence` has succeeded.
     pub fn fenced(&mut self) {
-        (self.step, self.has_sent, self.is_in_flight) = (Step::Search, true, false);
+        (self.step, self.is_done_writing, self.earlier_batch_may_arrive) = (Step::Search, true, false);
     }
 
     /// Records that `Step::Announce` has stored the intent.
@@ -232,7 +233,7 @@ impl Attempt {
     /// Takes the result of `Step::Write`. After a refusal the target is searched again, because an
     /// earlier send of this batch, or a longer batch, may be in its log.
     pub fn wrote(&mut self, is_accepted: bool, done: &mut Done) {
-        (self.step, self.has_sent) = (Step::Search, true);
+        (self.step, self.is_done_writing) = (Step::Search, true);
         if is_accepted {
             self.searched(Some(self.intent.letters.len()), done);
         }

@@ -64,7 +64,7 @@ use tokio::time::timeout;
 use unread_body::UnreadBody;
 
 /// How long a stopping port waits for a client to close after its last response.
-const LAST_LINGER: Duration = Duration::from_millis(200);
+const SHUTDOWN_LINGER: Duration = Duration::from_millis(200);
 
 /// The smallest buffer that hyper accepts.
 const BUFFER_BYTES_MIN: usize = 8 * 1024;
@@ -180,7 +180,7 @@ impl Port {
         self.serve_requests(&mut stream, descriptor, &peer, activity).await;
         tokio::select! {
             closed = timeout(self.limits.handshake, close(stream)) => closed.ok()?,
-            () = stop.wait().then(|()| tokio::time::sleep(LAST_LINGER)) => None,
+            () = stop.wait().then(|()| tokio::time::sleep(SHUTDOWN_LINGER)) => None,
         }
     }
 

@@ -26,7 +26,8 @@ pub(super) struct ObservedStream<'a> {
     activity: &'a Activity,
     /// Detects bytes that follow the head of a request without a body.
     input: &'a InputTracker,
-    /// The deliveries whose responses are in the socket, but may not have been sent yet.
+    /// The deliveries that wait for the kernel. Their responses have been written to the socket,
+    /// but may not have been sent yet.
     flushed: FlushedDeliveries,
     /// Measures for how long the client has read nothing. It exists only while a write is blocked.
     stall: Option<StallDetector>,

@@ -68,8 +68,8 @@ pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
     OffsetFetchRequest { groups, group_id, topics: None, ..Default::default() }
 }
 
-/// As [`offset_fetch`], and asks a Purlin coordinator to add a `Detail` to each offset, with the
-/// lag figures that offsets alone do not give.
+/// As [`offset_fetch`], but also asks a Purlin coordinator for each partition's lag figures, which
+/// it returns as a `Detail`.
 pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
     let mut request = offset_fetch(groups);
     for group in &mut request.groups {
@@ -168,7 +168,7 @@ pub fn check(code: ErrorCode, what: &str) -> Result<(), Error> {
     if code.is_ok() { Ok(()) } else { Err(Error::refused(what, code, None)) }
 }
 
-/// `None` if the broker refused with a `code` that the caller expects.
+/// Turns a refusal with this `code` into `Ok(None)`. Other errors are passed on.
 pub fn none_if<T>(code: ErrorCode, result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.code() == Some(code) => Ok(None),

@@ -28,8 +28,8 @@ pub struct HealthFinding {
     pub message: String,
 }
 
-/// What a background task uses of a `Host`, which is a simulated node process. It keeps the
-/// metadata from when it was created, while the host may apply newer metadata.
+/// The parts of a simulated node process (a `Host`) that its background tasks need. It keeps the
+/// metadata from the time of its creation, even if the host applies newer metadata.
 #[derive(Debug)]
 pub struct Upkeep {
     /// Keeps the node's partitions in line with the metadata.
@@ -80,8 +80,9 @@ impl Upkeep {
         history::retain(&self.reconciler, &self.image, has_lease, None)
     }
 
-    /// The high watermarks to propose to the controller. A leader that has committed records of
-    /// older epochs shows its new high watermark to clients only once the metadata has recorded it.
+    /// The high watermarks that this node's leaders want the controller to record. A leader
+    /// proposes one when it has committed records of older epochs. It shows that high watermark to
+    /// clients only once the metadata has it.
     pub fn commits(&self) -> Vec<AdvanceBounds> {
         commits::withheld(self.reconciler.table.active(), &self.image)
     }

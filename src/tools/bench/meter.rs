@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 /// The longest time that is told apart from longer ones, in µs: an hour.
-const TIME_US_MAX: u64 = 3_600_000_000;
+const LATENCY_US_MAX: u64 = 3_600_000_000;
 
 /// The significant digits that the latency histograms keep.
-const DIGITS: u8 = 3;
+const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// About how many records are timed per second. Timing more would slow the client.
 const TIMED_PER_SECOND: u64 = 20_000;
@@ -35,17 +35,17 @@ struct Histograms {
 impl Histograms {
     fn new() -> Self {
         let empty = || {
-            Histogram::new_with_bounds(1, TIME_US_MAX, DIGITS)
+            Histogram::new_with_bounds(1, LATENCY_US_MAX, SIGNIFICANT_DIGITS)
                 .expect("invariant: the bounds are constants that the crate allows")
         };
         Self { now: empty(), all: empty() }
     }
 
-    /// Ends the second and returns its latency, which is also added to `all` if `counts` is set, as
-    /// it is after the warm-up.
-    fn end_second(&mut self, counts: bool) -> Option<Latency> {
+    /// Ends the second and returns its latency. `is_measured` says that the warm-up is over, and
+    /// the second's latencies are then added to `all`.
+    fn end_second(&mut self, is_measured: bool) -> Option<Latency> {
         let latency = Latency::of(&self.now);
-        if counts {
+        if is_measured {
             self.all.add(&self.now).expect("invariant: both have the same bounds");
         }
         self.now.reset();
@@ -214,9 +214,9 @@ impl Meter {
     /// Ends a second in which records were written and read at these rates.
     pub(super) fn end_second(&self, written: u64, read: u64) -> SecondStats {
         let mut state = self.state.lock();
-        let counts = state.warm_up.is_some();
-        let acks = state.acks.end_second(counts);
-        let reads = state.reads.end_second(counts);
+        let is_measured = state.warm_up.is_some();
+        let acks = state.acks.end_second(is_measured);
+        let reads = state.reads.end_second(is_measured);
         let second = SecondStats { written, read, acks, reads };
         state.per_second_stats.push(second.clone());
         second
@@ -226,9 +226,9 @@ impl Meter {
     /// `end_ns`. It also extends each partition's time since its last acknowledgement to `end_ns`.
     pub(super) fn record_remaining(&self, end_ns: u64) {
         let mut state = self.state.lock();
-        let counts = state.warm_up.is_some();
-        state.acks.end_second(counts);
-        state.reads.end_second(counts);
+        let is_measured = state.warm_up.is_some();
+        state.acks.end_second(is_measured);
+        state.reads.end_second(is_measured);
         for gap in state.ack_gaps.values_mut() {
             gap.longest_ns = gap.longest_ns.max(end_ns.saturating_sub(gap.last_ns));
         }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const TICK: Duration = Duration::from_millis(200);
 
 /// The most that one pause adds to the running time.
-const GAP_NS_MAX: u64 = 2 * TICK.as_nanos() as u64;
+const COUNTED_PAUSE_NS_MAX: u64 = 2 * TICK.as_nanos() as u64;
 
 /// When the ticks began.
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
@@ -51,7 +51,7 @@ impl Ticks {
     fn tick(&self, monotonic_ns: u64) {
         let running_ns = self.running_ns(|| monotonic_ns);
         self.paused_ns.store(monotonic_ns - running_ns, Ordering::Release);
-        self.ceiling_ns.store(running_ns + GAP_NS_MAX, Ordering::Release);
+        self.ceiling_ns.store(running_ns + COUNTED_PAUSE_NS_MAX, Ordering::Release);
     }
 }
 
@@ -154,12 +154,12 @@ mod tests {
     #[test]
     fn a_long_wait_counts_in_full_and_a_pause_as_one_gap() {
         let ticks = Ticks::new();
-        (0..=100).for_each(|step| ticks.tick(step * GAP_NS_MAX));
-        assert_eq!(ticks.running_ns(|| 100 * GAP_NS_MAX + 7), 100 * GAP_NS_MAX + 7);
+        (0..=100).for_each(|step| ticks.tick(step * COUNTED_PAUSE_NS_MAX));
+        assert_eq!(ticks.running_ns(|| 100 * COUNTED_PAUSE_NS_MAX + 7), 100 * COUNTED_PAUSE_NS_MAX + 7);
 
-        let resumed_ns = 5_000 * GAP_NS_MAX;
-        assert_eq!(ticks.running_ns(|| resumed_ns), 101 * GAP_NS_MAX, "before the next tick");
+        let resumed_ns = 5_000 * COUNTED_PAUSE_NS_MAX;
+        assert_eq!(ticks.running_ns(|| resumed_ns), 101 * COUNTED_PAUSE_NS_MAX, "before the next tick");
         ticks.tick(resumed_ns);
-        assert_eq!(ticks.running_ns(|| resumed_ns + 7), 101 * GAP_NS_MAX + 7);
+        assert_eq!(ticks.running_ns(|| resumed_ns + 7), 101 * COUNTED_PAUSE_NS_MAX + 7);
     }
 }

@@ -58,8 +58,8 @@ pub(super) struct BrokerStatus {
     pub(super) unfenced: bool,
     /// The broker is in controlled shutdown.
     pub(super) stopping: bool,
-    /// The broker leads only where no other can, because it is drained or its storage is slow or
-    /// has failed.
+    /// The broker leads only where no other can. Despite the name, this is set not only for a
+    /// drained broker, but also for one whose storage is slow or has failed.
     pub(super) draining: bool,
     /// The broker's disk is slow, so it stays only in the ISRs that need it for their minimum.
     pub(super) slow: bool,
@@ -81,7 +81,7 @@ pub(super) struct BrokerStatuses {
     pub(super) need_reports: bool,
     /// Whether the ELR retains replicas after a controlled shutdown. Leaders of old metadata
     /// versions would go on committing records that such replicas lack.
-    retains_stopped: bool,
+    elr_retains_stopped: bool,
     /// The leadership transfers that the entry allows. If this is set, an active leader is replaced
     /// only by a successor that is listed here.
     pub(super) approved_transfers: Option<Arc<ApprovedTransfers>>,
@@ -100,7 +100,7 @@ impl BrokerStatuses {
             brokers,
             need_reports: !state.old_rules().has(OldRule::ElectsWithoutReports)
                 && !Mutant::RestartedIsrTrusted.is_active(),
-            retains_stopped: !state.old_rules().has(OldRule::StoppedReplicasDropped)
+            elr_retains_stopped: !state.old_rules().has(OldRule::StoppedReplicasDropped)
                 && !Mutant::StoppedReplicaDropped.is_active(),
             approved_transfers: state.approved_transfers.clone(),
         }
@@ -191,7 +191,7 @@ impl Election<'_> {
         if !required.is_some_and(|id| partition.removing.contains(&id)) {
             self.complete_reassignment(partition);
         }
-        self.drop_slow(partition, required);
+        self.drop_slow_from_isr(partition, required);
         self.settle_elr(partition, before, excluded);
         let had_isr = !partition.isr.is_empty();
         match required {
@@ -245,7 +245,7 @@ impl Election<'_> {
     }
 
     /// Removes slow replicas from the ISR, as long as it keeps its minimum.
-    fn drop_slow(&self, partition: &mut Partition, required: Option<NodeId>) {
+    fn drop_slow_from_isr(&self, partition: &mut Partition, required: Option<NodeId>) {
         // A reassignment waits for its target replicas to be in sync, so those must stay.
         let is_droppable = |partition: &Partition, id: &NodeId| {
             self.statuses.get(*id).slow
@@ -259,10 +259,10 @@ impl Election<'_> {
         }
     }
 
-    /// Completes a reassignment once the added replicas are in sync and the removed ones are not
-    /// needed. For that, the target replicas must have `min.insync.replicas` members in sync, and
-    /// no fewer than the original replicas have (or all, if the target is smaller). Once that
-    /// holds, a replica that is in both sets and is down does not delay the completion.
+    /// Completes a reassignment once all added replicas are in sync, and enough of the target
+    /// replicas are. The target needs at least `min.insync.replicas` members in sync. It also needs
+    /// as many in sync as the original replicas have, or all its members if it is smaller than
+    /// that. Any other target replica may be down.
     pub(super) fn complete_reassignment(&self, partition: &mut Partition) {
         if !partition.is_reassigning() {
             return;
@@ -308,7 +308,7 @@ impl Election<'_> {
     /// minimum. That is needless if the ISR is a majority of the replicas, because any majority
     /// that starts again then includes one of its members.
     fn retains(&self, partition: &Partition, before: &Partition) -> bool {
-        self.statuses.retains_stopped
+        self.statuses.elr_retains_stopped
             && 2 * partition.isr.len() <= partition.replicas.len()
             // An ELR that formed below the minimum is cleared as usual.
             && before.isr.len() >= self.insync_min(partition)

@@ -30,7 +30,7 @@ pub struct State {
     /// The nodes that were ever admitted to the cluster, removed ones included.
     pub(super) nodes: NodeRegistry,
     pub(super) brokers: RedBlackTreeMapSync<NodeId, Arc<Broker>>,
-    /// For each broker, the epoch of its latest registration that was unfenced.
+    /// The last broker epoch in which each broker was unfenced, and so could serve.
     pub(super) served: RedBlackTreeMapSync<NodeId, BrokerEpoch>,
     pub(super) topics: RedBlackTreeMapSync<TopicName, Topic>,
     pub(super) topic_names: RedBlackTreeMapSync<TopicId, TopicName>,
@@ -52,11 +52,13 @@ pub struct State {
     pub(super) bucket: Arc<BucketState>,
     /// The ids of recently deleted topics.
     pub(super) deletions: super::deletions::Deletions,
-    /// The leader epoch at which a new topic starts, above those of deleted topics of its name.
+    /// The leader epochs at which new topics start. A new topic starts above the epochs of any
+    /// deleted topic that had the same name.
     pub(super) first_epochs: super::first_epochs::FirstEpochs,
-    /// The nodes that returned with committed entries which the cluster has lost.
+    /// The nodes that came back with committed Raft entries that the rest of the cluster has lost.
     pub(super) diverged: BTreeSet<NodeId>,
-    /// For each recent deletion, whether the removed records had reached the bucket.
+    /// The outcome of each recent deletion: whether the deleted records had been uploaded to the
+    /// bucket.
     pub(super) receipts: Arc<Receipts>,
     /// The rules of access control, such as the ACLs.
     pub(super) access: Arc<Rules>,
@@ -394,8 +396,8 @@ impl State {
         &self.bucket
     }
 
-    /// For each deletion that is recent enough for the bucket to still keep its objects, whether
-    /// the removed records had reached the bucket.
+    /// Says for each recent deletion whether the deleted records had been uploaded to the bucket. A
+    /// deletion is recent while the bucket still keeps its objects.
     pub fn receipts(&self) -> &Receipts {
         &self.receipts
     }

@@ -142,7 +142,7 @@ impl Following<'_> {
                     inner.note_markers();
                     inner.step_by(|state, effects| fast_path::extend(state, extension, effects));
                 });
-                applied.map(|applied| inner.with_lag(applied))
+                applied.map(|applied| inner.with_behind_flag(applied))
             }
             reply => {
                 self.0.inbox.deliver(&mut inner, None);
@@ -275,11 +275,12 @@ impl Inner {
                 outcome => applied = outcome,
             }
         }
-        Ok(self.with_lag(applied))
+        Ok(self.with_behind_flag(applied))
     }
 
-    /// Completes `applied` with whether this replica is behind the leader's high watermark.
-    fn with_lag(&mut self, mut applied: Applied) -> Applied {
+    /// Sets `behind` in `applied`. If the replica has caught up and got no records, this also drops
+    /// the log's note that its last records were lost.
+    fn with_behind_flag(&mut self, mut applied: Applied) -> Applied {
         if let Applied::Records { bytes, behind } = &mut applied {
             *behind = self
                 .replica
@@ -328,7 +329,7 @@ impl Inner {
             }
             _ => None,
         };
-        let (to, unclean, is_reset) = match action {
+        let (to, unclean, empties_log) = match action {
             LogAction::Append => {
                 return self.append_fetched(leader_epoch, records, |inner, end| {
                     if end > inner.replica.log().end {
@@ -376,12 +377,12 @@ impl Inner {
             !matches!(action, LogAction::CopyFromScratch { .. }) && to < log.log_end_offset();
         let is_restart = matches!(action, LogAction::Restart { .. });
         let local_snapshot =
-            if is_reset && !is_restart { log.producer_state().snapshot_below(to) } else { None };
+            if empties_log && !is_restart { log.producer_state().snapshot_below(to) } else { None };
         let producer_snapshot: &[u8] =
             if is_restart { records } else { local_snapshot.as_deref().unwrap_or_default() };
         let truncated = quarantined
             .and_then(|()| {
-                if is_reset { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) }
+                if empties_log { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) }
             })
             // The log may have a note that its last records were lost. That note is dropped,
             // because lost records that followed divergent ones were divergent too.

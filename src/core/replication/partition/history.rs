@@ -35,7 +35,7 @@ pub(super) struct History {
     bounds: LogBounds,
     /// The leader epoch in which this follower copied its whole log from the leader, if there is
     /// one.
-    copied_in: Option<LeaderEpoch>,
+    full_copy_epoch: Option<LeaderEpoch>,
     /// Who may append to the partition. That is restricted while a mirror fills it, and after its
     /// topic has moved to another cluster.
     writers: Writers,
@@ -50,9 +50,9 @@ impl History {
         self.writers
     }
 
-    /// The offset to which `log` must be truncated after a rewind, which is a mirror's decision to
-    /// withdraw the last records that it copied from another cluster. `epoch` is the replica's
-    /// leader epoch before the new metadata is applied.
+    /// The offset to which a rewind truncates `log`, or `None` if no truncation is needed. In a
+    /// rewind, a mirror withdraws the last records that it copied from another cluster. `epoch` is
+    /// the replica's leader epoch before the new metadata is applied.
     pub(super) fn rewind_offset(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
         let rewind = self.bounds.rewind?;
         let start = log.log_start_offset();
@@ -97,16 +97,16 @@ impl History {
     /// It is called before each response of that leader is appended.
     pub(super) fn may_lack_tombstones(&mut self, log: &Log, epoch: LeaderEpoch) -> bool {
         if log.is_completely_empty() {
-            self.copied_in = Some(epoch);
+            self.full_copy_epoch = Some(epoch);
         }
         log.log_end_offset() < self.bounds.horizon
-            && self.copied_in != Some(epoch)
+            && self.full_copy_epoch != Some(epoch)
             // A `Mutant` is a deliberate bug that only tests turn on.
             && !Mutant::HorizonIgnored.is_active()
     }
 
     pub(super) fn on_truncated(&mut self) {
-        self.copied_in = None;
+        self.full_copy_epoch = None;
     }
 
     /// Whether another replica may lack a tombstone or marker at `offset` that this one has, or the

@@ -119,8 +119,8 @@ impl Partition {
     }
 }
 
-/// A partition's reads on behalf of one kind of client, which decides which of the batches without
-/// records are returned.
+/// Reads a partition for one kind of client, the `audience`. The kind decides which empty batches
+/// the client gets.
 #[derive(Debug, Clone, Copy)]
 pub struct Reads<'a> {
     partition: &'a Partition,

@@ -33,10 +33,10 @@ impl SharedHistory<'_> {
         self.0.run_deferred(DeferredActions { wake, ..DeferredActions::default() });
     }
 
-    /// Applies what the metadata says about a partition that mirrors one in another cluster: who
-    /// may write, the offset at which the two logs diverge (`fork`), and any decision to withdraw
-    /// copied records (a rewind), which truncates the log. Call it before the replica is assigned.
-    /// May wait for the disk.
+    /// Applies the metadata of a partition that mirrors one in another cluster. `writers` says who
+    /// may write, and `fork` is the offset at which the two logs diverge. If the mirror has decided
+    /// to withdraw copied records (a rewind), this truncates the log. Call it before the replica is
+    /// assigned. May wait for the disk.
     pub fn apply_upstream_state(&self, writers: Writers, fork: Option<Offset>) {
         let mut inner = self.0.lock();
         inner.history.set_writers(writers);
@@ -100,8 +100,9 @@ impl SharedHistory<'_> {
         Ok(is_new.then_some((start, inner.replica.leader_epoch())))
     }
 
-    /// The horizon that would let this leader drop its expired tombstones and markers, if it is
-    /// higher than the decided one and every replica has flushed up to it.
+    /// The horizon that this leader needs in order to drop its expired tombstones and markers, with
+    /// the current epochs. It is capped at what every follower has flushed. Returns `None` unless
+    /// it is above the decided horizon.
     pub fn wanted_horizon(&self) -> Option<(Offset, (LeaderEpoch, PartitionEpoch))> {
         let now = self.0.clock.now();
         let inner = self.0.lock();
@@ -122,7 +123,8 @@ impl SharedHistory<'_> {
         })
     }
 
-    /// The offset after the last tombstone that a horizon at `horizon` lets expire.
+    /// An upper bound of the offsets of the tombstones that could expire if the compaction horizon
+    /// were at `horizon`.
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
         self.0
             .lock()

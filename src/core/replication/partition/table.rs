@@ -29,7 +29,8 @@ pub struct Table {
     version: watch::Sender<u64>,
     /// The reader of object storage that all partitions share, once it has been set.
     remote: Arc<ReaderSlot>,
-    /// The idempotent producers' batches that this node has rejected and expects again.
+    /// The batches of idempotent producers that this node has rejected, and that it expects them to
+    /// send again.
     rejected: Box<RejectedBatches>,
     /// The ids of the active partitions.
     active: Arc<ActivePartitions>,
@@ -66,8 +67,8 @@ impl Table {
         }
     }
 
-    /// The idempotent producers' batches that this node has rejected and expects again, including
-    /// those for partitions that it does not host.
+    /// The batches of idempotent producers that this node has rejected, and that it expects them to
+    /// send again. They include batches for partitions that this node does not host.
     pub fn rejected(&self) -> &RejectedBatches {
         &self.rejected
     }

@@ -55,7 +55,7 @@ impl Log {
     }
 
     fn truncate_from(&mut self, offset: Offset) -> Result<(), Error> {
-        let segment_index = self.segments.last_index(offset, &self.corruption)?;
+        let segment_index = self.segments.active_index_after_truncation(offset, &self.corruption)?;
         let (position, end) = self.segments.truncation_point(
             segment_index,
             offset,
@@ -112,6 +112,8 @@ impl Log {
         Ok(())
     }
 
+    /// Deletes all records, and leaves one empty segment at `offset`. The producer state is
+    /// restored from `snapshot`.
     fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.change_durable(|_| None)?;
         self.dir.shared.epoch_starts.remove_from(self.dir.partition_id, Offset::ZERO)?;
@@ -192,7 +194,7 @@ impl Log {
 }
 
 /// Where the last batch or hole before a position ends.
-fn end_before(segment: &Segment, position: u64) -> Result<Offset, Error> {
+fn end_offset_before(segment: &Segment, position: u64) -> Result<Offset, Error> {
     let file = segment.files.log().map_err(segment.io())?;
     let mut walker = segment.walk(&*file, 0)?;
     while walker.cursor().0 < position && walker.step().map_err(segment.io())?.is_some() {}
@@ -215,7 +217,7 @@ impl Segments {
             // `compacted`. Above that it must end with its last remaining batch, or the follower
             // would skip records.
             Some(Item::Batch { position, header }) if header.base_offset > offset => {
-                (position, end_before(segment, position)?.max(compacted).min(offset))
+                (position, end_offset_before(segment, position)?.max(compacted).min(offset))
             }
             Some(Item::Batch { position, header }) => (position, header.base_offset),
             Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
@@ -225,7 +227,7 @@ impl Segments {
     }
 
     /// The index of the segment that is the active one after truncating to `offset`.
-    fn last_index(&self, offset: Offset, ledger: &CorruptionLedger) -> Result<usize, Error> {
+    fn active_index_after_truncation(&self, offset: Offset, ledger: &CorruptionLedger) -> Result<usize, Error> {
         let before = self.index_of(offset.plus(-1));
         let segment_index = self.index_of(offset);
         if before == segment_index {

@@ -35,7 +35,7 @@ pub(super) struct RecordParser {
     template: ProducerRecord,
     /// Whether the request has the parameter `delay`, which replaces each record's own delivery
     /// time.
-    is_delayed: bool,
+    has_delay_parameter: bool,
     /// The encoders for the key and value schemas that the request names, if any.
     pub(super) encoders: Encoders,
 }
@@ -65,7 +65,7 @@ fn delay_header(text: &str, topic: &TopicRules) -> Result<Header, Error> {
     Ok(Header { key: DELIVER_AT.into(), value: Some(due_ms.to_string().into()) })
 }
 
-fn check_array(body: &[u8]) -> Result<(), Error> {
+fn check_json_array(body: &[u8]) -> Result<(), Error> {
     let body = without_bom(body).trim_ascii_start();
     if !body.starts_with(b"[") {
         let message =
@@ -77,7 +77,7 @@ fn check_array(body: &[u8]) -> Result<(), Error> {
         .map_err(|error| Error::bad_request(format!("the body is not JSON: {error}")))
 }
 
-/// The items of an array that has passed [`check_array`].
+/// The items of an array that has passed [`check_json_array`].
 fn items(body: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = without_bom(body);
     std::iter::from_fn(move || {
@@ -119,7 +119,7 @@ impl RecordParser {
             value: None,
             headers,
         };
-        Ok(Self { input, template, is_delayed: params.has("delay"), encoders: Encoders::default() })
+        Ok(Self { input, template, has_delay_parameter: params.has("delay"), encoders: Encoders::default() })
     }
 
     /// Whether the whole body becomes one record's value, without parsing or encoding.
@@ -140,7 +140,7 @@ impl RecordParser {
         records: &mut Records,
     ) -> Result<(), Error> {
         if self.input == Input::JsonArray {
-            check_array(body)?;
+            check_json_array(body)?;
         }
         let count = self.record_texts(body).take(Records::COUNT_MAX + 1).count();
         let copied_bytes = if self.is_json() { body.len() } else { 0 };
@@ -213,7 +213,7 @@ impl RecordParser {
                  or remove '{name}_schema_id' to store it as text"
             ));
         }
-        read.headers.retain(|header| !self.is_delayed || header.key != DELIVER_AT);
+        read.headers.retain(|header| !self.has_delay_parameter || header.key != DELIVER_AT);
         read.headers.extend_from_slice(&self.template.headers);
         Ok(ProducerRecord {
             topic: self.template.topic.clone(),
@@ -225,8 +225,8 @@ impl RecordParser {
         })
     }
 
-    /// Returns the fault's error, prefixed with the line or array position of the record that
-    /// caused it.
+    /// Returns the error of a failed produce. If one record caused it, the error is prefixed with
+    /// that record's line or array position in `body`.
     pub(super) fn locate(&self, body: &[u8], Fault { record, error }: Fault) -> Error {
         match record.and_then(|index| self.record_texts(body).nth(index)) {
             Some((line, _)) => self.at(line, error),

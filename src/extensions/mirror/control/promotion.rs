@@ -129,13 +129,15 @@ struct Promotion<'a> {
 }
 
 impl Promotion<'_> {
-    /// Fails if an item is in the state `least_severe` or a worse one.
+    /// Fails if an item blocks the promotion. Only items in the state `least_severe` or a worse one
+    /// can block it.
     fn require(&self, items: &[Item], least_severe: ItemState) -> Result<()> {
         readiness::require(self.task, items, &self.scope, least_severe)
     }
 
-    /// Finds the gaps before the source is fenced, and waits until its topics have had no writes
-    /// for longer than their producers usually pause.
+    /// Fails if there are gaps, so that the source is not fenced in vain. It then waits to see that
+    /// the source's producers have stopped: the topics must get no writes for longer than those
+    /// producers usually pause.
     async fn check_before_fencing(
         &self,
         director: &Director,
@@ -180,10 +182,10 @@ impl Promotion<'_> {
         }
         activities.sort_dyn_by_key(|(_, activity)| activity.wait_ms());
         let wait_ms = activities.last().map_or(0, |(_, activity)| activity.wait_ms());
-        let with_producers = BTreeMap::of(activities);
-        let with_producers =
-            with_producers.iter().filter(|(_, activity)| activity.wait_ms() > writers::WAIT_MS_MAX);
-        items.extend(with_producers.map(|(topic, activity)| activity.item(topic)));
+        let activity_by_topic = BTreeMap::of(activities);
+        let activity_by_topic =
+            activity_by_topic.iter().filter(|(_, activity)| activity.wait_ms() > writers::WAIT_MS_MAX);
+        items.extend(activity_by_topic.map(|(topic, activity)| activity.item(topic)));
         self.require(&items, ItemState::LeftOut)?;
 
         let wait = Duration::from_millis(wait_ms.unsigned_abs());

@@ -21,7 +21,7 @@ use std::str::FromStr;
 /// The most subjects that a listing may have.
 const SUBJECTS_MAX: usize = 1_000_000;
 /// A page of a listing with fewer names than this is taken to be the last.
-const SHORT_LIST_MAX: usize = 1_000;
+const FULL_PAGE_NAMES_MIN: usize = 1_000;
 
 /// The characters that are percent-encoded in a URL.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -254,7 +254,7 @@ impl Registry {
         while names.len() <= SUBJECTS_MAX {
             let page: Vec<String> = self.get(page_path).await?;
             let before = names.len();
-            let is_long = page.len() >= SHORT_LIST_MAX;
+            let is_long = page.len() >= FULL_PAGE_NAMES_MIN;
             names.extend(page);
             if !is_long || names.len() == before {
                 return Ok(names);
@@ -331,7 +331,7 @@ impl Registry {
         source: &Source,
         normalize: bool,
     ) -> Result<i32, Error> {
-        let path = format!("/subjects/{}/versions{}", encoded(subject), normalizing(normalize));
+        let path = format!("/subjects/{}/versions{}", encoded(subject), normalization_query(normalize));
         Ok(self.call::<Registered>("POST", path, Some(body_of(source))).await?.id)
     }
 
@@ -373,7 +373,7 @@ impl Registry {
         source: &Source,
         normalize: bool,
     ) -> Result<Option<Version>, Error> {
-        let path = format!("/subjects/{}{}", encoded(subject), normalizing(normalize));
+        let path = format!("/subjects/{}{}", encoded(subject), normalization_query(normalize));
         let found = optional(self.call::<Entry>("POST", path, Some(body_of(source))).await)?;
         found.map(|entry| entry.into_version(subject)).transpose()
     }
@@ -477,6 +477,6 @@ fn id_path(id: SchemaId) -> String {
 }
 
 /// The query that asks for normalization. Without it, the subject's config decides.
-fn normalizing(normalize: bool) -> &'static str {
+fn normalization_query(normalize: bool) -> &'static str {
     if normalize { "?normalize=true" } else { "" }
 }

@@ -18,7 +18,7 @@ use std::fmt::Write;
 
 /// How many values a payload may hold whatever its size. The count needs a limit, because nulls and
 /// empty records take no bytes.
-const VALUES_BASE: usize = 4_096;
+const VALUES_ALLOWED_AT_ANY_SIZE: usize = 4_096;
 
 /// Reads `payload`, which must be exactly one datum, and appends its JSON to `json` if given.
 pub(super) fn decode(
@@ -38,7 +38,7 @@ pub(super) fn decode_as(
     standard: Option<Dialect>,
     budget: &WorkBudget<'_>,
 ) -> Result<(), Mismatch> {
-    let values_left = VALUES_BASE + payload.len() * VALUES_PER_BYTE;
+    let values_left = VALUES_ALLOWED_AT_ANY_SIZE + payload.len() * VALUES_PER_BYTE;
     let mut decoder = Decoder { avro, rest: payload, json, standard, values_left, budget };
     decoder.value(avro.root, 0)?;
     match decoder.rest.len() {
@@ -312,7 +312,9 @@ fn names_branch(avro: &Avro, branches: &[TypeId], members: &str) -> bool {
     may_fit && values.next().is_some() && !rest[values.byte_offset()..].starts_with(',')
 }
 
-/// Whether encoding `bare`, the JSON of the branch at `position`, might select another branch.
+/// Whether a union's value must be wrapped in its branch's name. `bare` is the value's JSON without
+/// that wrapper, and `position` is its branch. The wrapper is needed if the encoder might choose
+/// another branch for `bare`.
 fn is_ambiguous(avro: &Avro, branches: &[TypeId], position: usize, bare: &str) -> bool {
     let kind = |branch: &TypeId| &avro.types[*branch];
     let written_type = kind(&branches[position]);

@@ -64,7 +64,8 @@ pub(super) fn binary(node: &Node, size: Option<usize>) -> Binary {
     }
 }
 
-/// Describes the logical type of stored numbers or bytes for a message. `None` if they have none.
+/// Describes the logical type of an `int`, `long`, `bytes` or `fixed`, for an error message.
+/// Returns `None` if there is no logical type.
 pub(super) fn meaning(kind: &Type) -> Option<String> {
     Some(match kind {
         Type::Int(temporal) | Type::Long(temporal) => match (*temporal)? {
@@ -89,7 +90,7 @@ fn unit(digits: u32) -> &'static str {
     ["seconds", "milliseconds", "microseconds", "nanoseconds"][digits as usize / 3]
 }
 
-/// The member of `node` that is meant to name a logical type.
+/// The `logicalType` member of `node`, also if its key is misspelt, as in `logical_type`.
 fn declaration(node: &Node) -> Option<&(String, Node)> {
     let spellings = ["logicalType", "logical_type", "logical-type"];
     node.members()

@@ -28,9 +28,9 @@ use purlin_storage::Part;
 /// Slices that one write takes at most (the kernel's own bound is 1,024).
 pub(super) const WRITE_SLICES_MAX: usize = 64;
 
-/// The time after which a response that is still being written copies the batches that it shares
-/// with the tail cache.
-const SHARING_MAX: Duration = Duration::from_secs(1);
+/// How long a response that is being written may share batches with the tail cache. After that, it
+/// copies them.
+const TAIL_CACHE_SHARING_MAX: Duration = Duration::from_secs(1);
 
 /// Records that are counted in a response's length fields, but are not among its encoded chunks.
 #[derive(Debug)]
@@ -41,8 +41,8 @@ pub(super) struct DeferredRecords {
 }
 
 impl DeferredRecords {
-    /// Pairs each non-empty entry of `remaining_parts`, which are records that were left out of the
-    /// encoded chunks, with the next of `positions`.
+    /// Says where each partition's deferred records go among the encoded chunks. `remaining_parts`
+    /// has the records by partition. Its non-empty entries are paired with `positions`, in order.
     pub(super) fn at(positions: &[usize], remaining_parts: Vec<Vec<Part>>) -> Vec<Self> {
         let remaining_parts = remaining_parts.into_iter().filter(|parts| !parts.is_empty());
         positions
@@ -61,7 +61,7 @@ pub(super) struct Output {
     /// The parts that follow `ready`. The first of them is always a stream.
     later: VecDeque<Part>,
     /// Whether the output may hold batches that it shares with the tail cache.
-    has_shared: bool,
+    shares_tail_cache: bool,
 }
 
 impl Output {
@@ -75,7 +75,7 @@ impl Output {
             }
             pushed = position;
             for part in parts {
-                self.has_shared |= matches!(part, Part::Memory(_));
+                self.shares_tail_cache |= matches!(part, Part::Memory(_));
                 self.push_part(part);
             }
         }
@@ -105,10 +105,10 @@ impl Output {
         left: &AtomicUsize,
         stall_max: Duration,
     ) -> io::Result<()> {
-        if std::mem::take(&mut self.has_shared) {
+        if std::mem::take(&mut self.shares_tail_cache) {
             // The future is boxed, because every connection's task would otherwise grow by its
             // size.
-            match Box::pin(timeout(SHARING_MAX, self.write_parts(socket, left, stall_max))).await {
+            match Box::pin(timeout(TAIL_CACHE_SHARING_MAX, self.write_parts(socket, left, stall_max))).await {
                 Ok(written) => return written,
                 Err(_) => self.unshare(),
             }
@@ -199,16 +199,16 @@ mod tests {
         let left = AtomicUsize::new(output.bytes());
         let (mut socket, mut client) = tokio::io::duplex(4);
         let read = async {
-            tokio::time::sleep(SHARING_MAX / 2).await;
+            tokio::time::sleep(TAIL_CACHE_SHARING_MAX / 2).await;
             assert!(!batch.is_unique());
-            tokio::time::sleep(SHARING_MAX).await;
+            tokio::time::sleep(TAIL_CACHE_SHARING_MAX).await;
             assert!(batch.is_unique());
             let mut received = [0; 14];
             client.read_exact(&mut received).await.expect("all bytes");
             received
         };
         let (written, received) =
-            tokio::join!(output.write(&mut socket, &left, SHARING_MAX * 9), read);
+            tokio::join!(output.write(&mut socket, &left, TAIL_CACHE_SHARING_MAX * 9), read);
         written.expect("written");
         assert_eq!((&received, left.into_inner()), (b"<abatchbbatch>", 0));
     }

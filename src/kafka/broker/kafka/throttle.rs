@@ -3,8 +3,8 @@
 //! The response goes out at once and names the delay. No request is read until that has passed, so
 //! a client that ignores `throttle_time_ms` is slowed down too (KIP-219).
 //!
-//! Each quota has a *meter* of its use. A sender's *debt* is the time that it must wait until that
-//! meter is back within the quota.
+//! A *meter* tracks how much of a quota is used. A sender that is over its quota must wait until
+//! the meter is back within it, and that time is its *debt*.
 
 use purlin_base::env::sync::Mutex;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use purlin_base::protocol::Str;
 use purlin_security::access::{Limit, Meters, QuotaKind, Rules, Session};
 
 /// One fetch may return the bytes that its quota allows in this many milliseconds.
-const FETCH_SHARE_MS: u64 = 250;
+const QUOTA_MS_PER_FETCH: u64 = 250;
 /// The debt in milliseconds beyond which a fetch gets no records. A smaller debt still allows
 /// records, so that the connections that share a quota take turns.
 const FETCH_DEBT_MS_MAX: u64 = 2000;
@@ -26,7 +26,7 @@ const FETCH_DEBT_MS_MAX: u64 = 2000;
 const CONNECTION_DELAY_MS_MAX: u64 = 1000;
 
 /// The request quota's unit: 100 is one thread for one second.
-const PERCENT_PER_SECOND: f64 = 100.0;
+const QUOTA_UNITS_PER_THREAD_SECOND: f64 = 100.0;
 
 /// The end of a connection's mute.
 #[derive(Debug, Default)]
@@ -117,7 +117,7 @@ impl Quotas {
         if this.charge(&limit, 0.0) > Duration::from_millis(FETCH_DEBT_MS_MAX) {
             return 0;
         }
-        (limit.rate * Duration::from_millis(FETCH_SHARE_MS).as_secs_f64()).ceil() as usize
+        (limit.rate * Duration::from_millis(QUOTA_MS_PER_FETCH).as_secs_f64()).ceil() as usize
     }
 
     /// The value of a response's `throttle_time_ms`. It includes the debt for the thread time that
@@ -136,7 +136,7 @@ impl Quotas {
         std::future::poll_fn(|context| {
             let began = Instant::now();
             let polled = handler.as_mut().poll(context);
-            this.charge(&limit, began.elapsed().as_secs_f64() * PERCENT_PER_SECOND);
+            this.charge(&limit, began.elapsed().as_secs_f64() * QUOTA_UNITS_PER_THREAD_SECOND);
             polled
         })
         .await

@@ -140,11 +140,11 @@ impl Groups {
         shortage: Shortage,
         name_of: impl Fn(purlin_base::types::TopicId) -> Option<Str>,
     ) -> Option<usize> {
-        /// New members count only once all of the shard's members take more bytes than this,
-        /// because their memory is freed when their sessions end.
+        /// New members do not count until the shard's members together take more bytes than this.
+        /// They get this allowance because their memory is freed when their sessions end.
         const UNCOUNTED_MEMBERS_BYTES: usize = 256 * 1024;
-        /// An update of a classic group's member metadata or assignments counts only beyond twice
-        /// the group's size plus this much.
+        /// An update of a classic group's member metadata or assignments has an allowance: twice
+        /// the group's size, plus this many bytes. Only the excess counts.
         const UNCOUNTED_UPDATE_BYTES: usize = 16 * 1024;
         let has_members =
             self.table.groups.get(group).is_some_and(|group| !group.is_empty_and_convertible());

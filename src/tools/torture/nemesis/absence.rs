@@ -31,7 +31,7 @@ const LATE_SECONDS_MIN: u64 = 30;
 const LATE_SECONDS_MAX: u64 = 120;
 
 /// How long the replaced voter and the rolled-back victim run before the other nodes start.
-const OLD_QUORUM_ALONE: Duration = Duration::from_secs(10);
+const OLD_QUORUM_HEAD_START: Duration = Duration::from_secs(10);
 
 /// What happens to the victim while the late node is down.
 #[derive(Debug, Clone, Copy)]
@@ -67,8 +67,9 @@ impl AbsenceScenarios {
         self.canary.take()
     }
 
-    /// One node falls behind, all crash, the victim's data is corrupted or rolled back, and all
-    /// nodes start except the late one, which is neither of those two.
+    /// Lets one node fall behind, crashes all nodes, and corrupts or rolls back the victim's data.
+    /// It then starts all nodes except the late one. The node that is behind, the victim and the
+    /// late node are three different nodes.
     pub(super) async fn withhold_replica(
         &self,
         testbed: &mut Testbed,
@@ -172,7 +173,7 @@ impl AbsenceScenarios {
 
     /// Ends `revive_old_quorum`: after a wait, starts the other nodes and resets the node timeouts.
     pub(super) async fn return_new_quorum(&self, testbed: &mut Testbed) -> Result<(), Error> {
-        sleep(OLD_QUORUM_ALONE).await;
+        sleep(OLD_QUORUM_HEAD_START).await;
         testbed.restore_node_timeouts().await
     }
 

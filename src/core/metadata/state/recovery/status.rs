@@ -20,14 +20,15 @@ use serde::{Deserialize, Serialize};
 /// How long a risky election cannot be replaced by a less severe one. This applies only under
 /// `OldRule::WitnessesIgnored`, by which a new risk replaced the earlier one instead of being
 /// merged with it.
-const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
+const WORSE_RISK_KEPT_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Why an election may have lost acknowledged records, in order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Risk {
     /// An eligible log looked intact, but no second one reported in time to confirm it.
     Unconfirmed,
-    /// Every replica known to hold all committed records was absent or had lost some.
+    /// The replicas that were known to hold all committed records were all absent, or had lost some
+    /// of those records.
     NoEligibleLog,
 }
 
@@ -51,7 +52,7 @@ impl RiskyElection {
     pub(in crate::state) const ACKNOWLEDGED: TimestampMs = TimestampMs(0);
 
     fn is_recent(&self, now: TimestampMs) -> bool {
-        now.0.saturating_sub(self.at.0) < RISK_REPORTED_MS
+        now.0.saturating_sub(self.at.0) < WORSE_RISK_KEPT_MS
     }
 
     /// Whether the risk is neither acknowledged nor disproved. An unconfirmed election counts as
@@ -80,9 +81,9 @@ impl Topic {
             .is_some_and(|election| election.at != RiskyElection::ACKNOWLEDGED)
     }
 
-    /// The latest commit that the metadata has for the partition. It records that the log is
-    /// committed up to some offset in an older leader epoch, so a new leader must have those
-    /// records. Returns `None` if a later unclean election may have lost them.
+    /// The partition's latest commit in the metadata, which says up to which offset the log was
+    /// committed in an older leader epoch. A new leader must have the records below that offset.
+    /// Returns `None` if a later unclean election may have lost them.
     pub(super) fn binding_commit(&self, index: PartitionIndex) -> Option<Commit> {
         let unclean = self
             .risky_elections

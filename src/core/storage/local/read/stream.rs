@@ -48,7 +48,7 @@ const WORKER_BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The bytes that count as one operation against Tokio's cooperative budget. A task yields to
 /// others after 128 operations.
-const OPERATION_BYTES: usize = 16 * 1024;
+const BYTES_PER_TOKIO_BUDGET_UNIT: usize = 16 * 1024;
 
 /// The batches of a response that have yet to be written.
 #[derive(Debug, Clone)]
@@ -75,7 +75,7 @@ pub struct RecordStream {
 /// Why a read gave no batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadStop {
-    /// It has to be repeated on a thread that may wait.
+    /// The read has to be repeated on a thread that may block.
     WouldBlock,
     /// The segment was removed, truncated or rewritten.
     Moved,
@@ -125,7 +125,7 @@ impl ReadPlan {
 /// Lets other tasks run now and then, while this one reads `bytes` on an async worker.
 pub fn yield_for(bytes: usize) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        for _ in 0..bytes.min(WORKER_BATCH_BYTES_MAX) / OPERATION_BYTES {
+        for _ in 0..bytes.min(WORKER_BATCH_BYTES_MAX) / BYTES_PER_TOKIO_BUDGET_UNIT {
             tokio::task::consume_budget().await;
         }
     })

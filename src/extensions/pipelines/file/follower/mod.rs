@@ -77,7 +77,8 @@ pub(super) struct Follower {
     report: Arc<Report>,
     /// The read positions that the pipeline has committed, by the key of each file.
     committed: watch::Receiver<Positions>,
-    /// The handles of the open files. They outlive the follower, which ends with every outage.
+    /// The handles of the open files. Every outage ends the follower, so the handles are kept
+    /// outside it.
     open_files: Arc<Mutex<OpenFiles>>,
     tails: BTreeMap<FileId, Tail>,
     /// The positions of files that are not open, each with the time since which the file is absent.
@@ -86,7 +87,8 @@ pub(super) struct Follower {
     archives: BTreeMap<String, Instant>,
     /// Archives that could not be read: when, and why.
     broken_archives: BTreeMap<String, (Instant, String)>,
-    /// Open files without a position, for the next listing. They may be deleted by now.
+    /// Files that are open but have no read position yet. The next listing takes them over,
+    /// although they may have been deleted by then.
     without_position: Vec<DiscoveredFile>,
     /// The files that look like copies of followed files, such as `copytruncate` makes, each with
     /// its last change.
@@ -289,13 +291,13 @@ impl Follower {
         }
         let new = self.without_replacements(new, &scan.listed)?;
         if !std::mem::replace(&mut self.has_scanned, true) {
-            self.report_gone();
+            self.report_vanished_files();
         }
         let mut starts = Vec::new();
         for discovered in self.without_copies(new)? {
-            let is_history = self.is_history(&discovered);
+            let predates_pipeline = self.predates_pipeline(&discovered);
             starts.push((
-                if is_history { position_at_end(&discovered)? } else { Position::default() },
+                if predates_pipeline { position_at_end(&discovered)? } else { Position::default() },
                 discovered,
             ));
         }
@@ -339,7 +341,7 @@ impl Follower {
     }
 
     /// Whether the file was rotated before the pipeline began, so that its content is skipped.
-    fn is_history(&self, discovered: &DiscoveredFile) -> bool {
+    fn predates_pipeline(&self, discovered: &DiscoveredFile) -> bool {
         let Entry { path, target, is_match } = &discovered.handle.entry;
         match self.history {
             SkippedHistory::All => !discovered.handle.was_match && !is_match,
@@ -463,7 +465,7 @@ impl Follower {
     }
 
     /// Warns once of each file that disappeared while no instance of the pipeline had it open.
-    fn report_gone(&mut self) {
+    fn report_vanished_files(&mut self) {
         let paths = self.absent_positions.values().map(|(position, _)| Path::new(&position.path));
         let live = paths.filter(|path| names::base_of(path).is_none());
         let open = self.tails.values().map(|tail| tail.path.as_path());

@@ -35,7 +35,7 @@ use unchanged::Lookup;
 /// Changes of this size force a commit.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// How often one commit is attempted while other writers keep changing the table.
-const ATTEMPTS_MAX: usize = 10;
+const COMMIT_ATTEMPTS_MAX: usize = 10;
 
 /// The JSON members of the row that a record writes or deletes.
 pub(super) fn row_of(record: &Record, dialect: Dialect) -> Option<Object<'_>> {
@@ -44,8 +44,8 @@ pub(super) fn row_of(record: &Record, dialect: Dialect) -> Option<Object<'_>> {
     Some(row)
 }
 
-/// Finds the records that would be rejected whatever rows the table has. `Mapper::prepare` must
-/// have been called for them.
+/// Checks the records without writing them. It finds only the errors that do not depend on the
+/// table's rows. `Mapper::prepare` must have been called for the records.
 pub(super) fn dry_run(mapper: &mut Mapper, records: &[Record]) -> Result<(), WriteError> {
     Changes::default().add(mapper, records, &|_| true)
 }
@@ -107,8 +107,8 @@ impl Upserts {
         self.pending.add(mapper, records, &|hash| self.index.find(hash).next().is_some())
     }
 
-    /// Whether the record is obsolete, because it precedes a truncation in the source that the sink
-    /// has already written.
+    /// Whether the record is obsolete. That is so if the sink has already written a truncation that
+    /// came after this record in the source.
     pub(super) fn is_obsolete(&self, record: &Record) -> bool {
         Message::parse(record, Dialect::default())
             .is_ok_and(|message| self.pending.state.covers(&message))
@@ -130,7 +130,7 @@ impl Upserts {
         change.state = Some(serde_json::to_value(&self.pending.state).map_err(fatal)?);
         change.exclusive = true;
         let data_files = change.added.len();
-        for _ in 0..ATTEMPTS_MAX {
+        for _ in 0..COMMIT_ATTEMPTS_MAX {
             change.added.truncate(data_files);
             let deletes = self.delete_old_rows(table, &mut change).await?;
             if matches!(table.commit(&change).await?, Outcome::Done) {

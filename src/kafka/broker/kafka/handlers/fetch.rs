@@ -89,7 +89,7 @@ pub(in crate::kafka) async fn handle(
     if call.version >= TOPIC_IDS_SINCE && plan.has_session() {
         record_topic_names(broker, &request, &plan);
     }
-    let (mut rows, lease) = if is_replica(call.version, &request) {
+    let (mut rows, lease) = if claims_to_be_replica(call.version, &request) {
         (refuse_replica(broker, &mut plan), None)
     } else {
         fetch(broker, call, &request, &mut plan).await
@@ -276,7 +276,7 @@ fn session_request(call: &Call, request: &FetchRequest) -> SessionRequest {
 
 /// Whether the request claims to come from a replica. Replicas fetch from the node port, never
 /// from here: a consumer that pretends to be one must not move the high watermark (CVE-2018-1288).
-fn is_replica(version: i16, request: &FetchRequest) -> bool {
+fn claims_to_be_replica(version: i16, request: &FetchRequest) -> bool {
     replica_id(version, request).0 >= 0
 }
 

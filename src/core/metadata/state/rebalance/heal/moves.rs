@@ -131,9 +131,9 @@ impl<'a> Planner<'a> {
         (self.moves, self.progress)
     }
 
-    /// Replaces `failed` replicas and those on dead nodes, starting with the partitions that have
-    /// the fewest in sync. `overdue` nodes have been down for longer than a restart takes. A copy
-    /// to such a node is redirected without waiting until the node counts as dead.
+    /// Plans replacements for the `failed` replicas and those on dead nodes. Partitions with the
+    /// smallest ISR go first. `overdue` nodes have been down for longer than a restart takes. A
+    /// copy to such a node is redirected before the node counts as dead.
     pub(super) fn rebuild(&mut self, overdue: &BTreeSet<NodeId>, failed: &BTreeSet<Replica>) {
         let lost = |view: &PartitionView<'_>| -> Vec<NodeId> {
             let partition = view.partition;
@@ -255,7 +255,7 @@ impl<'a> Planner<'a> {
             // This takes the smallest replica that is enough, or else the largest.
             let enough = candidates.partition_point(|(bytes, _)| *bytes < excess);
             let (bytes, view) = candidates.remove(enough.min(candidates.len() - 1));
-            match self.choose_shed_target(view, node, bytes) {
+            match self.choose_target_for_crowded(view, node, bytes) {
                 Ok(new) => {
                     let mut to = view.partition.target();
                     self.replace(view, &mut to, node, new);
@@ -280,7 +280,7 @@ impl<'a> Planner<'a> {
 
     /// The emptiest node that stays below its own threshold, and does not worsen the spread over
     /// racks.
-    fn choose_shed_target(
+    fn choose_target_for_crowded(
         &self,
         view: PartitionView<'_>,
         from: NodeId,
@@ -317,8 +317,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Moves one replica by the best of the `options`, which are pairs of source and target: to the
-    /// emptiest rack, and then from the fullest node to the emptiest.
+    /// Plans the move of one replica to another rack. `options` are the allowed pairs of source and
+    /// target node. It prefers the target rack with the fewest of the partition's replicas, and
+    /// then a move from the fullest node to the emptiest.
     pub(super) fn spread(
         &mut self,
         view: PartitionView<'_>,
