@@ -83,8 +83,8 @@ pub enum Next {
 enum Stage {
     /// The successor is not known to be close yet, and the leader takes writes.
     Approaching,
-    /// The successor has yet to reach the seal. `responded_at_ms` is when the leader last responded,
-    /// or when this stage began.
+    /// The successor has yet to reach the seal. `responded_at_ms` is when the leader last
+    /// responded, or when this stage began.
     Draining { responded_at_ms: u64 },
     /// At `at_ms`, the leader reported that the successor has reached the seal.
     Drained { at_ms: u64 },
