@@ -242,8 +242,8 @@ impl Image {
     }
 
     /// Whether the topic is mirrored from another cluster, and deletes whatever its source has
-    /// deleted. This is false for a mirrored topic that is protected from deletion, which deletes
-    /// records only once its own retention asks for that too.
+    /// deleted. It is false if the topic is protected from deletion. Such a topic also waits for
+    /// its own retention.
     pub fn follows_source_start(&self, topic: &Topic) -> bool {
         self.state.mirrors().is_mirrored(topic.id)
             && (self.state.deletion_refusal(&topic.name).is_none()
@@ -273,9 +273,9 @@ impl Image {
         tier::uses_bucket(&self.state, &topic.name)
     }
 
-    /// The node that writes the bucket's catalog, which describes the cluster for a restore, and
-    /// removes the objects of deleted topics. It is the controller, unless that cannot reach the
-    /// bucket and another live broker can.
+    /// The node that writes the bucket's catalog and removes the objects of deleted topics. The
+    /// catalog describes the cluster for a restore. The node is the controller, unless that cannot
+    /// reach the bucket and another live broker can.
     pub fn bucket_keeper(&self) -> Option<NodeId> {
         let controller = self.controller?;
         let others = self.brokers().map(|broker| broker.id);

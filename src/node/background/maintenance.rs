@@ -23,7 +23,7 @@ use tokio::time::Instant;
 /// checks for lagging followers.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// How many checks for lagging followers are made within `replica.lag.time.max.ms`.
-const CHECKS_PER_LAG_MAX: u64 = 4;
+const CHECKS_PER_LAG_TIME: u64 = 4;
 
 /// The delay before a moved log start is checkpointed, so that one write covers several moves.
 const CHECKPOINT_DELAY: Duration = Duration::from_millis(500);
@@ -109,7 +109,7 @@ pub(crate) async fn checkpoint(
         tokio::select! {
             () = shutdown.wait() => return,
             () = tokio::time::sleep_until(due) => {}
-            () = flushed(purlin_storage::limits::RECOVERY_POINT_BYTES, &reconciler.shared) => {}
+            () = wait_for_flushed_bytes(purlin_storage::limits::RECOVERY_POINT_BYTES, &reconciler.shared) => {}
             () = notices.checkpoint_soon.notified() => {
                 if !sleep(CHECKPOINT_DELAY, &mut shutdown).await {
                     return;
@@ -133,7 +133,7 @@ pub(crate) async fn checkpoint(
 }
 
 /// Waits until the node's logs together have flushed another `bytes` bytes.
-async fn flushed(bytes: u64, logs: &SharedResources) {
+async fn wait_for_flushed_bytes(bytes: u64, logs: &SharedResources) {
     let before = logs.flushed_bytes();
     while logs.flushed_bytes() - before < bytes {
         coalesced_timer::sleep(FLUSHED_CHECK_INTERVAL).await;
@@ -152,19 +152,19 @@ pub(crate) async fn maintain_replicas(
             integrity::guard(Arc::clone(&reconciler), metadata.clone(), shutdown.clone())
         ),
         super::rebalance::run(&reconciler, &metadata, shutdown.clone()),
-        tick(Arc::clone(&reconciler), metadata.clone(), shutdown)
+        check_isrs_and_retry_opens(Arc::clone(&reconciler), metadata.clone(), shutdown)
     );
 }
 
 /// Periodically removes lagging followers from ISRs and retries partitions that did not open, until
 /// the shutdown.
-async fn tick(
+async fn check_isrs_and_retry_opens(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
     mut shutdown: Shutdown,
 ) {
     let lag_ms_max = u64::try_from(REPLICA_LAG_TIME_MAX_MS.get(&reconciler.config)).unwrap_or(0);
-    let interval = Duration::from_millis((lag_ms_max / CHECKS_PER_LAG_MAX).max(50));
+    let interval = Duration::from_millis((lag_ms_max / CHECKS_PER_LAG_TIME).max(50));
     let interval = interval.min(UPKEEP_INTERVAL);
     let mut last_retry_at = Instant::now();
     while sleep(interval, &mut shutdown).await {

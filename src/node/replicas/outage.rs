@@ -28,12 +28,12 @@ const LEASELESS_WAIT_MS_MAX: i64 = 300;
 /// Milliseconds between two probes of the other nodes while no controller responds.
 const PROBE_INTERVAL_MS: u64 = 500;
 
-/// The shortest period, in milliseconds, in which the high watermarks are recorded.
-const WATERMARKS_MS_MIN: u64 = 100;
+/// The fewest milliseconds between two writes of the high watermarks.
+const WATERMARK_WRITE_INTERVAL_MS_MIN: u64 = 100;
 
 /// The longest pause between two writes of the high watermarks is one second for every this many
 /// partitions, and at least one second.
-const WATERMARKS_PER_SECOND_MAX: u64 = 10_000;
+const PARTITIONS_PER_SECOND_OF_PAUSE: u64 = 10_000;
 
 /// Knows whether this node has a quorum, and which nodes are up while it has none.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl QuorumMonitor {
     }
 
     /// Whether the controller has been silent for a few heartbeats.
-    fn is_controller_late(&self) -> bool {
+    fn has_missed_heartbeats(&self) -> bool {
         let session_ms = self.reconciler.config.session_timeout_ms();
         self.silent_ms.load(Ordering::Relaxed) >= session_ms / 10 * 3
     }
@@ -125,7 +125,7 @@ pub(crate) async fn monitor(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) 
         () = measure_silence(&quorum) => {}
         () = probe(&quorum) => {}
         () = switch_read_only(&quorum) => {}
-        () = release_waiting(&quorum) => {}
+        () = release_stalled_requests(&quorum) => {}
     }
 }
 
@@ -204,7 +204,7 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
             let reconciler = Arc::clone(&quorum.reconciler);
             spawn::blocking("open partition", move || reconciler.open_for_reading(&image)).await;
         }
-        quorum.read_only.set(outage(quorum), !is_lost && quorum.is_controller_late());
+        quorum.read_only.set(current_outage(quorum), !is_lost && quorum.has_missed_heartbeats());
         if opens {
             quorum.accepts_clients.send_replace(true);
         }
@@ -214,7 +214,7 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
 /// Releases requests that wait for followers while this node has no lease. Another node may lead
 /// its partitions without this one knowing, and the requests would then wait until their own
 /// timeout.
-async fn release_waiting(quorum: &QuorumMonitor) {
+async fn release_stalled_requests(quorum: &QuorumMonitor) {
     loop {
         coalesced_timer::sleep(Duration::from_millis(CHECK_MS)).await;
         if quorum.metadata.may_be_fenced() && quorum.metadata.has_caught_up() {
@@ -235,7 +235,7 @@ async fn release_waiting(quorum: &QuorumMonitor) {
 
 /// The current outage, if any: the controller does not respond, or the other node of a two-node
 /// cluster is down.
-fn outage(quorum: &QuorumMonitor) -> Option<Outage> {
+fn current_outage(quorum: &QuorumMonitor) -> Option<Outage> {
     if quorum.is_controller_silent() {
         return Some(Outage::NoQuorum {
             reachable: quorum.reachable.borrow().clone(),
@@ -250,7 +250,7 @@ fn outage(quorum: &QuorumMonitor) -> Option<Outage> {
 /// Records the high watermarks whenever they change, until the shutdown. Losing the quorum records
 /// them at once, and also writes the checkpoints, which are durable.
 pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
-    let period = Duration::from_millis(WATERMARKS_MS_MIN);
+    let period = Duration::from_millis(WATERMARK_WRITE_INTERVAL_MS_MIN);
     let mut file = WatermarkFile::default();
     let mut backoff = WriteBackoff::default();
     let mut was_lost = false;
@@ -261,7 +261,7 @@ pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: 
             backoff = WriteBackoff::default();
             continue;
         }
-        if !backoff.is_due(quorum.reconciler.table.len() as u64) && !checkpoint {
+        if !backoff.count_round_and_check_due(quorum.reconciler.table.len() as u64) && !checkpoint {
             continue;
         }
         let reconciler = Arc::clone(&quorum.reconciler);
@@ -280,23 +280,23 @@ pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: 
 }
 
 /// Doubles the pause between two writes of the high watermarks for as long as partitions are
-/// active. It counts rounds of [`WATERMARKS_MS_MIN`].
+/// active. It counts rounds of [`WATERMARK_WRITE_INTERVAL_MS_MIN`].
 #[derive(Debug, Default)]
 struct WriteBackoff {
     /// The number of rounds to wait before the next write.
-    pause: u64,
+    pause_rounds: u64,
     /// The number of rounds since the last write.
-    waited: u64,
+    waited_rounds: u64,
 }
 
 impl WriteBackoff {
-    fn is_due(&mut self, partitions: u64) -> bool {
-        self.waited += 1;
-        if self.waited < self.pause {
+    fn count_round_and_check_due(&mut self, partitions: u64) -> bool {
+        self.waited_rounds += 1;
+        if self.waited_rounds < self.pause_rounds {
             return false;
         }
-        let pause_max = (partitions / WATERMARKS_PER_SECOND_MAX).max(1) * 1_000 / WATERMARKS_MS_MIN;
-        *self = Self { pause: (2 * self.waited).min(pause_max), waited: 0 };
+        let pause_max = (partitions / PARTITIONS_PER_SECOND_OF_PAUSE).max(1) * 1_000 / WATERMARK_WRITE_INTERVAL_MS_MIN;
+        *self = Self { pause_rounds: (2 * self.waited_rounds).min(pause_max), waited_rounds: 0 };
         true
     }
 }
@@ -309,7 +309,7 @@ mod tests {
     fn a_first_write_is_recorded_at_once_and_steady_ones_once_a_second() {
         let due = |partitions| {
             let mut pace = WriteBackoff::default();
-            Vec::from_iter((1..=50).filter(|_| pace.is_due(partitions)))
+            Vec::from_iter((1..=50).filter(|_| pace.count_round_and_check_due(partitions)))
         };
         assert_eq!(due(6), [1, 3, 7, 15, 25, 35, 45]);
         assert_eq!(due(30_000), [1, 3, 7, 15, 31]);

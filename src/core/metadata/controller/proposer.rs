@@ -39,7 +39,8 @@ pub(crate) struct ProposalResult {
 pub(crate) enum HandoverMode {
     /// The proposal first waits for the partition leaders that it replaces to drain.
     Planned,
-    /// The proposal does not wait, and replaces a running leader only if that is drained already.
+    /// The proposal does not wait. It replaces a running partition leader only if that leader has
+    /// drained already.
     Immediate(ApprovedTransfers),
 }
 
@@ -55,16 +56,16 @@ pub(crate) struct Proposer {
     /// Drains the partition leaders that a proposal replaces.
     pub(crate) handovers: Handovers,
     /// How long a leader may go without a quorum's responses before it stops acting as one.
-    quorum_ms_max: u64,
+    quorum_silence_ms_max: u64,
     /// Held while a change of the quorum's members is decided and made.
     pub(crate) membership_lock: Mutex<()>,
     /// Limits the proposals that are pending at once.
-    permits: Semaphore,
+    proposal_permits: Semaphore,
     /// Set by `stop`, after which every proposal fails.
     stopped: AtomicBool,
     /// Set while the node migrates an older release's metadata. It then does not count as leading,
     /// so no duty of the controller runs.
-    paused: AtomicBool,
+    is_paused: AtomicBool,
 }
 
 impl fmt::Debug for Proposer {
@@ -90,9 +91,9 @@ impl Proposer {
         log: LogView,
         publisher: Arc<Publisher>,
         peers: Arc<dyn Peers>,
-        quorum_ms_max: u64,
+        quorum_silence_ms_max: u64,
     ) -> Self {
-        let permits = Semaphore::new(METADATA_PROPOSALS_MAX);
+        let proposal_permits = Semaphore::new(METADATA_PROPOSALS_MAX);
         let stopped = AtomicBool::new(false);
         Self {
             cluster_id,
@@ -101,25 +102,25 @@ impl Proposer {
             log,
             handovers: Handovers::new(node_id, Arc::clone(&publisher), peers),
             publisher,
-            quorum_ms_max,
+            quorum_silence_ms_max,
             membership_lock: Mutex::default(),
-            permits,
+            proposal_permits,
             stopped,
-            paused: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
         }
     }
 
     /// Returns the proposer in the paused state, in which it does not lead until [`Self::resume`].
     pub(crate) fn paused(self) -> Self {
-        Self { paused: AtomicBool::new(true), ..self }
+        Self { is_paused: AtomicBool::new(true), ..self }
     }
 
     pub(crate) fn resume(&self) {
-        self.paused.store(false, Ordering::Release);
+        self.is_paused.store(false, Ordering::Release);
     }
 
     pub(crate) fn is_paused(&self) -> bool {
-        self.paused.load(Ordering::Acquire)
+        self.is_paused.load(Ordering::Acquire)
     }
 
     /// Makes every later proposal fail.
@@ -151,7 +152,7 @@ impl Proposer {
     /// Whether a majority responded to this leader lately, or it was elected too recently for any
     /// response.
     fn has_quorum_contact(&self) -> bool {
-        let silence_max = Duration::from_millis(self.quorum_ms_max);
+        let silence_max = Duration::from_millis(self.quorum_silence_ms_max);
         self.raft.quorum_silence().is_none_or(|silence| silence <= silence_max)
     }
 
@@ -201,7 +202,7 @@ impl Proposer {
     pub(crate) async fn commit(
         &self,
         command: Proposal,
-        urgency: HandoverMode,
+        handover_mode: HandoverMode,
         within: Duration,
     ) -> Result<ProposalResult, Error> {
         if let Some(feature) = command.feature() {
@@ -212,8 +213,8 @@ impl Proposer {
             return Err(Error::Stopped);
         }
         check_size(&command)?;
-        let _permit = self.permits.try_acquire().map_err(|_| Error::Overloaded)?;
-        let (approved_transfers, _commit_lock) = match urgency {
+        let _permit = self.proposal_permits.try_acquire().map_err(|_| Error::Overloaded)?;
+        let (approved_transfers, _commit_lock) = match handover_mode {
             HandoverMode::Planned => Box::pin(self.handovers.prepare(self, &command)).await.unzip(),
             HandoverMode::Immediate(approved_transfers) => (Some(approved_transfers), None),
         };

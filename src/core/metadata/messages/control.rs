@@ -23,15 +23,15 @@ use purlin_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A broker's heartbeat. It carries the broker epoch, so that a replaced process cannot keep its
-/// successor's session alive.
+/// A broker's heartbeat. It carries the broker epoch, so that a replaced process cannot keep the
+/// new process's session alive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The broker.
     pub node_id: NodeId,
     /// The epoch of its registration.
     pub broker_epoch: BrokerEpoch,
-    /// This start of its process.
+    /// The id that its process got when it started.
     pub incarnation: IncarnationId,
     /// How many Raft entries it has applied (one more than the last one's index).
     pub applied_count: u64,
@@ -117,7 +117,7 @@ pub(crate) enum ControlCall {
     Admit(Admission),
     /// Asks for the state of the metadata quorum.
     Quorum,
-    /// Asks any node to respond once it has reconciled its replicas with this many entries.
+    /// Asks any node to respond once its replicas reflect the metadata as of this many entries.
     TakenUp {
         applied_count: u64,
     },
@@ -143,8 +143,8 @@ pub(crate) enum ControlCall {
     Bucket(bucket::Change),
     /// Proposes a change of a mirror. The response is `Proposed`.
     Mirror(super::super::state::mirror::Change),
-    /// Asks the node that leads these partitions after `applied_count` entries to drain them: to
-    /// pause their writes until the next leaders have caught up. The response is `HandingOver`.
+    /// Asks a leader to drain these partitions: to pause their writes until the successors have
+    /// caught up. It is their leader as of `applied_count` entries. The response is `HandingOver`.
     HandOver {
         applied_count: u64,
         transfers: Vec<Transfer>,

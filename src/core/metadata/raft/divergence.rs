@@ -85,17 +85,18 @@ impl LocalView {
         Some((applied, entries.find(|entry| rules::diverge(applied, *entry))?))
     }
 
-    /// When a leader of an earlier term contacts this member, returns the index of this member's
-    /// entry to compare with that leader's `committed` entry. The leader's quorum may have gone on
-    /// without this member after a fork, and this member's higher term must then not depose it.
+    /// Returns the index at which to compare this member's log with the `committed` entry of a
+    /// leader of an earlier term. After a fork, that leader's quorum may have gone on without this
+    /// member. This member's higher term must then not depose it.
     pub(super) fn index_to_compare(&self, sender: Vote, committed: LogId) -> Option<u64> {
         let is_checked =
             sender < self.vote && !self.has_quorum && !Mutant::EarlierLeaderDeposed.is_active();
         Some(self.applied.filter(|_| is_checked)?.index.min(committed.index))
     }
 
-    /// This member's entry that cannot be in one log with a leader's `committed` entry, if there is
-    /// one. `entry_at_index` is its entry at `index_to_compare`, or `None` if that is purged.
+    /// Returns this member's entry if it contradicts a leader's `committed` entry, so that no log
+    /// could hold both. `entry_at_index` is its entry at `index_to_compare`, or `None` if that is
+    /// purged.
     pub(super) fn contradicted_entry(
         &self,
         entry_at_index: Option<LogId>,
@@ -114,7 +115,7 @@ impl LocalView {
         remote: &RegistrationHistory,
     ) -> Result<(), ForeignSnapshot> {
         if remote.is_diverged {
-            return Err(ForeignSnapshot::Reported);
+            return Err(ForeignSnapshot::RecordedAsDiverged);
         }
         if last <= self.applied {
             return Ok(());
@@ -123,7 +124,7 @@ impl LocalView {
             && known < served
             && !Mutant::SnapshotServiceUnchecked.is_active()
         {
-            return Err(ForeignSnapshot::ForgottenRun { served, known });
+            return Err(ForeignSnapshot::ForgottenBrokerEpoch { served, known });
         }
         if self.is_recovering || Mutant::SnapshotRegistrationsUnchecked.is_active() {
             return Ok(());
@@ -168,11 +169,11 @@ impl RegistrationHistory {
 pub(super) enum ForeignSnapshot {
     /// The snapshot records this node as diverged.
     #[error("this node has reported another history before")]
-    Reported,
+    RecordedAsDiverged,
     /// This node was unfenced with the broker epoch `served`, but the snapshot knows only the
     /// earlier `known`.
     #[error("this node served with broker epoch {served}, but the controller knows only {known}")]
-    ForgottenRun { served: BrokerEpoch, known: BrokerEpoch },
+    ForgottenBrokerEpoch { served: BrokerEpoch, known: BrokerEpoch },
     /// The snapshot has a registration at an index that this node has applied, but this node does
     /// not know it.
     #[error("the controller's metadata entry {0} is a registration that this node's is not")]

@@ -15,7 +15,7 @@ use purlin_storage::compact::{
 use std::sync::atomic::Ordering;
 
 /// While the disk is nearly full, a log is compacted from this dirty ratio on.
-const URGENT_RATIO: f64 = 0.1;
+const URGENT_DIRTY_RATIO: f64 = 0.1;
 
 /// The smallest segment that is sealed early while the disk is nearly full.
 const URGENT_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
@@ -59,7 +59,8 @@ impl Compaction<'_> {
         inner.log.as_ref().map(|log| log.last_stable_offset(high_watermark))
     }
 
-    /// As [`Self::due`], on a disk with `usable_bytes` left.
+    /// Finds out whether the log is due for compaction, on a disk with `usable_bytes` left. It may
+    /// seal the active segment, and then requests a flush.
     pub fn need(&self, usable_bytes: u64) -> Result<CompactionNeed, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(CompactionNeed::default()) };
         let assess = |log: &mut Log| {
@@ -72,7 +73,7 @@ impl Compaction<'_> {
             let has_sealed =
                 log.seal_for_compaction((usable_bytes / 2).max(URGENT_SEGMENT_BYTES_MIN))?;
             let ratio_min =
-                log.config().dirty_ratio_min.min(if is_urgent { URGENT_RATIO } else { 1.0 });
+                log.config().dirty_ratio_min.min(if is_urgent { URGENT_DIRTY_RATIO } else { 1.0 });
             let due = log.compaction().dirtiness(stable)?.filter(|dirty| {
                 dirty.dirty_bytes > 0 && (dirty.is_overdue || dirty.ratio() > ratio_min)
             });

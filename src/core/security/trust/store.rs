@@ -19,10 +19,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-const TRUST: &str = "trust";
-const KEYRING: &str = "trust/ca.json";
-const FILES: &str = "trust/files.json";
-const REMOVED: &str = "trust/removed";
+const TRUST_DIR: &str = "trust";
+const KEYRING_FILE: &str = "trust/ca.json";
+const PEM_PATHS_FILE: &str = "trust/files.json";
+const REMOVED_MARK_FILE: &str = "trust/removed";
 pub const CA_FILE: &str = "tls/ca.pem";
 pub const NODE_FILE: &str = "tls/node.pem";
 pub const ADMIN_FILE: &str = "admin.properties";
@@ -43,13 +43,13 @@ pub struct PeerFiles {
 
 /// Whether the node in `dir` is secure. If that cannot be read, it counts as secure.
 pub fn is_secure(dir: &Path) -> bool {
-    dir.join(TRUST).try_exists().unwrap_or(true)
+    dir.join(TRUST_DIR).try_exists().unwrap_or(true)
 }
 
 /// Where the certificates of the node in `dir` come from, if that is stored.
 pub fn load(dir: &Path) -> Result<Option<Source>, Error> {
-    let keyring = dir.join(KEYRING);
-    let files = dir.join(FILES);
+    let keyring = dir.join(KEYRING_FILE);
+    let files = dir.join(PEM_PATHS_FILE);
     if keyring.exists() {
         let parsed = Keyring::parse(&tls::read_file(&keyring)?).map_err(|error| {
             Error(format!(
@@ -75,23 +75,23 @@ pub fn load(dir: &Path) -> Result<Option<Source>, Error> {
 /// Durably records where the node's certificates come from, replacing what was recorded before.
 pub fn save(dir: &Path, source: &Source) -> Result<(), Error> {
     match source {
-        Source::BuiltIn(keyring) => replace(&dir.join(KEYRING), &keyring.to_bytes(), PRIVATE),
+        Source::BuiltIn(keyring) => replace(&dir.join(KEYRING_FILE), &keyring.to_bytes(), PRIVATE),
         Source::Files(files) => {
             let text = serde_json::to_vec_pretty(files)
                 .map_err(|_| Error("the paths of the PEM files must be UTF-8".to_owned()))?;
-            replace(&dir.join(FILES), &text, PRIVATE)?;
+            replace(&dir.join(PEM_PATHS_FILE), &text, PRIVATE)?;
             // Any earlier `ca.json` is removed, because `load` would prefer it to `files.json`.
-            remove(&dir.join(KEYRING))
+            remove(&dir.join(KEYRING_FILE))
         }
     }
 }
 
 /// Deletes the keys and the password of a node that was removed from its cluster.
 pub(super) fn erase(dir: &Path) -> Result<(), Error> {
-    replace(&dir.join(REMOVED), b"", PUBLIC)?;
+    replace(&dir.join(REMOVED_MARK_FILE), b"", PUBLIC)?;
     // An interrupted `replace` leaves a `.tmp` copy, which is removed too. Every file is tried,
     // even after an error.
-    let files = [KEYRING, NODE_FILE, ADMIN_FILE].map(|name| dir.join(name));
+    let files = [KEYRING_FILE, NODE_FILE, ADMIN_FILE].map(|name| dir.join(name));
     let outcomes = files.map(|file| remove(&file).and(remove(&file.with_extension("tmp"))));
     outcomes.into_iter().collect()
 }
@@ -103,7 +103,7 @@ pub fn erase_password(dir: &Path) -> Result<(), Error> {
 
 /// Whether the node in `dir` has deleted its keys.
 pub fn is_erased(dir: &Path) -> bool {
-    dir.join(REMOVED).exists()
+    dir.join(REMOVED_MARK_FILE).exists()
 }
 
 fn remove(path: &Path) -> Result<(), Error> {

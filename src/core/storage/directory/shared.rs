@@ -121,7 +121,7 @@ pub struct SharedResources {
     /// The file `epoch-starts`.
     pub(crate) epoch_starts: Arc<EpochStarts>,
     pub(crate) quarantine: Quarantine,
-    /// Tracks the logs from whose end recovery has removed invalid bytes.
+    /// Tracks which logs had an invalid tail that recovery removed.
     discards: Discards,
     pub(crate) counts: IntegrityCounters,
     /// The log directories in which a read has failed since the node started.
@@ -300,8 +300,8 @@ impl SharedResources {
         matches!(self.layout.get(), Some(Layout::Full(_)))
     }
 
-    /// The record of the logs from whose end recovery has removed invalid bytes, or `None` in the
-    /// basic layout.
+    /// Tells which logs had an invalid tail that recovery removed. It is `None` in the basic
+    /// layout.
     pub fn discards(&self) -> Option<&Discards> {
         self.has_full_layout().then_some(&self.discards)
     }

@@ -73,8 +73,8 @@ enum Phase {
 
 /// What a thread does next.
 enum Step {
-    /// Write small flushes to the write-ahead log: those among the requests in the first list, and
-    /// those in the second list, which other threads have started.
+    /// Write small flushes to the write-ahead log. The first list has new requests, of any size.
+    /// The second has small flushes that other threads have started.
     Collect(VecDeque<(RunningInstant, Target)>, Vec<(Target, FlushJob)>),
     /// Start a flush for which the thread may have to wait for the log's lock or sync a segment.
     Flush(Target),
@@ -105,19 +105,19 @@ struct Queue {
     /// memory.
     spare_requested: VecDeque<(RunningInstant, Target)>,
     spare_started: Vec<(Target, FlushJob)>,
-    /// Requests that the collecting thread could not start as small flushes, and left to other
-    /// threads.
-    waiting: VecDeque<(RunningInstant, Target)>,
+    /// Requests that may have to wait for a log's lock or sync a segment. The collecting thread
+    /// leaves them to other threads.
+    blocking_requests: VecDeque<(RunningInstant, Target)>,
     /// Small flushes that the collecting thread could not complete, with the step that remains.
-    handed_over: VecDeque<(RunningInstant, Step)>,
+    remaining_steps: VecDeque<(RunningInstant, Step)>,
     /// The flushes of streams, which the stream threads take.
     streams: StreamQueue<(RunningInstant, Target)>,
-    /// Whether the latest step came from `waiting` rather than from `handed_over`.
-    prefers_requests: bool,
+    /// Whether the latest step came from `blocking_requests` rather than from `remaining_steps`.
+    is_turn_of_requests: bool,
     /// Whether some thread is the collecting thread at present.
     is_collecting: bool,
-    /// The number of threads that work on `waiting` and `handed_over`.
-    syncing: usize,
+    /// The number of threads that work on `blocking_requests` and `remaining_steps`.
+    syncing_threads: usize,
     /// Whether the last handle was dropped, so that the threads end once the queue is empty.
     stopped: bool,
 }
@@ -133,10 +133,10 @@ impl Queue {
     }
 
     fn can_sync(&self, threads: usize) -> bool {
-        self.syncing < threads && (!self.waiting.is_empty() || !self.handed_over.is_empty())
+        self.syncing_threads < threads && (!self.blocking_requests.is_empty() || !self.remaining_steps.is_empty())
     }
 
-    fn set(&mut self, target: &Target, phase: Phase) {
+    fn set_phase(&mut self, target: &Target, phase: Phase) {
         self.phases.insert(identity(target), phase);
     }
 }
@@ -144,7 +144,7 @@ impl Queue {
 /// The queue and the condition variables that all flusher threads share.
 struct FlusherState {
     /// When the flusher was created. `Queue::streams` takes times relative to this.
-    started: RunningInstant,
+    created_at: RunningInstant,
     /// The number of threads that may sync segments at once.
     threads: usize,
     /// Whether the flusher has threads. If not, only `Flusher::flush_waiting` flushes.
@@ -239,16 +239,16 @@ impl Flusher {
     pub fn waiting_count(&self) -> usize {
         let queue = self.0.0.queue.lock();
         let small = queue.requested.len() + queue.started.len();
-        small + queue.waiting.len() + queue.handed_over.len() + queue.streams.waiting().count()
+        small + queue.blocking_requests.len() + queue.remaining_steps.len() + queue.streams.waiting().count()
     }
 
     /// How long the oldest request has waited for a thread.
     pub fn longest_wait(&self) -> Duration {
         let queue = self.0.0.queue.lock();
-        let requests = queue.requested.front().into_iter().chain(queue.waiting.front());
+        let requests = queue.requested.front().into_iter().chain(queue.blocking_requests.front());
         let requests = requests.chain(queue.streams.waiting().next());
         let times =
-            requests.map(|first| first.0).chain(queue.handed_over.front().map(|first| first.0));
+            requests.map(|first| first.0).chain(queue.remaining_steps.front().map(|first| first.0));
         times.min().map(|since| since.elapsed()).unwrap_or_default()
     }
 
@@ -296,7 +296,7 @@ impl Flusher {
             match queue.phases.get_mut(&identity(target)) {
                 Some(Phase::Queued) => queue.streams.grow(identity(target), bytes),
                 Some(phase) => *phase = Phase::RunningAgain(bytes),
-                None => _ = state.route(&mut queue, target, bytes, now),
+                None => _ = state.route_flush(&mut queue, target, bytes, now),
             }
         }
         // A flush that can wait is reported with 0 bytes, so that `pipelining` does not delay it.
@@ -306,7 +306,7 @@ impl Flusher {
             queue.due = queue.pipelining.due();
         }
         let wakes = was_idle && queue.can_collect();
-        state.unlock(queue);
+        state.unlock_and_notify(queue);
         if wakes {
             state.work_available.notify_one();
         }
@@ -321,7 +321,7 @@ impl Flusher {
         let state = &self.0.0;
         let mut takes_requests = true;
         loop {
-            let step = state.next(&mut state.queue.lock(), takes_requests);
+            let step = state.take_step(&mut state.queue.lock(), takes_requests);
             let Some(step) = step else { return };
             takes_requests = false;
             state.run(step);
@@ -352,7 +352,7 @@ impl Flusher {
 impl FlusherState {
     fn new(threads: usize) -> Self {
         Self {
-            started: RunningInstant::now(),
+            created_at: RunningInstant::now(),
             threads: threads.max(1),
             is_threaded: threads > 0,
             queue: Mutex::default(),
@@ -373,14 +373,14 @@ impl FlusherState {
     }
 
     /// Queues a flush. Returns whether it is for the collecting thread, and not a stream's.
-    fn route(
+    fn route_flush(
         self: &Arc<Self>,
         queue: &mut Queue,
         target: &Target,
         bytes: u64,
         now: RunningInstant,
     ) -> bool {
-        queue.set(target, Phase::Queued);
+        queue.set_phase(target, Phase::Queued);
         let add_thread = || {
             let state = Arc::clone(self);
             self.is_threaded
@@ -391,14 +391,14 @@ impl FlusherState {
         // them.
         let bytes = if queue.stopped { 0 } else { bytes };
         let refused =
-            queue.streams.offer((identity(target), request), bytes, now - self.started, add_thread);
+            queue.streams.offer((identity(target), request), bytes, now - self.created_at, add_thread);
         refused.map(|request| queue.requested.push_back(request)).is_some()
     }
 
     /// Ends a target's flush, and queues another flush if one was requested meanwhile.
     fn end_flush(self: &Arc<Self>, queue: &mut Queue, target: &Target) {
         if let Some(Phase::RunningAgain(bytes)) = queue.phases.remove(&identity(target))
-            && self.route(queue, target, bytes, RunningInstant::now())
+            && self.route_flush(queue, target, bytes, RunningInstant::now())
         {
             queue.due = queue.pipelining.due();
         }
@@ -409,7 +409,7 @@ impl FlusherState {
         let mut queue = self.queue.lock();
         loop {
             self.wait_until_due(&mut queue);
-            match self.next(&mut queue, true) {
+            match self.take_step(&mut queue, true) {
                 Some(step) => {
                     let has_more = queue.can_collect() || queue.can_sync(self.threads);
                     drop(queue);
@@ -429,7 +429,7 @@ impl FlusherState {
     fn serve_streams(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
         loop {
-            let now = self.started.elapsed();
+            let now = self.created_at.elapsed();
             match queue.streams.next(now) {
                 StreamStep::Flush(flush) => {
                     self.flush_stream(queue, flush);
@@ -457,8 +457,8 @@ impl FlusherState {
         flush: GroupFlush<(RunningInstant, Target)>,
     ) {
         let GroupFlush { log: (_, target), group, participant } = flush;
-        queue.set(&target, Phase::Running);
-        self.unlock(queue);
+        queue.set_phase(&target, Phase::Running);
+        self.unlock_and_notify(queue);
         let sync =
             || target.start_segment_flush().map(|job| (job.run_with(Some(participant)), job));
         let synced = catch_panic(sync).flatten();
@@ -467,16 +467,16 @@ impl FlusherState {
         if let Some(Phase::RunningAgain(next_bytes)) = queue.phases.get(&identity(&target)) {
             bytes += next_bytes;
         }
-        queue.streams.note_synced(group, bytes, self.started.elapsed());
+        queue.streams.note_synced(group, bytes, self.created_at.elapsed());
         drop(queue);
         let wakers = synced.and_then(|(result, job)| {
             catch_panic(|| wakeups::collect_wakers(|| target.finish_flush(job, result)))
         });
         let mut queue = self.queue.lock();
-        queue.streams.finish_flush(group, wakers.into_iter().flatten(), self.started.elapsed());
+        queue.streams.finish_flush(group, wakers.into_iter().flatten(), self.created_at.elapsed());
         self.end_flush(&mut queue, &target);
         let can_collect = queue.can_collect();
-        self.unlock(queue);
+        self.unlock_and_notify(queue);
         if can_collect {
             self.work_available.notify_one();
         }
@@ -490,7 +490,7 @@ impl FlusherState {
 
     /// Releases the queue's lock, wakes the threads that streams need, and ends the collecting
     /// thread's delay if something urgent was queued.
-    fn unlock(&self, mut queue: MutexGuard<'_, Queue>) {
+    fn unlock_and_notify(&self, mut queue: MutexGuard<'_, Queue>) {
         let is_urgent = queue.is_delaying && queue.due().is_none();
         let wake_ups = queue.streams.take_wake_ups();
         drop(queue);
@@ -517,28 +517,28 @@ impl FlusherState {
 
     /// Takes the calling thread's next step from the queue. Without `takes_requests`, new requests
     /// alone do not start a `Collect` step.
-    fn next(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {
+    fn take_step(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {
         if queue.can_collect() && (takes_requests || !queue.started.is_empty()) {
             (queue.is_collecting, queue.due) = (true, None);
             queue.pipelining.start_sync();
             let requested = replace(&mut queue.requested, take(&mut queue.spare_requested));
             let started = replace(&mut queue.started, take(&mut queue.spare_started));
-            requested.iter().for_each(|(_, target)| queue.set(target, Phase::Running));
+            requested.iter().for_each(|(_, target)| queue.set_phase(target, Phase::Running));
             return Some(Step::Collect(requested, started));
         }
         if !queue.can_sync(self.threads) {
             return None;
         }
-        queue.syncing += 1;
+        queue.syncing_threads += 1;
         // The two lists take turns, so that neither starves.
-        queue.prefers_requests = !queue.prefers_requests && !queue.waiting.is_empty();
-        if !queue.prefers_requests
-            && let Some((_, step)) = queue.handed_over.pop_front()
+        queue.is_turn_of_requests = !queue.is_turn_of_requests && !queue.blocking_requests.is_empty();
+        if !queue.is_turn_of_requests
+            && let Some((_, step)) = queue.remaining_steps.pop_front()
         {
             return Some(step);
         }
-        let (_, target) = queue.waiting.pop_front()?;
-        queue.set(&target, Phase::Running);
+        let (_, target) = queue.blocking_requests.pop_front()?;
+        queue.set_phase(&target, Phase::Running);
         Some(Step::Flush(target))
     }
 
@@ -562,11 +562,11 @@ impl FlusherState {
             }
         };
         let mut queue = self.queue.lock();
-        queue.syncing -= 1;
+        queue.syncing_threads -= 1;
         finished_targets.iter().for_each(|target| self.end_flush(&mut queue, target));
         // The lock is released before the targets are dropped: one may hold the last handle, whose
         // drop takes the lock.
-        self.unlock(queue);
+        self.unlock_and_notify(queue);
     }
 
     /// Writes the small flushes to the write-ahead log with one sync, and queues all other work for
@@ -587,16 +587,16 @@ impl FlusherState {
         }
         if !others.is_empty() {
             let mut queue = self.queue.lock();
-            others.iter().for_each(|(_, target)| queue.set(target, Phase::Queued));
-            queue.waiting.extend(others);
+            others.iter().for_each(|(_, target)| queue.set_phase(target, Phase::Queued));
+            queue.blocking_requests.extend(others);
             drop(queue);
             if !small.is_empty() {
                 self.work_available.notify_one();
             }
         }
-        let began = self.started.elapsed();
-        let is_durable = catch_panic(|| commit(&mut small)) == Some(true);
-        let duration = self.started.elapsed().saturating_sub(began);
+        let began = self.created_at.elapsed();
+        let is_durable = catch_panic(|| write_to_wal(&mut small)) == Some(true);
+        let duration = self.created_at.elapsed().saturating_sub(began);
         let wal = small.first().and_then(|(_, job)| job.wal_member.as_ref()?.wal());
         let is_reclaiming = wal.map(|wal| wal.is_reclaiming());
         let sizes: Group<_> = small.iter().map(|(_, job)| job.bytes).collect();
@@ -617,14 +617,14 @@ impl FlusherState {
         let mut queue = self.queue.lock();
         if let Some(is_reclaiming) = is_reclaiming {
             let sync = WalSync { sizes: &sizes, duration, is_reclaiming };
-            queue.streams.note_wal_sync(sync, self.started.elapsed());
+            queue.streams.note_wal_sync(sync, self.created_at.elapsed());
         }
         queue.pipelining.end_sync();
-        queue.handed_over.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
+        queue.remaining_steps.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
         finished_targets.iter().for_each(|target| self.end_flush(&mut queue, target));
         queue.is_collecting = false;
         (queue.spare_requested, queue.spare_started) = (requested, small);
-        self.unlock(queue);
+        self.unlock_and_notify(queue);
     }
 
     fn sync(&self, target: Target, job: FlushJob) -> Target {
@@ -639,7 +639,7 @@ impl FlusherState {
 
 /// Writes the jobs' entries to the write-ahead log with one sync, and records their offsets in
 /// `durable-offsets`. Returns whether the entries are durable.
-fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
+fn write_to_wal(jobs: &mut [(Target, FlushJob)]) -> bool {
     let entries: Group<_> =
         jobs.iter().filter_map(|(_, job)| Some(&job.small.as_ref()?.entry)).collect();
     let Some(wal) = entries.first().and_then(|entry| entry.wal_member.wal()) else { return false };

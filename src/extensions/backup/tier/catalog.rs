@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 /// The most restore commands that `last_copies` suggests in one health finding.
-const ADVICE_MAX: usize = 5;
+const SUGGESTED_COMMANDS_MAX: usize = 5;
 
 /// A cluster without its records. Topic ids are spelled as in the bucket's names.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ pub struct Catalog {
     /// was stopping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_failure: Option<String>,
-    /// The snapshots of earlier restore points that later points do not build on, oldest first.
+    /// Snapshots from earlier restore points, oldest first. Later points do not build on them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<FormerSnapshot>,
     /// The replaced restore points. Old catalogs lack this field and the next.
@@ -83,9 +83,10 @@ pub struct CatalogReceipt {
     pub name: String,
     pub created_ms: TimestampMs,
     pub deleted_ms: TimestampMs,
-    /// Whether its heads or restore points reach the ends of its partitions.
+    /// Whether the bucket has the topic up to the end of each partition, through its heads or
+    /// restore points.
     pub is_saved: bool,
-    /// Why they do not, if an upload was tried.
+    /// Why the topic is not saved, if an upload was tried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
 }
@@ -135,8 +136,8 @@ pub struct CatalogTopic {
     pub facts: TopicFacts,
     /// The partitions that should have a head.
     pub uploaded: Vec<i32>,
-    /// For partitions whose tiering was turned off: the generation (version number) up to which
-    /// their heads are obsolete.
+    /// The partitions whose tiering was turned off, each with a generation (version number). Its
+    /// heads up to that generation are obsolete.
     pub retired: BTreeMap<i32, u64>,
     /// For a mirrored topic whose source is gone: when it last had all of the source's records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -290,14 +291,15 @@ impl Catalog {
         self.point = Some(point);
     }
 
-    /// How to load the snapshots with records that the logs have lost, if there are any.
+    /// Returns advice for the operator if former snapshots hold the last copy of lost records. The
+    /// advice names the commands that load those snapshots.
     pub fn last_copies(&self, url: &str) -> Option<String> {
         let last_copies = self
             .former
             .iter()
             .filter(|former| former.is_last_copy && self.topics.contains_key(&former.id));
         last_copies
-            .take(ADVICE_MAX)
+            .take(SUGGESTED_COMMANDS_MAX)
             .map(|former| former.advice(url))
             .reduce(|joined, next| format!("{joined}; {next}"))
     }

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const IMPORT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// Whether an import copies this config setting. It copies only those that Purlin supports.
-fn is_copied(key: &str, value: &Value) -> bool {
+fn is_copied_setting(key: &str, value: &Value) -> bool {
     match key {
         "compatibility" => value.as_str().and_then(Level::from_name).is_some(),
         "compatibilityPolicy" => value.as_str().and_then(Policy::from_name).is_some(),
@@ -77,13 +77,13 @@ pub struct Contents {
 
 impl Contents {
     pub async fn read(registry: &Registry) -> Result<Self, Error> {
-        let mut contents = Self::read_allowed(registry).await?;
+        let mut contents = Self::read_noting_refusals(registry).await?;
         contents.unreadable.pop_first().map_or(Ok(contents), |(_, error)| Err(error))
     }
 
     /// Reads a registry, and records each subject or config that it refuses to show instead of
     /// failing.
-    async fn read_allowed(registry: &Registry) -> Result<Self, Error> {
+    async fn read_noting_refusals(registry: &Registry) -> Result<Self, Error> {
         let names = registry.subjects(true).await?;
         let mut contexts: BTreeSet<String> =
             names.iter().map(|name| resolve_subject(name, "")).collect_tree();
@@ -150,10 +150,10 @@ impl Contents {
         Ok(())
     }
 
-    /// Records as unreadable the subjects that the listing omitted because the user may not
-    /// describe them. They are known from the export's `ids`. Without those, it asks for an unused
-    /// subject name, to learn whether the user may describe every subject.
-    async fn find_hidden(&mut self, ids: Option<&Ids>) -> Result<(), Error> {
+    /// Marks hidden subjects as unreadable. A listing hides the subjects that the user may not
+    /// describe, but the export's `ids` name them. Without `ids`, this asks for an unused subject
+    /// name, to learn whether the user may describe every subject.
+    async fn record_hidden_subjects(&mut self, ids: Option<&Ids>) -> Result<(), Error> {
         let is_unlisted = |scope: &Option<String>| {
             !self.configs.contains_key(scope) && !self.unreadable.contains_key(scope)
         };
@@ -170,7 +170,7 @@ impl Contents {
     }
 
     /// The highest permanently deleted id of each context, if it is above the ids of all listed
-    /// versions. Records may still name such ids.
+    /// versions. Records in topics may still carry such ids.
     async fn deleted_ids(&self) -> Result<Vec<(String, i32)>, Error> {
         let mut versions: Vec<_> = self.versions.values().collect();
         versions.sort_dyn_by_key(|version| version.id);
@@ -220,15 +220,14 @@ pub struct Plan {
     pub subjects: BTreeSet<String>,
     /// The subjects that are in use only in the target.
     pub surplus: BTreeSet<String>,
-    /// The subjects that are *copies*, because all their versions in the target came from the
-    /// source.
+    /// The subjects whose versions in the target all came from the source.
     pub copies: BTreeSet<String>,
     /// The target's versions that the source has replaced. Unlike `deletions`, they are deleted
     /// permanently, and before anything is registered. Each comes before its references.
-    removals: Vec<Version>,
+    permanent_deletions: Vec<Version>,
     /// The subjects whose configs in the target are dropped before `configs` are set, because they
     /// have keys that the source lacks.
-    resets: Vec<String>,
+    config_resets: Vec<String>,
     /// The reservations, as entries in the format of an export.
     reservations: Vec<Value>,
     /// The GUID that each of `versions` gets.
@@ -250,7 +249,7 @@ pub(super) fn reservation(context: &str, id: i32, guid: Guid) -> Value {
 }
 
 /// Names the subject, or the whole registry, that a config belongs to, for a message.
-fn owner(scope: &Option<String>) -> String {
+fn describe_scope(scope: &Option<String>) -> String {
     scope.as_ref().map_or("the registry".to_owned(), |subject| format!("'{subject}'"))
 }
 
@@ -277,8 +276,8 @@ impl Plan {
         copies: &BTreeSet<String>,
     ) -> Result<Self, Error> {
         let (mut source, source_ids) =
-            try_join(Contents::read_allowed(source), Ids::read(source)).await?;
-        source.find_hidden(source_ids.as_ref()).await?;
+            try_join(Contents::read_noting_refusals(source), Ids::read(source)).await?;
+        source.record_hidden_subjects(source_ids.as_ref()).await?;
         let (mut target_side, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
         let used_ids = match &source_ids {
             Some(at_source) => at_source.guids.clone(),
@@ -291,10 +290,10 @@ impl Plan {
         let versions = [&source.versions, &target_side.versions];
         let copies = follow::copies(versions, copies);
         let replaced = follow::replaced(versions, [&source_ids, &ids], &copies);
-        let mut removals = in_dependency_order(
+        let mut permanent_deletions = in_dependency_order(
             replaced.iter().filter_map(|key| target_side.versions.remove_entry(key)).collect_tree(),
         );
-        removals.reverse();
+        permanent_deletions.reverse();
         // An id that the target has deleted or reserved may be used again, if the source has the
         // same schema under it.
         ids.retired.retain(|id| source_ids.guids.get(id) != ids.guids.get(id));
@@ -318,19 +317,19 @@ impl Plan {
                 target_config.keys().any(|key| !at_source.contains_key(key))
             })
         };
-        let resets: Vec<_> = target_side
+        let config_resets: Vec<_> = target_side
             .configs
             .iter()
             .filter(has_extra_keys)
             .filter_map(|(scope, _)| scope.clone())
             .collect();
         target_side.configs.retain(|scope, _| {
-            scope.as_ref().is_none_or(|subject| resets.binary_search(subject).is_err())
+            scope.as_ref().is_none_or(|subject| config_resets.binary_search(subject).is_err())
         });
         let mut plan = Self {
             copies,
-            removals,
-            resets,
+            permanent_deletions,
+            config_resets,
             ..Self::between(source, target_side, &ids, used_ids).await?
         };
         plan.conflicts.extend(reused);
@@ -344,8 +343,8 @@ impl Plan {
         let excluded =
             BTreeSet::of(self.conflicts.iter().filter_map(|conflict| conflict.subject.as_ref()));
         self.deletions.retain(|deletion| !excluded.contains(&deletion.subject));
-        self.removals.retain(|removal| !excluded.contains(&removal.subject));
-        self.resets.retain(|subject| !excluded.contains(subject));
+        self.permanent_deletions.retain(|removal| !excluded.contains(&removal.subject));
+        self.config_resets.retain(|subject| !excluded.contains(subject));
         self.configs
             .retain(|(scope, _)| scope.as_ref().is_none_or(|subject| !excluded.contains(subject)));
         let planned =
@@ -384,7 +383,7 @@ impl Plan {
                     plan.conflicts.push(Problem::of(&version.subject, text));
                     missing.extend(id_owner.is_none().then(|| subject_version.clone()));
                 }
-                (_, Some(id_owner)) if !is_same(target, version, id_owner).await? => {
+                (_, Some(id_owner)) if !has_same_schema(target, version, id_owner).await? => {
                     let text = format!(
                         "{name} has id {id}, which is another schema here, {}",
                         describe_version(id_owner)
@@ -428,9 +427,9 @@ impl Plan {
         plan.deletions.reverse();
         for (scope, mut config) in source.configs {
             let others =
-                config.iter().filter(|(key, value)| !is_copied(key, value) && **value != false);
-            plan.skipped.extend(others.map(|(key, _)| format!("{key} of {}", owner(&scope))));
-            config.retain(|key, value| is_copied(key, value));
+                config.iter().filter(|(key, value)| !is_copied_setting(key, value) && **value != false);
+            plan.skipped.extend(others.map(|(key, _)| format!("{key} of {}", describe_scope(&scope))));
+            config.retain(|key, value| is_copied_setting(key, value));
             let in_target = target_side.configs.get(&scope);
             config.retain(|key, value| {
                 in_target.and_then(|in_target| in_target.get(key)) != Some(&*value)
@@ -538,7 +537,7 @@ impl Plan {
         if !self.versions.is_empty() {
             target.set_mode(None, Mode::Import, true).await?;
         }
-        for version in &self.removals {
+        for version in &self.permanent_deletions {
             for permanent in [false, true] {
                 let deleted =
                     target.delete(&version.subject, Some(version.version), permanent).await;
@@ -549,7 +548,7 @@ impl Plan {
                 )?;
             }
         }
-        for subject in &self.resets {
+        for subject in &self.config_resets {
             record_refusal(
                 Some(subject),
                 format!("the config of '{subject}'"),
@@ -582,7 +581,7 @@ impl Plan {
         }
         for (scope, config) in &self.configs {
             let set = target.set_config(scope.as_deref(), config).await;
-            record_refusal(scope.as_ref(), format!("the config of {}", owner(scope)), set)?;
+            record_refusal(scope.as_ref(), format!("the config of {}", describe_scope(scope)), set)?;
         }
         for entry in reservations {
             match target.import_entries(std::slice::from_ref(&entry), false).await {
@@ -598,7 +597,7 @@ impl Plan {
 
 /// Whether two versions have the same schema. Registries print a schema differently, so texts that
 /// differ are compared once parsed.
-async fn is_same(target: &Registry, new: &Version, target_side: &Version) -> Result<bool, Error> {
+async fn has_same_schema(target: &Registry, new: &Version, target_side: &Version) -> Result<bool, Error> {
     if new.source == target_side.source {
         return Ok(true);
     }

@@ -28,7 +28,7 @@ use serde_json::json;
 /// The name of the staging directory, and the extension of the files in it.
 const STAGED: &str = "staged";
 /// The longest name of a directory on common file systems.
-const SEGMENT_BYTES_MAX: usize = 255;
+const DIRECTORY_NAME_BYTES_MAX: usize = 255;
 /// The longest path of a partition. S3 allows 1,024 bytes with the prefix and the file's name.
 const PATH_BYTES_MAX: usize = 600;
 
@@ -57,16 +57,16 @@ impl Connector {
     }
 
     /// Fences earlier instances, and finishes or removes what they have staged.
-    async fn claim(&self, context: &Context, purpose: Purpose) -> Result<Directory, Error> {
+    async fn claim(&self, context: &Context, purpose: ClaimPurpose) -> Result<OutputFolder, Error> {
         let journal = Journal::claim(&self.store, &self.url, &context.pipeline, &self.instance);
         let mut directory = self.directory(journal.await?);
         directory.recover(purpose).await?;
         Ok(directory)
     }
 
-    fn directory(&self, journal: Journal) -> Directory {
+    fn directory(&self, journal: Journal) -> OutputFolder {
         let staging = format!("{}/{STAGED}", journal.directory());
-        Directory { url: self.url.clone(), staging, store: self.store.clone(), journal }
+        OutputFolder { url: self.url.clone(), staging, store: self.store.clone(), journal }
     }
 
     /// Fails if a run would find the folder and its offsets from different times. Changes nothing.
@@ -91,14 +91,14 @@ impl Connector {
 
 /// Why an instance takes over the destination.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum ClaimPurpose {
     Write,
     /// The offsets are about to be dropped, so they need not be from the same time as the folder.
     Delete,
 }
 
 /// Continues from the stored schema, so that no column has two incompatible types.
-async fn resume(mapper: &mut Mapper, position: &Position, context: &Context) -> Result<(), Error> {
+async fn resume_schema(mapper: &mut Mapper, position: &Position, context: &Context) -> Result<(), Error> {
     let mut schema = match &position.state()["schema"] {
         serde_json::Value::Null => return Ok(()),
         json => Schema::from_json(json).map_err(fatal)?,
@@ -151,7 +151,7 @@ impl SinkConnector for Connector {
         Box::pin(async move {
             let mut mapper = Mapper::open(&self.options, context).await?;
             if let Some(position) = self.inspect(context).await? {
-                resume(&mut mapper, &position, context).await?;
+                resume_schema(&mut mapper, &position, context).await?;
                 self.check_journal_matches_folder(context).await?;
             }
             let mut lines = vec![format!("files go to {}", self.url)];
@@ -170,13 +170,13 @@ impl SinkConnector for Connector {
             // The settings are checked against the stored schema before the claim, so that bad
             // settings do not fence a working instance.
             if let Some(position) = self.inspect(context).await? {
-                resume(&mut mapper, &position, context).await?;
+                resume_schema(&mut mapper, &position, context).await?;
             }
             if !has_own_schemas(context) {
                 mapper.prepare_source(&None).await?;
             }
-            let directory = self.claim(context, Purpose::Write).await?;
-            resume(&mut mapper, directory.journal.position(), context).await?;
+            let directory = self.claim(context, ClaimPurpose::Write).await?;
+            resume_schema(&mut mapper, directory.journal.position(), context).await?;
             Ok(Box::new(Writer { directory, mapper, files: OpenFiles::default() }) as _)
         })
     }
@@ -190,7 +190,7 @@ impl SinkConnector for Connector {
             if self.inspect(context).await?.is_none() {
                 return Ok(());
             }
-            self.claim(context, Purpose::Delete).await?;
+            self.claim(context, ClaimPurpose::Delete).await?;
             Journal::forget(&self.store, &self.url, &context.pipeline).await
         })
     }
@@ -199,7 +199,7 @@ impl SinkConnector for Connector {
         Box::pin(async move {
             // The last commit of a run that was killed may have files left to publish.
             if !request.is_dry_run && self.inspect(context).await?.is_some() {
-                self.claim(context, Purpose::Write).await?;
+                self.claim(context, ClaimPurpose::Write).await?;
             }
             rewrite::folder(&self.store, &self.url, request).await
         })
@@ -219,7 +219,7 @@ fn validate_partition_path(format: &Format, row: &Row) -> Result<(), String> {
     if row.partition().iter().flatten().any(may_be_long) {
         let path = format.spec.path(format.schema(), row.partition());
         if path.len() > PATH_BYTES_MAX
-            || path.split('/').any(|segment| segment.len() > SEGMENT_BYTES_MAX)
+            || path.split('/').any(|segment| segment.len() > DIRECTORY_NAME_BYTES_MAX)
         {
             return Err("its value for `partition_by` is too long for a directory's name".into());
         }
@@ -227,8 +227,8 @@ fn validate_partition_path(format: &Format, row: &Row) -> Result<(), String> {
     Ok(())
 }
 
-/// The destination, claimed by this instance.
-struct Directory {
+/// The folder at `url`, with its journal and its staging directory.
+struct OutputFolder {
     url: String,
     /// The URL of the staging directory.
     staging: String,
@@ -236,7 +236,7 @@ struct Directory {
     journal: Journal,
 }
 
-impl Destination for Directory {
+impl Destination for OutputFolder {
     fn store(&self) -> &Store {
         &self.store
     }
@@ -246,9 +246,9 @@ impl Destination for Directory {
     }
 }
 
-impl Directory {
+impl OutputFolder {
     /// Each file of the last commit: its staged URL, and its final one.
-    fn committed(&self) -> Vec<(String, String)> {
+    fn last_commit_urls(&self) -> Vec<(String, String)> {
         let paths = self.journal.position().state()["files"].as_array().into_iter().flatten();
         let urls = |path| {
             let staged = format!("{}/{}.{STAGED}", self.staging, file_name(path));
@@ -257,8 +257,8 @@ impl Directory {
         paths.filter_map(serde_json::Value::as_str).map(urls).collect()
     }
 
-    /// Returns an error message if the folder and the journal are from different times. `staged`
-    /// must have been listed before the stamps in `stamp_counts`.
+    /// Returns an error message if the stamp shows that the folder is older or newer than the
+    /// journal. `staged` must have been listed before the stamps in `stamp_counts`.
     fn mismatch(
         &self,
         stamps: &CommitStamps,
@@ -267,7 +267,7 @@ impl Directory {
     ) -> Option<String> {
         let last = stamp_counts.last().copied().unwrap_or(0);
         let count = CommitStamps::count(self.journal.position());
-        let files = self.committed();
+        let files = self.last_commit_urls();
         let is_untouched = !files.is_empty() && files.iter().all(|(url, _)| staged.contains(url));
         if last == count || (last + 1 == count && is_untouched) {
             return None;
@@ -299,7 +299,7 @@ impl Directory {
 
     /// Checks the folder's stamp, publishes the rest of the last commit, and removes the other
     /// files that earlier instances have staged.
-    async fn recover(&mut self, purpose: Purpose) -> Result<(), Error> {
+    async fn recover(&mut self, purpose: ClaimPurpose) -> Result<(), Error> {
         let names = self.journal.names().clone();
         let is_old = |url: &str| names.is_of_earlier_epoch(url);
         let staged = self.store.list(&self.staging, &is_old).await?;
@@ -310,13 +310,13 @@ impl Directory {
                 let mismatch = self.mismatch(&stamps, &stamp_counts, &staged);
                 // A newer instance may have written the stamps. In that case, this fails as fenced.
                 self.journal.refresh().await?;
-                if let Some(cause) = mismatch.filter(|_| purpose == Purpose::Write) {
+                if let Some(cause) = mismatch.filter(|_| purpose == ClaimPurpose::Write) {
                     return Err(Error::Fatal(cause));
                 }
                 stamps.replace(&stamp_counts, count).await?;
             }
         }
-        let mut unpublished = self.committed();
+        let mut unpublished = self.last_commit_urls();
         unpublished.retain(|(url, _)| staged.contains(url));
         self.publish(&unpublished).await?;
         self.store.remove(&staged).await?;
@@ -328,7 +328,7 @@ impl Directory {
 
 /// The running sink.
 struct Writer {
-    directory: Directory,
+    directory: OutputFolder,
     /// Converts records to rows, and holds the current schema.
     mapper: Mapper,
     files: OpenFiles,
@@ -384,7 +384,7 @@ impl Sink for Writer {
             if let Some(stamps) = self.directory.journal.stamps().filter(|_| !files.is_empty()) {
                 stamps.replace(&[count - 1], count).await?;
             }
-            self.directory.publish(&self.directory.committed()).await
+            self.directory.publish(&self.directory.last_commit_urls()).await
         })
     }
 

@@ -58,11 +58,11 @@ pub(super) struct Requests {
     /// Detects transactional requests that arrive after their producer has reconnected.
     connection: Arc<late::Connection>,
     /// Whether any request so far had a flexible version (KIP-482).
-    is_flexible: AtomicBool,
+    has_used_flexible: AtomicBool,
     /// Counts this connection as a producer's, from its first Produce on.
-    as_producer: OnceLock<Arc<()>>,
+    producer_count_guard: OnceLock<Arc<()>>,
     /// The session until [`Self::authenticate`] is called.
-    unauthenticated: Arc<Session>,
+    anonymous_session: Arc<Session>,
     authenticated: Mutex<Option<AuthenticatedSession>>,
     /// The time until which a quota keeps further requests from being read.
     mute: Arc<MuteDeadline>,
@@ -81,10 +81,10 @@ impl Requests {
             targets: Arc::default(),
             cursors: OnceLock::new(),
             connection: Arc::default(),
-            is_flexible: AtomicBool::new(false),
-            as_producer: OnceLock::new(),
+            has_used_flexible: AtomicBool::new(false),
+            producer_count_guard: OnceLock::new(),
             broker,
-            unauthenticated: Arc::new(Session::new(Principal::anonymous(), address, listener)),
+            anonymous_session: Arc::new(Session::new(Principal::anonymous(), address, listener)),
             authenticated: Mutex::default(),
             mute: Arc::default(),
             tap: None,
@@ -104,7 +104,7 @@ impl Requests {
         let first = authenticated.as_ref().map(|login| login.session.principal.clone());
         let principal = first.unwrap_or(principal);
         let session =
-            Arc::new(Session { principal, groups, ..Session::clone(&self.unauthenticated) });
+            Arc::new(Session { principal, groups, ..Session::clone(&self.anonymous_session) });
         let restrictions = Restrictions::of(&self.broker.policy, &session, &self.broker.context);
         *authenticated = Some(AuthenticatedSession { session, restrictions });
     }
@@ -170,7 +170,7 @@ impl Requests {
         }
         self.check_state(key, &call)?;
         if key == ApiKey::Produce {
-            self.as_producer.get_or_init(|| self.broker.hooks.sockets.count_producer());
+            self.producer_count_guard.get_or_init(|| self.broker.hooks.sockets.count_producer());
         }
         let handler =
             async { Ok::<_, String>(apis::route(key, &self.broker, &call, reader)?.await) };
@@ -189,7 +189,7 @@ impl Requests {
         if key == ApiKey::ApiVersions {
             return Ok(());
         }
-        if Arc::ptr_eq(&call.session, &self.unauthenticated) {
+        if Arc::ptr_eq(&call.session, &self.anonymous_session) {
             return Err(format!("{key} was sent before authentication"));
         }
         if call.access.is_restricted() && self.broker.context.metadata.has_outdated_access() {
@@ -205,13 +205,13 @@ impl Requests {
         Ok(())
     }
 
-    /// Records and returns whether this request or an earlier one has a flexible version (KIP-482).
+    /// Notes and returns whether this request or an earlier one has a flexible version (KIP-482).
     /// librdkafka and Java begin each connection with one.
     fn record_flexible_version(&self, header: &RequestHeader) -> bool {
-        let is_flexible = self.is_flexible.load(Relaxed)
+        let has_used_flexible = self.has_used_flexible.load(Relaxed)
             || served(header.api_key).is_some_and(|api| header.api_version >= api.flexible_from);
-        self.is_flexible.store(is_flexible, Relaxed);
-        is_flexible
+        self.has_used_flexible.store(has_used_flexible, Relaxed);
+        has_used_flexible
     }
 
     /// Gathers what a handler needs to know about one request and its connection.
@@ -226,7 +226,7 @@ impl Requests {
                     Quotas::new(rules, &self.broker.meters, &self.mute, session, client_id);
                 (Arc::clone(session), Access::new(restrictions.as_ref(), header.api_key), quotas)
             }
-            None => (Arc::clone(&self.unauthenticated), Access::default(), Quotas::default()),
+            None => (Arc::clone(&self.anonymous_session), Access::default(), Quotas::default()),
         };
         Call {
             version: header.api_version,

@@ -20,7 +20,7 @@ use purlin_replication::partition::{ChangeCount, ChangeGuard, Isolation, Partiti
 
 /// Milliseconds after which a fetch session reads its idle partitions again. That picks up what no
 /// watch reports, such as a better replica in the client's rack.
-const FETCH_SCAN_MS_MAX: u64 = 5_000;
+const FULL_READ_INTERVAL_MS: u64 = 5_000;
 
 /// The inputs of a fetch that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,9 +50,9 @@ pub(super) struct Watch {
     guards: Mutex<HashMap<PartitionKey, ChangeGuard>>,
     /// The names that topic ids had when the client added them. They are kept after the topic is
     /// deleted.
-    names: Mutex<HashMap<PartitionKey, TopicName>>,
+    topic_names: Mutex<HashMap<PartitionKey, TopicName>>,
     /// The inputs and time of the last read of all partitions.
-    scan: Mutex<Option<(FetchInputs, Instant)>>,
+    last_full_read: Mutex<Option<(FetchInputs, Instant)>>,
 }
 
 /// The partitions that are marked as changed, and the signal that wakes the waiting fetch.
@@ -74,12 +74,12 @@ impl Changes {
 
 /// Marks one partition, and wakes the fetch, when that partition changes.
 #[derive(Debug)]
-struct Entry {
+struct PartitionWatcher {
     key: PartitionKey,
     changes: Arc<Changes>,
 }
 
-impl Watcher for Entry {
+impl Watcher for PartitionWatcher {
     fn changed(&self) {
         self.changes.keys.lock().insert(self.key.clone());
         wakeups::wake(Arc::clone(&self.changes).into());
@@ -94,17 +94,17 @@ impl std::task::Wake for Changes {
 
 impl Watch {
     /// Takes the changed partitions. Every partition is due if `inputs` are `None` or have changed,
-    /// or if all were last read `FETCH_SCAN_MS_MAX` ago.
+    /// or if all were last read `FULL_READ_INTERVAL_MS` ago.
     pub(super) fn take_due(&self, inputs: Option<FetchInputs>) -> DuePartitions {
         let changed = self.changes.take();
-        let age_max = Duration::from_millis(FETCH_SCAN_MS_MAX);
-        let mut scan = self.scan.lock();
-        match (&*scan, &inputs) {
+        let age_max = Duration::from_millis(FULL_READ_INTERVAL_MS);
+        let mut last_full_read = self.last_full_read.lock();
+        match (&*last_full_read, &inputs) {
             (Some((known, at)), Some(inputs)) if known == inputs && at.elapsed() < age_max => {
                 DuePartitions::Only(changed)
             }
             _ => {
-                *scan = inputs.map(|inputs| (inputs, Instant::now()));
+                *last_full_read = inputs.map(|inputs| (inputs, Instant::now()));
                 DuePartitions::All
             }
         }
@@ -123,7 +123,7 @@ impl Watch {
         partition: &Partition,
         seen_changes: ChangeCount,
     ) -> bool {
-        let entry = Entry { key: key.clone(), changes: Arc::clone(&self.changes) };
+        let entry = PartitionWatcher { key: key.clone(), changes: Arc::clone(&self.changes) };
         let Some(guard) = partition.changes.watch_once(seen_changes, Box::new(entry)) else {
             self.mark(key);
             return false;
@@ -133,17 +133,17 @@ impl Watch {
     }
 
     pub(super) fn record_topic_name(&self, key: PartitionKey, name: &TopicName) {
-        self.names.lock().entry(key).or_insert_with(|| name.clone());
+        self.topic_names.lock().entry(key).or_insert_with(|| name.clone());
     }
 
     pub(super) fn name_of(&self, key: &PartitionKey) -> Option<TopicName> {
-        self.names.lock().get(key).cloned()
+        self.topic_names.lock().get(key).cloned()
     }
 
     /// Stops watching a partition that left the session.
     pub(super) fn forget(&self, key: &PartitionKey) {
         self.guards.lock().remove(key);
-        self.names.lock().remove(key);
+        self.topic_names.lock().remove(key);
         self.changes.keys.lock().remove(key);
     }
 
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(watch.take_due(None), DuePartitions::All, "read-only mode began");
         assert_eq!(watch.take_due(inputs(2)), DuePartitions::All, "read-only mode ended");
         assert_eq!(watch.take_due(inputs(2)), nothing);
-        tokio::time::advance(Duration::from_millis(crate::kafka::fetch_watch::FETCH_SCAN_MS_MAX))
+        tokio::time::advance(Duration::from_millis(crate::kafka::fetch_watch::FULL_READ_INTERVAL_MS))
             .await;
         assert_eq!(watch.take_due(inputs(2)), DuePartitions::All, "the last full read is too old");
     }

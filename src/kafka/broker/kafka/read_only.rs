@@ -109,7 +109,7 @@ pub(super) struct ReadOnlyMode<'a> {
 
 /// Whether this node is in read-only mode for lack of a quorum.
 pub(super) fn is_without_quorum(broker: &Broker) -> bool {
-    current(broker).is_some_and(|outage| *outage != Outage::PeerDown)
+    active_outage(broker).is_some_and(|outage| *outage != Outage::PeerDown)
 }
 
 /// Waits until this node is without a quorum. A request that waits for long also waits for this,
@@ -125,7 +125,7 @@ pub(super) async fn quorum_lost(broker: &Broker) {
 }
 
 /// The outage, if it has put this node into read-only mode.
-fn current(broker: &Broker) -> Option<Arc<Outage>> {
+fn active_outage(broker: &Broker) -> Option<Arc<Outage>> {
     let outage = broker.hooks.read_only.get()?;
     // A lost quorum counts only once this node's session with the controller has expired, because
     // the controller cannot have replaced this node before then.
@@ -160,7 +160,7 @@ pub(super) fn check_write(
 impl<'a> ReadOnlyMode<'a> {
     /// Returns `None` unless the node is in read-only mode.
     pub(super) fn of(broker: &'a Broker, call: &'a Call) -> Option<Self> {
-        let outage = current(broker)?;
+        let outage = active_outage(broker)?;
         Some(Self { context: &broker.context, connection: &call.referrals, outage })
     }
 
@@ -238,7 +238,7 @@ impl<'a> ReadOnlyMode<'a> {
             return replica.filter(|replica| self.covers(replica)).map(|_| local_node);
         }
         let referral =
-            replica.and_then(|replica| self.connection.referral(replica.topic_partition()));
+            replica.and_then(|replica| self.connection.advance_referral(replica.topic_partition()));
         let reachable = |id: &NodeId| *id != local_node && self.reaches(*id);
         referral
             .and_then(|rotation| other_replica(state, local_node, rotation))
@@ -256,7 +256,8 @@ impl<'a> ReadOnlyMode<'a> {
         state.replicas.iter().copied().filter(is_offline).collect()
     }
 
-    /// Counts this connection's requests, so that successive ones name different replicas.
+    /// Returns a number that rises with each call on this connection. `other_replica` picks by it,
+    /// so that successive responses name different replicas.
     pub(super) fn next_rotation(&self) -> usize {
         self.connection.request_count.fetch_add(1, Ordering::Relaxed)
     }
@@ -269,11 +270,11 @@ impl<'a> ReadOnlyMode<'a> {
             if entry.state == Referral::None {
                 entry.state = Referral::Pending;
             }
-            entry.at_end = None;
+            entry.waiting_at_end = None;
         }
     }
 
-    /// Records a fetch at the local end, and returns whether the client has waited there for long
+    /// Notes a fetch at the local end, and returns whether the client has waited there for long
     /// enough to look elsewhere. The first such fetch always succeeds: it is how clients find the
     /// end.
     pub(super) fn has_waited_at_end(&self, name: &TopicPartition, offset: Offset) -> bool {
@@ -281,13 +282,13 @@ impl<'a> ReadOnlyMode<'a> {
             return false;
         }
         let mut partitions = self.connection.partitions.lock();
-        let at_end = &mut partitions.entry(name.clone()).or_default().at_end;
-        match *at_end {
+        let waiting_at_end = &mut partitions.entry(name.clone()).or_default().waiting_at_end;
+        match *waiting_at_end {
             Some((known, since)) if known == offset => {
                 since.elapsed() >= Duration::from_millis(END_LINGER_MS)
             }
             _ => {
-                *at_end = Some((offset, Instant::now()));
+                *waiting_at_end = Some((offset, Instant::now()));
                 false
             }
         }
@@ -320,14 +321,14 @@ pub(super) struct Referrals {
     /// The counter behind `ReadOnlyMode::next_rotation`.
     request_count: AtomicUsize,
     /// The referral state of each partition. The replicas on this node bound its size.
-    partitions: Mutex<BTreeMap<TopicPartition, Entry>>,
+    partitions: Mutex<BTreeMap<TopicPartition, PartitionReferral>>,
 }
 
 /// One connection's referral state for one partition.
 #[derive(Debug, Default)]
-struct Entry {
+struct PartitionReferral {
     /// The local end, and since when the client has been fetching there.
-    at_end: Option<(Offset, Instant)>,
+    waiting_at_end: Option<(Offset, Instant)>,
     state: Referral,
     /// The number of completed referrals, which selects the next replica.
     rotation: usize,
@@ -356,8 +357,9 @@ impl Referrals {
         }
     }
 
-    /// The rotation number of the active referral for a partition, if there is one.
-    fn referral(&self, name: &TopicPartition) -> Option<usize> {
+    /// Starts a partition's pending referral, or ends its expired one. Returns the rotation number
+    /// if a referral is active afterwards.
+    fn advance_referral(&self, name: &TopicPartition) -> Option<usize> {
         let mut partitions = self.partitions.lock();
         let entry = partitions.get_mut(name)?;
         let now = Instant::now();

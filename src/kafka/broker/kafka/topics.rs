@@ -30,8 +30,8 @@ pub(crate) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 /// The client id under which Kafka's own tools write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// How often a request polls a partition that cannot wake it, because the partition has as many
-/// waiting requests (watchers) as it allows.
+/// How often a request polls a partition that cannot wake it. A partition wakes only a limited
+/// number of waiting requests (watchers).
 pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest wait for a node to open the partitions that it was assigned.
@@ -52,8 +52,8 @@ pub(crate) fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
-/// Whether this is a topic that only its coordinator may create, and that nobody may delete. After
-/// a deletion, schema ids and the tokens that share groups hand out would be issued a second time.
+/// Whether only its coordinator may create this topic, and nobody may delete it. After a deletion,
+/// schema ids and share groups' tokens would be issued a second time.
 pub(crate) fn is_protected(name: &str) -> bool {
     [SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&name)
 }

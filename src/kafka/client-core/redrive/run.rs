@@ -57,7 +57,7 @@ fn bytes(record: &ConsumerRecord) -> usize {
 }
 
 /// Whether a batch of this record alone is larger than `limit`.
-fn exceeds((record, compression): &StoredRecord, limit: usize) -> bool {
+fn exceeds_batch_limit((record, compression): &StoredRecord, limit: usize) -> bool {
     BatchHeader::SIZE + bytes(record) > limit && {
         let mut batch = BatchBuilder::new(*compression);
         batch.append(
@@ -107,7 +107,7 @@ pub(super) async fn run(
             && let Some(attempt) = Attempt::resume(intent.clone(), done, state.ledger.producer())
         {
             (state.partition, state.done) = (*partition, take(done));
-            state.complete(log, attempt).await?;
+            state.complete_interrupted_batch(log, attempt).await?;
             *done = take(&mut state.done);
         }
     }
@@ -142,7 +142,7 @@ impl Run<'_> {
             && !chunk.is_empty()
         {
             for (target, letters) in chunk {
-                if letters.first().is_some_and(|letter| !self.is_deferred(letter)) {
+                if letters.first().is_some_and(|letter| !self.defer_if_late(letter)) {
                     self.send(&target, letters).await?;
                 }
             }
@@ -151,9 +151,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whether the deadline has passed, so that this letter and those after it are left to the next
-    /// run. If so, it records in the report where that run should start.
-    fn is_deferred(&mut self, letter: &Letter) -> bool {
+    /// Leaves this letter and those after it to the next run if the deadline has passed, and
+    /// returns whether it did. The report then says where that run should start.
+    fn defer_if_late(&mut self, letter: &Letter) -> bool {
         let position = (self.partition, letter.record.offset);
         let is_late = *self.first.get_or_insert(position) != position
             && self.options.deadline.is_some_and(|deadline| deadline <= Instant::now());
@@ -165,7 +165,7 @@ impl Run<'_> {
 
     /// Finds the last batch of an interrupted run, or sends it again under the same producer epoch,
     /// because the original may still be on its way.
-    async fn complete(&mut self, log: &Log, mut attempt: Attempt) -> Result<(), Stopped> {
+    async fn complete_interrupted_batch(&mut self, log: &Log, mut attempt: Attempt) -> Result<(), Stopped> {
         self.advance(&mut attempt, &[]).await?;
         if attempt.step() != Step::Validate {
             return Ok(());
@@ -231,7 +231,7 @@ impl Run<'_> {
                     attempt.fenced();
                 }
                 Step::Save => {
-                    letters.iter().for_each(|(letter, _)| self.count(letter, Ok(())));
+                    letters.iter().for_each(|(letter, _)| self.note_outcome(letter, Ok(())));
                     self.ledger.save(self.partition, &self.done).await?;
                     return Ok(None);
                 }
@@ -309,7 +309,7 @@ impl Run<'_> {
             match record {
                 // An oversized record is refused here without being sent. Sending it would cost a
                 // transaction, and a dry run would not report it.
-                Ok(record) if limit.is_some_and(|limit| exceeds(&record, limit)) => {
+                Ok(record) if limit.is_some_and(|limit| exceeds_batch_limit(&record, limit)) => {
                     let what = format!(
                         "offset {} of {}-{}",
                         letter.source_offset, target.0, letter.source.1
@@ -319,16 +319,16 @@ impl Run<'_> {
                         ErrorCode::MessageTooLarge,
                         None,
                     ));
-                    self.count(letter, Err(SkipReason::Refused));
+                    self.note_outcome(letter, Err(SkipReason::Refused));
                 }
                 Ok(record) if !self.options.is_dry_run => valid.push((letter, record)),
-                outcome => self.count(letter, outcome.map(drop)),
+                outcome => self.note_outcome(letter, outcome.map(drop)),
             }
         }
         // `batches` is a stack. A batch that is too large, or is refused as a whole, is halved.
         let mut batches = vec![valid];
         while let Some(mut batch) = batches.pop() {
-            if batch.first().is_none_or(|(letter, _)| self.is_deferred(letter)) {
+            if batch.first().is_none_or(|(letter, _)| self.defer_if_late(letter)) {
                 continue;
             }
             if batch.len() == 1
@@ -344,7 +344,7 @@ impl Run<'_> {
                     count == 1
                         || indexes.next().is_some_and(|index| invalid_records.contains(&index))
                 }) {
-                    self.count(letter, Err(SkipReason::Refused));
+                    self.note_outcome(letter, Err(SkipReason::Refused));
                 }
                 if batch.len() < count {
                     self.report.refusal.get_or_insert(cause);
@@ -373,7 +373,7 @@ impl Run<'_> {
 
     /// Adds a letter's outcome to the report, and marks the letter as done if it was sent or is
     /// discarded.
-    fn count(&mut self, letter: &Letter, outcome: Result<(), SkipReason>) {
+    fn note_outcome(&mut self, letter: &Letter, outcome: Result<(), SkipReason>) {
         let (topic, partition) = letter.source.clone();
         let row = self.report.rows.entry(letter.source.clone()).or_insert(Row {
             topic,

@@ -8,7 +8,7 @@ use purlin_base::types::Offset;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Outcomes that are kept for an application that polls and rarely commits.
+/// The most outcomes that are kept between two commits.
 const OUTCOMES_MAX: usize = 65_536;
 
 /// The acknowledgement type of an offset without a record.

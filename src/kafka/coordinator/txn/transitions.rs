@@ -31,7 +31,7 @@ impl Transaction {
 
     /// Whether `producer` is exactly one epoch bump behind the stored producer, including a bump
     /// that changed the producer id.
-    fn follows(&self, producer: Producer) -> bool {
+    fn is_one_bump_after(&self, producer: Producer) -> bool {
         if producer.id == self.producer_id {
             return producer.epoch.is_known()
                 && producer.epoch.0.checked_add(1) == Some(self.epoch.0);
@@ -53,13 +53,13 @@ impl Transaction {
     }
 
     /// Raises the epoch by one, and remembers the previous one so that a retry is recognised.
-    fn bump(&mut self) {
+    fn bump_epoch(&mut self) {
         self.last_epoch = self.epoch;
         self.epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
     }
 
     /// Continues under a new producer id, because the epochs are used up.
-    fn rotate(&mut self, fresh: ProducerId) {
+    fn rotate_producer_id(&mut self, fresh: ProducerId) {
         self.previous_producer_id = std::mem::replace(&mut self.producer_id, fresh);
         self.next_producer_id = ProducerId::NONE;
         self.epoch = ProducerEpoch::ZERO;
@@ -82,7 +82,7 @@ impl TxnShard {
                 self.add(step, topics, id, producer, partitions)
             }
             Operation::Verify { producer, mut partitions } => {
-                let stored = self.writable(id, producer)?;
+                let stored = self.state_if_writable(id, producer)?;
                 partitions.retain(|partition| !stored.partitions.contains(partition));
                 Ok(Response::Missing(partitions))
             }
@@ -120,7 +120,7 @@ impl TxnShard {
         let Some(mut next) = self.get(id).cloned() else {
             return self.create(step, id, timeout_ms, fresh);
         };
-        let is_retry = held.is_some_and(|held| next.follows(held) && held.epoch == next.last_epoch);
+        let is_retry = held.is_some_and(|held| next.is_one_bump_after(held) && held.epoch == next.last_epoch);
         if held.is_some_and(|held| held != next.producer() && !is_retry) {
             return Err(ErrorCode::ProducerFenced);
         }
@@ -132,11 +132,11 @@ impl TxnShard {
             return Err(ErrorCode::ConcurrentTransactions);
         }
         if !is_retry {
-            next.bump();
+            next.bump_epoch();
         }
         if next.epoch > EPOCH_MAX {
             let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
-            next.rotate(fresh);
+            next.rotate_producer_id(fresh);
         }
         if held.is_none() {
             next.last_epoch = ProducerEpoch::NONE;
@@ -191,7 +191,7 @@ impl TxnShard {
         may_recover: bool,
     ) {
         let mut next = Transaction { state: State::PrepareAbort, version: VERSION_2, ..open };
-        next.bump();
+        next.bump_epoch();
         if !may_recover {
             next.last_epoch = ProducerEpoch::NONE;
         }
@@ -199,7 +199,7 @@ impl TxnShard {
     }
 
     /// The id's state, if `producer` may write now.
-    fn writable(&self, id: &str, producer: Producer) -> Result<&Transaction, ErrorCode> {
+    fn state_if_writable(&self, id: &str, producer: Producer) -> Result<&Transaction, ErrorCode> {
         let stored = self.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
         // While markers are being written, a producer that uses `next_producer_id` gets a retriable
         // error instead of being fenced, because EndTxn has already handed out that id.
@@ -220,7 +220,7 @@ impl TxnShard {
         producer: Producer,
         mut partitions: Vec<TopicPartition>,
     ) -> Outcome {
-        let stored = self.writable(id, producer)?;
+        let stored = self.state_if_writable(id, producer)?;
         partitions.retain(|partition| !stored.partitions.contains(partition));
         if partitions.is_empty() {
             return Ok(Response::Done(producer));
@@ -262,7 +262,7 @@ impl TxnShard {
         stored.check_current(producer)?;
         match (stored.state, commit) {
             (State::Ongoing, _) => {
-                let decided = Transaction { state: prepared(commit), version: 0, ..stored };
+                let decided = Transaction { state: prepared_state(commit), version: 0, ..stored };
                 self.write(step, id, Some(decided));
                 Ok(Response::Done(producer))
             }
@@ -280,7 +280,7 @@ impl TxnShard {
         commit: bool,
         fresh: Option<ProducerId>,
     ) -> Outcome {
-        if next.follows(producer) {
+        if next.is_one_bump_after(producer) {
             if matches!(next.state, State::Empty | State::Ongoing) {
                 return Err(ErrorCode::ProducerFenced);
             }
@@ -289,12 +289,12 @@ impl TxnShard {
             // yet, so it gets one now.
             if next.epoch > EPOCH_MAX {
                 let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
-                next.rotate(fresh);
+                next.rotate_producer_id(fresh);
                 self.write(step, id, Some(next.clone()));
             }
             return Ok(Response::Done(next.producer()));
         }
-        self.writable(id, producer)?;
+        self.state_if_writable(id, producer)?;
         // Only a commit needs an open transaction. A producer may abort without knowing whether any
         // of its writes arrived.
         if commit && next.state != State::Ongoing {
@@ -303,7 +303,7 @@ impl TxnShard {
         if next.state != State::Ongoing {
             next.started = step.now.time;
         }
-        next.bump();
+        next.bump_epoch();
         let mut successor = next.producer();
         if next.epoch > EPOCH_MAX {
             let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
@@ -313,7 +313,7 @@ impl TxnShard {
         self.write(
             step,
             id,
-            Some(Transaction { state: prepared(commit), version: VERSION_2, ..next }),
+            Some(Transaction { state: prepared_state(commit), version: VERSION_2, ..next }),
         );
         Ok(Response::Done(successor))
     }
@@ -328,13 +328,13 @@ impl TxnShard {
         };
         let mut next = Transaction { state, partitions: BTreeSet::new(), ..stored.clone() };
         if next.next_producer_id != ProducerId::NONE {
-            next.rotate(next.next_producer_id);
+            next.rotate_producer_id(next.next_producer_id);
         }
         self.write(step, id, Some(next));
     }
 }
 
-fn prepared(commit: bool) -> State {
+fn prepared_state(commit: bool) -> State {
     if commit { State::PrepareCommit } else { State::PrepareAbort }
 }
 

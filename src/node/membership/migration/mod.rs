@@ -1,4 +1,4 @@
-//! Starts a node whose directory is older than the previous release's metadata version (decision
+//! Starts a node whose directory has a metadata version from before the previous release (decision
 //! 013). Such a cluster needs a migration: one Raft entry that raises its version. The node applies
 //! that entry, records the version in `meta.properties`, and only then serves.
 //!
@@ -43,7 +43,7 @@ use std::time::Instant;
 
 /// The node id with which a joining node asks for a cluster's version before it has an id of its
 /// own. An id is needed, because the previous release answers only callers that have one.
-const GUEST: NodeId = NodeId(i32::MAX);
+const GUEST_NODE_ID: NodeId = NodeId(i32::MAX);
 
 /// Whether the directory belongs to a member, and has a metadata version that needs a migration. A
 /// joiner's directory never counts as old, because a joiner gets its metadata from a cluster that
@@ -70,13 +70,13 @@ pub(crate) async fn check_directory(
     addresses.extend(log.iter().flat_map(|log| member_addresses(log.state())));
     let logged = log.map_or(recorded, |log| log.state().metadata_version());
     let trust = Trust::load_for_stopped_node(root, identity.node_id).ok().flatten();
-    let mut poll = PeerPoll::new(caller(identity.cluster_id, identity.node_id), trust);
+    let mut poll = PeerPoll::new(caller_identity(identity.cluster_id, identity.node_id), trust);
     poll.settle(&addresses, VersionFacts::of_directory(recorded, logged)).await
 }
 
 /// A joiner that asks about a cluster before it has an id there.
 pub(crate) struct Guest {
-    /// The id that it calls with: that of its certificate, or else `GUEST`.
+    /// The id that it calls with: that of its certificate, or else `GUEST_NODE_ID`.
     node: NodeId,
     trust: Option<Arc<Trust>>,
 }
@@ -86,8 +86,8 @@ impl Guest {
     pub(crate) fn new(root: &Path, source: Option<Source>, allows_plaintext: bool) -> Self {
         // A caller must have the id that its certificate names.
         let node = match &source {
-            Some(Source::Files(files)) => files.node().ok().flatten().unwrap_or(GUEST),
-            _ => GUEST,
+            Some(Source::Files(files)) => files.node().ok().flatten().unwrap_or(GUEST_NODE_ID),
+            _ => GUEST_NODE_ID,
         };
         // Faults of the certificate are left to the steps that load it.
         let trust = source
@@ -99,7 +99,7 @@ impl Guest {
     /// Refuses to join a cluster that needs a migration, before that cluster admits the node.
     pub(crate) async fn wait_and_check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
         let mut poll = self.poll();
-        match poll.settle(&seed_addresses(seeds), newcomer()).await {
+        match poll.settle(&seed_addresses(seeds), joiner_version_facts()).await {
             // No seed has told the version, so the join goes on. The admission request then waits
             // for a controller, or says why the seeds reject this node.
             Err(_) if poll.is_awaiting_response() => Ok(()),
@@ -111,12 +111,12 @@ impl Guest {
     /// controller.
     pub(crate) async fn check_seed_once(&self, seed: &HostPort) -> Result<(), Error> {
         let mut poll = self.poll();
-        let facts = poll.round(&seed_addresses(std::slice::from_ref(seed)), newcomer()).await;
+        let facts = poll.round(&seed_addresses(std::slice::from_ref(seed)), joiner_version_facts()).await;
         if matches!(facts.decide(), Decision::Refuse) { Err(poll.refusal()) } else { Ok(()) }
     }
 
     fn poll(&self) -> PeerPoll {
-        PeerPoll::new(caller(ClusterId::ZERO, self.node), self.trust.clone())
+        PeerPoll::new(caller_identity(ClusterId::ZERO, self.node), self.trust.clone())
     }
 }
 
@@ -130,7 +130,7 @@ pub(crate) async fn check_admission(
     let node = own.node_id;
     let begun = Instant::now();
     let mut poll = PeerPoll::new(own, trust);
-    match poll.settle(&seed_addresses(&[seed]), newcomer()).await {
+    match poll.settle(&seed_addresses(&[seed]), joiner_version_facts()).await {
         Ok(()) => Ok(()),
         Err(_) if poll.is_awaiting_response() => Err(Error::NoController {
             tried: "the seed has not told the cluster's metadata version".to_owned(),
@@ -145,12 +145,12 @@ pub(crate) async fn check_admission(
 }
 
 /// The version facts of a joining node, which has no metadata of its own.
-fn newcomer() -> VersionFacts {
+fn joiner_version_facts() -> VersionFacts {
     VersionFacts::of_directory(MetadataVersion::INITIAL, MetadataVersion::INITIAL)
 }
 
 /// The identity with which this process calls other nodes before it has an rpc port.
-fn caller(cluster_id: ClusterId, node_id: NodeId) -> LocalIdentity {
+fn caller_identity(cluster_id: ClusterId, node_id: NodeId) -> LocalIdentity {
     LocalIdentity {
         cluster_id,
         node_id,

@@ -20,7 +20,7 @@ const LISTENER: &str = "admin";
 
 /// The monitoring routes. They skip the `Host` check, because monitoring may call a node by any
 /// name. They show topics and groups, so a login needs Describe on the cluster.
-const MONITORING: [&str; 3] = ["/metrics", "/healthz", "/can-stop"];
+const MONITORING_ROUTES: [&str; 3] = ["/metrics", "/healthz", "/can-stop"];
 
 /// The state of [`authenticate`].
 pub(super) struct Logins {
@@ -38,7 +38,7 @@ enum Rejection {
     Unauthenticated,
     Forbidden,
     /// The `Host` header is not a known name of this cluster.
-    Foreign(ForeignHost),
+    UnknownHost(ForeignHost),
     /// Too many logins from the caller's address have failed.
     Throttled,
     /// The request cannot be checked now. The text says why.
@@ -58,7 +58,7 @@ impl IntoResponse for Rejection {
                 (StatusCode::FORBIDDEN, "this needs Describe on the cluster; see `purlin acl`\n")
                     .into_response()
             }
-            Self::Foreign(host) => purlin_http::Error::from(host).into_response(),
+            Self::UnknownHost(host) => purlin_http::Error::from(host).into_response(),
             Self::Throttled => (
                 StatusCode::TOO_MANY_REQUESTS,
                 [(header::RETRY_AFTER, "1")],
@@ -86,7 +86,7 @@ pub(super) async fn authenticate(
             Ok(verified) => login = Some(verified),
             Err(rejection) => return rejection.into_response(),
         }
-    } else if !MONITORING.contains(&request.uri().path())
+    } else if !MONITORING_ROUTES.contains(&request.uri().path())
         && let Err(rejection) = logins.check_host(request.headers())
     {
         return rejection.into_response();
@@ -107,7 +107,7 @@ impl Logins {
                 || sources.is_some_and(|sources| host_names::is_known(&sources.handles, name))
         };
         hosts::check(headers, &is_known).map_err(|foreign| match sources {
-            Some(_) => Rejection::Foreign(foreign),
+            Some(_) => Rejection::UnknownHost(foreign),
             None => Rejection::Unavailable("the node is starting\n"),
         })
     }
@@ -141,7 +141,7 @@ impl Logins {
                     }
                 }
             })?;
-        if MONITORING.contains(&path) {
+        if MONITORING_ROUTES.contains(&path) {
             let session = Session::new(Principal::user(&login.user), ip, LISTENER.into());
             let policy = sources.handles.config.access_policy();
             let enforced = sources.handles.enforced(&image);

@@ -143,7 +143,7 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
 }
 
 /// Fetches a version. One that is given by number is found even if it is soft-deleted.
-async fn find(registry: &Registry, subject: &str, version: Selector) -> Result<Version, Failure> {
+async fn fetch_version(registry: &Registry, subject: &str, version: Selector) -> Result<Version, Failure> {
     let result = registry.version(subject, version, version != Selector::Latest).await;
     with_subject_advice(registry, subject, result).await
 }
@@ -171,7 +171,7 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
         }
         None => {
             let subject = args.subject.as_deref().unwrap_or_default();
-            let version = find(&registry, subject, args.number.unwrap_or(Selector::Latest)).await?;
+            let version = fetch_version(&registry, subject, args.number.unwrap_or(Selector::Latest)).await?;
             let deleted = if version.is_deleted { ", deleted" } else { "" };
             let heading =
                 format!("'{subject}' version {}, id {}{deleted}", version.version, version.id);
@@ -202,20 +202,20 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
     let label = |version: &Version| format!("{subject} version {}", version.version);
     let (old, new, new_label) = match file {
         Some(file) => {
-            let old = find(&registry, subject, args.old.unwrap_or(Selector::Latest)).await?;
+            let old = fetch_version(&registry, subject, args.old.unwrap_or(Selector::Latest)).await?;
             let source = file.source(&registry, subject).await?;
             let new = registry.parse_new(subject, &source).await;
             let new = new.map_err(|error| file.failure(&source, error))?;
             (old, new.stored(false), file.name)
         }
         None => {
-            let new = find(&registry, subject, args.new.unwrap_or(Selector::Latest)).await?;
+            let new = fetch_version(&registry, subject, args.new.unwrap_or(Selector::Latest)).await?;
             let old = match args.old {
                 Some(old) => old,
-                None => previous(&registry, &new).await?,
+                None => previous_version(&registry, &new).await?,
             };
             let new_label = label(&new);
-            let old = find(&registry, subject, old).await?;
+            let old = fetch_version(&registry, subject, old).await?;
             (old, reformatted(&registry, subject, new.source).await, new_label)
         }
     };
@@ -240,7 +240,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
 }
 
 /// Selects the last version before `of` in its subject that is not soft-deleted.
-async fn previous(registry: &Registry, of: &Version) -> Result<Selector, Failure> {
+async fn previous_version(registry: &Registry, of: &Version) -> Result<Selector, Failure> {
     let numbers = registry.versions(&of.subject, false).await?;
     let earlier = numbers.into_iter().rfind(|number| *number < of.version);
     earlier.map(Selector::Number).ok_or_else(|| {

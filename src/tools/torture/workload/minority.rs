@@ -220,11 +220,11 @@ pub(crate) struct Probe {
     /// The next offset to read from the node, by key.
     positions: BTreeMap<Key, LogOffset>,
     /// The offset after the newest acknowledged record, by key.
-    ends: BTreeMap<Key, LogOffset>,
-    /// How many entries of the history [`Self::ends`] reflects.
-    entries: usize,
+    acknowledged_ends: BTreeMap<Key, LogOffset>,
+    /// How many entries of the history [`Self::acknowledged_ends`] reflects.
+    ops_seen: usize,
     /// The keys for which a wrong OFFSET_OUT_OF_RANGE has already been reported.
-    reset: BTreeSet<Key>,
+    reported_resets: BTreeSet<Key>,
     /// How many fetches the node served after the majority had moved on.
     pub(crate) served: u64,
 }
@@ -235,26 +235,26 @@ impl Probe {
             address,
             process: world.new_process(),
             positions: BTreeMap::new(),
-            ends: BTreeMap::new(),
-            entries: 0,
-            reset: BTreeSet::new(),
+            acknowledged_ends: BTreeMap::new(),
+            ops_seen: 0,
+            reported_resets: BTreeSet::new(),
             served: 0,
         };
-        world.recorder.with_ops(|ops| probe.learn_ends(ops));
+        world.recorder.with_ops(|ops| probe.update_acknowledged_ends(ops));
         probe.positions =
-            probe.ends.iter().map(|(key, end)| (*key, (end - 20).max(0))).collect_tree();
+            probe.acknowledged_ends.iter().map(|(key, end)| (*key, (end - 20).max(0))).collect_tree();
         assign(world, probe.process, world.keys());
         probe
     }
 
-    /// Raises `ends` by the acknowledged sends in the history's new entries.
-    fn learn_ends(&mut self, ops: &[Op]) {
-        let acknowledged = ops.iter().skip(self.entries).filter(|op| op.kind == Kind::Ok);
+    /// Raises `acknowledged_ends` by the acknowledged sends in the history's new entries.
+    fn update_acknowledged_ends(&mut self, ops: &[Op]) {
+        let acknowledged = ops.iter().skip(self.ops_seen).filter(|op| op.kind == Kind::Ok);
         for (key, _, offset) in acknowledged.flat_map(Op::steps).filter_map(Step::sent) {
-            let end = self.ends.entry(key).or_default();
+            let end = self.acknowledged_ends.entry(key).or_default();
             *end = offset.map_or(*end, |offset| (offset + 1).max(*end));
         }
-        self.entries = ops.len();
+        self.ops_seen = ops.len();
     }
 
     /// Runs until it is cancelled.
@@ -275,8 +275,8 @@ impl Probe {
             request_timeout_ms: CLIENT_TIMEOUT_MS,
         };
         let connection = Connection::open(&self.address, &options, &world.security()).await?;
-        world.recorder.with_ops(|ops| self.learn_ends(ops));
-        for (key, end) in self.ends.clone() {
+        world.recorder.with_ops(|ops| self.update_acknowledged_ends(ops));
+        for (key, end) in self.acknowledged_ends.clone() {
             let position = self.positions.get(&key).copied().unwrap_or_default();
             let data = fetch(world, &connection, key, position).await?;
             if data.error_code.is_ok() {
@@ -286,7 +286,7 @@ impl Probe {
             // This fetch imitates a consumer that has read up to the majority's end and then comes
             // to this node. It must not be told that its offset is out of range.
             let code = fetch(world, &connection, key, end).await?.error_code;
-            if code == ErrorCode::OffsetOutOfRange && self.reset.insert(key) {
+            if code == ErrorCode::OffsetOutOfRange && self.reported_resets.insert(key) {
                 let what = format!(
                     "the isolated node {} returned OFFSET_OUT_OF_RANGE for the committed offset \
                      {end} of key {key}, which resets consumers",
@@ -298,7 +298,7 @@ impl Probe {
         Ok(())
     }
 
-    /// Records the non-transactional records of a response, each batch as a separate read.
+    /// Adds a response's non-transactional batches to the history, each as a separate read.
     fn record(&mut self, world: &World, key: Key, position: LogOffset, data: &PartitionData) {
         let records = data.records.clone().unwrap_or_default();
         let mut rest = records.clone();

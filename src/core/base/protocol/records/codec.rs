@@ -24,13 +24,13 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// allocated for it.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-/// A decoder must lock [`LARGE_WINDOW`] if a snappy block unpacks to more than this, or once it has
-/// produced more Zstandard output than this.
+/// A decoder must take [`LARGE_WINDOW_LOCK`] if a snappy block unpacks to more than this, or once
+/// it has produced more Zstandard output than this.
 const SMALL_WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
 /// Lets only one decoder at a time use much memory. A few kB of Zstandard can fill a window of 128
 /// MiB, and raw snappy is unpacked as one block.
-static LARGE_WINDOW: Mutex<()> = Mutex::new(());
+static LARGE_WINDOW_LOCK: Mutex<()> = Mutex::new(());
 
 const CORRUPT: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
 
@@ -106,7 +106,7 @@ pub(super) struct Unpacker<'a> {
     left: usize,
     /// How many unpacked bytes were returned so far.
     produced: usize,
-    /// The lock on `LARGE_WINDOW`, once this decoder needs much memory.
+    /// Holds `LARGE_WINDOW_LOCK`, once this decoder needs much memory.
     large_window_guard: Option<MutexGuard<'static, ()>>,
 }
 
@@ -216,7 +216,7 @@ impl<'a> Unpacker<'a> {
         };
         let large_window_guard = (codec == Compression::Snappy
             && codec.window_bytes(packed) > SMALL_WINDOW_BYTES)
-            .then(|| LARGE_WINDOW.lock());
+            .then(|| LARGE_WINDOW_LOCK.lock());
         Ok(Self { inner, left: bytes_max, produced: 0, large_window_guard })
     }
 }
@@ -233,7 +233,7 @@ impl Read for Unpacker<'_> {
             Codec::Lz4(decoder) => decoder.read(out)?,
             Codec::Zstd(decoder) => {
                 if self.produced > SMALL_WINDOW_BYTES && self.large_window_guard.is_none() {
-                    self.large_window_guard = Some(LARGE_WINDOW.lock());
+                    self.large_window_guard = Some(LARGE_WINDOW_LOCK.lock());
                 }
                 decoder.read(out)?
             }

@@ -1,4 +1,4 @@
-//! Checks the invariants that one state of the replicas and the controller can show.
+//! Checks invariants against the state of the replicas and the controller at one moment.
 //!
 //! The ELR is the set of eligible leader replicas (KIP-966). A leader's *maximal ISR* is its ISR
 //! together with the members of a change that it has proposed.
@@ -46,7 +46,7 @@ pub struct PartitionImage<'a> {
     pub elr: &'a [NodeId],
     /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// In-sync replicas that an acknowledgement needs.
+    /// The effective `min.insync.replicas`.
     pub insync_min: usize,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct WalMember {
     pub(super) topic_id: TopicId,
     /// This lock is held during a sync, because Linux reports a write error to only one of two
     /// concurrent syncs.
-    syncs: Mutex<()>,
+    sync_lock: Mutex<()>,
     /// The kind and text of the first error that has failed a sync for good.
     failure: OnceLock<(io::ErrorKind, String)>,
     state: Mutex<State>,
@@ -62,7 +62,7 @@ impl WalMember {
             wal: Arc::downgrade(wal),
             name: name.to_owned(),
             topic_id,
-            syncs: Mutex::default(),
+            sync_lock: Mutex::default(),
             failure: OnceLock::new(),
             state: Mutex::new(State { generation, has_entries: false, unsynced: None }),
         })
@@ -86,13 +86,14 @@ impl WalMember {
         self.state.lock().unsynced.as_ref().map(|unsynced| unsynced.from)
     }
 
-    /// The position in the unsynced segment up to which entries cover it, or 0 if there is none.
+    /// The byte position in the unsynced segment at which the latest entry ends. It is 0 if no
+    /// segment is unsynced.
     pub(crate) fn logged_end(&self) -> u64 {
         self.state.lock().unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
     }
 
-    /// Makes an entry of `batches`, which were appended to `file` at `location`. Returns `None`
-    /// once the log is closed.
+    /// Makes an entry of `batches`, which were appended to `file` at `location`, and adds them to
+    /// the unsynced range. Returns `None` once the log is closed.
     pub(crate) fn entry(
         self: &Arc<Self>,
         file: Arc<dyn DiskFile>,
@@ -153,12 +154,12 @@ impl WalMember {
         files: &[Arc<dyn DiskFile>],
         participant: Option<Participant>,
     ) -> io::Result<()> {
-        let _guard = self.syncs.lock();
+        let _guard = self.sync_lock.lock();
         let unsynced = self.state.lock().unsynced.clone();
         let segment = unsynced.as_ref().map(|unsynced| &unsynced.file);
         let segment = segment
             .filter(|segment_file| !files.iter().any(|file| Arc::ptr_eq(file, segment_file)));
-        self.check()?;
+        self.check_no_failed_sync()?;
         let mut files = segment.into_iter().chain(files);
         if participant.is_some() && Mutant::StreamNotSynced.is_active() {
             return self.note_sync(unsynced.clone(), files.try_for_each(|file| file.write_back()));
@@ -175,7 +176,7 @@ impl WalMember {
 
     /// Fails if an earlier sync failed while records are durable only in the write-ahead log. A
     /// later sync could not be trusted to put them into the segment.
-    fn check(&self) -> io::Result<()> {
+    fn check_no_failed_sync(&self) -> io::Result<()> {
         match self.failure.get() {
             Some((kind, why)) if self.unsynced_from().is_some() => {
                 Err(io::Error::new(*kind, why.clone()))

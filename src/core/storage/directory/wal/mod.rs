@@ -15,7 +15,7 @@
 //! - When an entry cannot be written, its log syncs the segment instead.
 //!
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
-//! syncs or `Wal::writer`.
+//! `sync_lock` or `Wal::writer`.
 //!
 //! To release an entry is to give up its space, and to reclaim is to sync segments so that files
 //! can be released. A sealed file takes no more entries. A member is one log's state here. The
@@ -53,7 +53,7 @@ use std::sync::{Arc, Weak};
 /// Size from which a write-ahead log file takes no more entries.
 pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
 /// Bytes appended to a segment before its recovery checkpoint is written again.
-const RESUME_INTERVAL_BYTES: u64 = 256 * 1024;
+const CHECKPOINT_INTERVAL_BYTES: u64 = 256 * 1024;
 /// The most appended bytes of all logs that are not in their segment files yet. At half of this,
 /// the background writer writes them out without further delay.
 const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
@@ -69,11 +69,11 @@ pub struct WalBounds {
     /// The size from which a file takes no more entries.
     pub(crate) file_bytes: u64,
     pub(crate) files_max: usize,
-    /// The number of sealed files from which a reclaim starts.
+    /// A reclaim starts once this many files are sealed.
     pub(crate) reclaim_files: usize,
     /// Each write is padded to a multiple of this size.
     pub(crate) block_bytes: u64,
-    /// See [`RESUME_INTERVAL_BYTES`].
+    /// See [`CHECKPOINT_INTERVAL_BYTES`].
     pub(crate) resume_interval_bytes: u64,
     /// See [`STAGE_BYTES_MAX`].
     pub(crate) stage_bytes_max: u64,
@@ -92,7 +92,7 @@ impl WalBounds {
         files_max: limits::WAL_FILES_MAX,
         reclaim_files: limits::WAL_RECLAIM_FILES,
         block_bytes: limits::WAL_BLOCK_BYTES,
-        resume_interval_bytes: RESUME_INTERVAL_BYTES,
+        resume_interval_bytes: CHECKPOINT_INTERVAL_BYTES,
         stage_bytes_max: STAGE_BYTES_MAX,
         is_threaded: true,
     };

@@ -40,13 +40,13 @@ pub struct Subject {
     text_options: TextOptions,
     /// The fractions that exact arithmetic has produced. They are remembered because they have the
     /// same type as fractions parsed from JSON, which are computed as doubles.
-    exact: RefCell<BTreeSet<Rc<String>>>,
+    exact_fractions: RefCell<BTreeSet<Rc<String>>>,
     warning: OnceCell<String>,
 }
 
 impl Subject {
     pub fn new(record: Val, text_options: TextOptions) -> Self {
-        Self { record, text_options, exact: RefCell::default(), warning: OnceCell::new() }
+        Self { record, text_options, exact_fractions: RefCell::default(), warning: OnceCell::new() }
     }
 
     pub fn record(&self) -> Val {
@@ -68,7 +68,8 @@ pub(in crate::jq) struct NumberRules<'a> {
     names: &'a FieldNames,
 }
 
-/// A value, classified by the kinds that the module's header defines.
+/// A value as an operator sees it: a jq number, a field that its schema declares numeric, text, or
+/// anything else.
 enum Operand<'a> {
     Plain(&'a Num),
     Declared(Num),
@@ -171,7 +172,7 @@ impl<'a> NumberRules<'a> {
     /// Whether arithmetic keeps every digit of a value.
     fn is_exact(self, value: &Val) -> bool {
         match self.operand(value) {
-            Operand::Plain(Num::Dec(digits)) => self.subject.exact.borrow().contains(digits),
+            Operand::Plain(Num::Dec(digits)) => self.subject.exact_fractions.borrow().contains(digits),
             Operand::Plain(_) | Operand::Other => false,
             Operand::Declared(_) | Operand::Text(_) => true,
         }
@@ -181,7 +182,7 @@ impl<'a> NumberRules<'a> {
     /// operations.
     fn keep_exact(self, number: Num) -> Val {
         if let Num::Dec(digits) = &number {
-            self.subject.exact.borrow_mut().insert(Rc::clone(digits));
+            self.subject.exact_fractions.borrow_mut().insert(Rc::clone(digits));
         }
         Val::Num(number)
     }
@@ -253,7 +254,8 @@ impl<'a> NumberRules<'a> {
         }
     }
 
-    /// As [`Self::order`], where the program asks for a string on one side.
+    /// As [`Self::order`], where the program asks for a string on one side. Two texts are then
+    /// compared as text, even if both are numeric cells.
     pub(super) fn order_text(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
         let (Val::TStr(first), Val::TStr(other)) = (left, right) else {
             return self.order(left, right);
@@ -316,8 +318,8 @@ impl<'a> NumberRules<'a> {
                 !is_sum
             }
             (Text(_), Math::Div, Text(text)) => !number::is_numeric_text(text),
-            (Declared(_), Math::Add, Text(_)) => self.is_joined(&right)?,
-            (Text(_), Math::Add, Declared(_)) => self.is_joined(&left)?,
+            (Declared(_), Math::Add, Text(_)) => self.decide_join_or_add(&right)?,
+            (Text(_), Math::Add, Declared(_)) => self.decide_join_or_add(&left)?,
             (Text(text), Math::Mul, Plain(_)) => self.is_program_literal(text, &left),
             (Plain(_), Math::Mul, Text(text)) => self.is_program_literal(text, &right),
             _ => false,
@@ -338,7 +340,7 @@ impl<'a> NumberRules<'a> {
 
     /// Whether `+` joins `text` to a declared number, rather than adding the two. Numeric text is
     /// added, and other text is joined. Non-numeric text from a field of the record is an error.
-    fn is_joined(self, text: &Val) -> Result<bool, Error> {
+    fn decide_join_or_add(self, text: &Val) -> Result<bool, Error> {
         let is_number = self.number(text).is_some();
         if !is_number && self.names.is_field(text, &self.subject.record) {
             let field = self.describe(&[text]);

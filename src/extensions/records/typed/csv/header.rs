@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 const ADVISED_NAMES_MAX: usize = 40;
 
 /// Names for a data frame's index column. The first that no other column has is used.
-const INDEX_FIELDS: [&str; 2] = ["index", "row_name"];
+const INDEX_COLUMN_NAMES: [&str; 2] = ["index", "row_name"];
 
 /// The delimiter and the columns, as detected at the start of a file.
 pub(super) struct Header {
@@ -221,7 +221,7 @@ impl Header {
         }
         header.check(first, options)?;
         reject_data_as_header(sample, options)?;
-        header.name_index(sample, options);
+        header.name_index_column(sample, options);
         let position = |name: &String| {
             header.names.iter().position(|column_name| column_name == name).ok_or_else(|| {
                 let known: Vec<_> = header.names.iter().take(20).map(|name| quoted(name)).collect();
@@ -297,7 +297,7 @@ impl Header {
 
     /// Gives a name to an unnamed first column, which is how data frames write their index. The
     /// column is kept even if it holds mere row numbers, because ids can look the same.
-    fn name_index(&mut self, sample: &Sample, options: &Options) {
+    fn name_index_column(&mut self, sample: &Sample, options: &Options) {
         let ([index, others @ ..], Some(row)) = (&self.names[..], sample.rows.get(1)) else {
             return;
         };
@@ -311,7 +311,7 @@ impl Header {
         // a title, so no index is named. The exception is when both rows begin with a quote, as R's
         // do.
         let is_from_r = sample.rows[0].starts_with_quote && row.starts_with_quote;
-        let field = INDEX_FIELDS.into_iter().find(|field| !others.iter().any(|name| name == field));
+        let field = INDEX_COLUMN_NAMES.into_iter().find(|field| !others.iter().any(|name| name == field));
         if let Some(field) = field
             && is_index
             && (others.len() > 1 || row.looks_like_data() || is_from_r)

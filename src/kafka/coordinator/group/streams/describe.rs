@@ -69,7 +69,7 @@ pub(super) fn describe(
             subtopologies: Some(group.topology.subtopologies.iter().map(part).collect()),
             ..Default::default()
         }),
-        members: group.members.iter().map(member).collect(),
+        members: group.members.iter().map(describe_member).collect(),
         topology_description_status: match graph {
             Some(_) => GRAPH_AVAILABLE,
             None if with_graph => GRAPH_NOT_STORED,
@@ -81,7 +81,7 @@ pub(super) fn describe(
     }
 }
 
-fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
+fn describe_member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
     let by_role = |tasks| TaskAssignment {
         active_tasks: to_wire(tasks, Role::Active),
         standby_tasks: to_wire(tasks, Role::Standby),
@@ -124,8 +124,8 @@ pub(super) fn endpoints(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) 
     let entry = |member: &Member| {
         Some(EndpointPartitions {
             user_endpoint: member.metadata.endpoint.clone()?,
-            active_partitions: partitions(group, &listed(member), Role::Active),
-            standby_partitions: partitions(group, &member.current.assigned, Role::Standby),
+            active_partitions: input_partitions(group, &listed(member), Role::Active),
+            standby_partitions: input_partitions(group, &member.current.assigned, Role::Standby),
             ..Default::default()
         })
     };
@@ -141,7 +141,7 @@ pub(super) fn endpoints(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) 
 }
 
 /// The input partitions, by topic, of those `tasks` that have this `role`.
-fn partitions(group: &StreamsGroup, tasks: &Tasks, role: Role) -> Vec<NamedPartitions> {
+fn input_partitions(group: &StreamsGroup, tasks: &Tasks, role: Role) -> Vec<NamedPartitions> {
     let mut rows = Vec::new();
     for ids in to_wire(tasks, role) {
         for topic in

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const NODE_TIMEOUT_MS_MIN: u64 = 1_000;
 /// The time that a node has been down is committed this often per timeout, and at most once per
 /// [`NODE_TIMEOUT_MS_MIN`]. A change of controller loses no more than that.
-const DOWN_CHECKPOINTS: u64 = 10;
+const DOWNTIME_COMMITS_PER_TIMEOUT: u64 = 10;
 
 /// The node timeout for `node`, or with `None` for the cluster. `setting` is the value in this
 /// process's own settings. Returns `None` if the replacement of dead nodes is off.
@@ -41,12 +41,12 @@ pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i6
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     /// The timer of each such node, including timers that a mass outage has stopped.
-    running: BTreeMap<NodeId, Timer>,
+    by_node: BTreeMap<NodeId, Timer>,
     /// When `tick` was last called.
     ticked_ms: u64,
     /// The time from now until a mass outage is predicted to stop the timers. A timer with at least
     /// this much time left will not expire, unless a node returns.
-    first_paused_ms: Option<u64>,
+    until_mass_outage_ms: Option<u64>,
 }
 
 /// How long one node has been down, and the timeout after which it is dead.
@@ -73,7 +73,7 @@ impl Timers {
     ) -> Option<BTreeMap<NodeId, Downtime>> {
         let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.ticked_ms, now_ms));
         let committed = &state.healing.absences;
-        let previous = std::mem::take(&mut self.running);
+        let previous = std::mem::take(&mut self.by_node);
         let mut absences = BTreeMap::new();
         for id in state.brokers().map(|broker| broker.id).filter(|id| state.is_missing(*id)) {
             let Some(timeout_ms) = timeout_ms(state, Some(id), setting) else { continue };
@@ -86,11 +86,11 @@ impl Timers {
                 (Some(Downtime::Down(ms)), None) => *ms,
                 _ => 0,
             };
-            self.running.insert(id, Timer { down_ms, timeout_ms });
+            self.by_node.insert(id, Timer { down_ms, timeout_ms });
         }
-        self.pause_mass_outage(state);
-        for (id, Timer { down_ms, timeout_ms }) in &self.running {
-            let step_ms = (timeout_ms / DOWN_CHECKPOINTS).max(NODE_TIMEOUT_MS_MIN);
+        self.pause_for_mass_outage(state);
+        for (id, Timer { down_ms, timeout_ms }) in &self.by_node {
+            let step_ms = (timeout_ms / DOWNTIME_COMMITS_PER_TIMEOUT).max(NODE_TIMEOUT_MS_MIN);
             if down_ms >= timeout_ms {
                 absences.insert(*id, Downtime::Dead);
             } else if *down_ms >= step_ms {
@@ -102,14 +102,14 @@ impl Timers {
 
     /// Holds the timers at half their timeout in a mass outage, and predicts which timers a later
     /// mass outage will hold.
-    fn pause_mass_outage(&mut self, state: &State) {
+    fn pause_for_mass_outage(&mut self, state: &State) {
         if self.is_mass_outage(state, 0) {
-            for timer in self.running.values_mut() {
+            for timer in self.by_node.values_mut() {
                 timer.down_ms = timer.down_ms.min(timer.timeout_ms / 2);
             }
         }
-        let ends: BTreeSet<u64> = self.running.values().map(Timer::remaining_ms).collect_tree();
-        self.first_paused_ms = ends.into_iter().find(|ms| self.is_mass_outage(state, *ms));
+        let ends: BTreeSet<u64> = self.by_node.values().map(Timer::remaining_ms).collect_tree();
+        self.until_mass_outage_ms = ends.into_iter().find(|ms| self.is_mass_outage(state, *ms));
     }
 
     /// Whether there is a mass outage in `ahead_ms`, if no node returns and earlier timers expire.
@@ -117,21 +117,21 @@ impl Timers {
     /// Several nodes that have been down for half their timeout are a mass outage if they are a
     /// third of the nodes that are not dead, or include all of a rack.
     fn is_mass_outage(&self, state: &State, ahead_ms: u64) -> bool {
-        let is_late =
+        let is_half_expired =
             |timer: &Timer| timer.down_ms.saturating_add(ahead_ms) >= timer.timeout_ms / 2;
         let mut nodes = 0;
         let mut late = 0;
         let mut racks: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
         for broker in state.brokers().filter(|broker| !state.is_dead(broker.id)) {
-            let timer = self.running.get(&broker.id);
+            let timer = self.by_node.get(&broker.id);
             if timer.is_some_and(|timer| timer.remaining_ms() < ahead_ms) {
                 continue;
             }
-            let is_late = usize::from(timer.is_some_and(is_late));
-            (nodes, late) = (nodes + 1, late + is_late);
+            let is_half_expired = usize::from(timer.is_some_and(is_half_expired));
+            (nodes, late) = (nodes + 1, late + is_half_expired);
             if let Some(rack) = &broker.rack {
                 let (members, down) = racks.entry(rack).or_default();
-                (*members, *down) = (*members + 1, *down + is_late);
+                (*members, *down) = (*members + 1, *down + is_half_expired);
             }
         }
         let loses_rack = racks.values().any(|(members, down)| *down > 1 && down == members);
@@ -140,7 +140,7 @@ impl Timers {
 
     /// The nodes that have been down for longer than a restart takes.
     pub(super) fn overdue(&self) -> BTreeSet<NodeId> {
-        let overdue = self.running.iter().filter(|(_, timer)| timer.down_ms >= SETTLE_MS_MAX);
+        let overdue = self.by_node.iter().filter(|(_, timer)| timer.down_ms >= SETTLE_MS_MAX);
         overdue.map(|(id, _)| *id).collect_tree()
     }
 
@@ -148,9 +148,9 @@ impl Timers {
     /// outage stops its timer or is predicted to, and otherwise `Waiting`, with the milliseconds
     /// until it is dead.
     pub(super) fn stage(&self, id: NodeId) -> (DownState, Option<u64>) {
-        match self.running.get(&id).map(Timer::remaining_ms) {
+        match self.by_node.get(&id).map(Timer::remaining_ms) {
             None => (DownState::Kept, None),
-            Some(ms) if self.first_paused_ms.is_some_and(|paused_ms| ms >= paused_ms) => {
+            Some(ms) if self.until_mass_outage_ms.is_some_and(|paused_ms| ms >= paused_ms) => {
                 (DownState::Paused, None)
             }
             Some(ms) => (DownState::Waiting, Some(ms)),

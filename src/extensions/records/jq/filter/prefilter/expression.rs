@@ -97,7 +97,7 @@ impl Expression {
                 Value::Integer(number) => Self::Integer(number),
                 number => Self::Float(number.float()?.to_bits()),
             },
-            Term::Str(..) => Self::Text(constant(term)?),
+            Term::Str(..) => Self::Text(string_literal(term)?),
             Term::Neg(term) => {
                 Self::Calculate([Self::Integer(0), inner(term)].into(), Arithmetic::Subtract)
             }
@@ -131,14 +131,14 @@ impl Expression {
     ) -> Option<Self> {
         let inner = |term| Self::of_child(term, depth);
         let both_sides = || Box::new([inner(left), inner(right)]);
-        let chain = || operands(vec![right, left], operator).into_iter().map(inner).collect();
+        let chain = || flatten_operands(vec![right, left], operator).into_iter().map(inner).collect();
         Some(match operator {
             BinaryOp::Pipe(None) => inner(left).pipe(inner(right)),
             BinaryOp::Comma => Self::Sequence(chain()),
             BinaryOp::Alt => Self::Alternative(both_sides()),
             BinaryOp::Or => Self::Logic { stop: true, terms: chain() },
             BinaryOp::And => Self::Logic { stop: false, terms: chain() },
-            BinaryOp::Cmp(operator) => Self::Compare(both_sides(), outcomes(*operator)),
+            BinaryOp::Cmp(operator) => Self::Compare(both_sides(), results_by_ordering(*operator)),
             BinaryOp::Math(Math::Add) => Self::Calculate(both_sides(), Arithmetic::Add),
             BinaryOp::Math(Math::Sub) => Self::Calculate(both_sides(), Arithmetic::Subtract),
             BinaryOp::Math(Math::Mul) => Self::Calculate(both_sides(), Arithmetic::Multiply),
@@ -151,7 +151,7 @@ impl Expression {
     fn call(name: &str, arguments: &[Term<&str>], depth: usize) -> Option<Self> {
         let inner = |term| Self::of_child(term, depth);
         let find = |term, at_start, at_end| {
-            Some(Self::Find(vec![Needle { text: constant(term)?, at_start, at_end }]))
+            Some(Self::Find(vec![Needle { text: string_literal(term)?, at_start, at_end }]))
         };
         let quantifier = |items: Self, test| Self::Quantifier {
             stop: name == "any",
@@ -168,13 +168,13 @@ impl Expression {
             ("startswith", [text]) => find(text, true, false)?,
             ("endswith", [text]) => find(text, false, true)?,
             ("contains", [text]) => find(text, false, false)?,
-            ("test", [pattern]) => Self::Find(needles(&constant(pattern)?)?),
+            ("test", [pattern]) => Self::Find(needles(&string_literal(pattern)?)?),
             // Lowering the ASCII letters is enough, because jaq's flag `i` folds only those.
-            ("test", [pattern, flags]) if constant(flags)? == "i" => {
-                let needles = needles(&constant(pattern)?.to_ascii_lowercase())?;
+            ("test", [pattern, flags]) if string_literal(flags)? == "i" => {
+                let needles = needles(&string_literal(pattern)?.to_ascii_lowercase())?;
                 Self::Case { is_upper: false }.pipe(Self::Find(needles))
             }
-            ("has", [name]) => Self::Has(constant(name)?),
+            ("has", [name]) => Self::Has(string_literal(name)?),
             ("numbers", []) => Self::Only(Kind::Number),
             ("strings", []) => Self::Only(Kind::String),
             ("arrays", []) => Self::Only(Kind::Array),
@@ -200,12 +200,12 @@ impl Expression {
 }
 
 /// Returns the operator's results for a left operand that is less, equal and greater.
-fn outcomes(operator: Cmp) -> [bool; 3] {
+fn results_by_ordering(operator: Cmp) -> [bool; 3] {
     [-1, 0, 1].map(|left| operator.run(&left, &0))
 }
 
 /// Flattens a chain of one associative operator. `pending` has its operands, last first.
-fn operands<'a, 's>(
+fn flatten_operands<'a, 's>(
     mut pending: Vec<&'a Term<&'s str>>,
     operator: &BinaryOp<&'s str>,
 ) -> Vec<&'a Term<&'s str>> {
@@ -225,7 +225,7 @@ fn operands<'a, 's>(
 fn step((part, option): &(Part<Term<&str>>, Opt)) -> Option<(Step, bool)> {
     let step = match part {
         Part::Index(Term::Num(digits)) => Step::Index(digits.parse().ok()?),
-        Part::Index(name) => Step::Name(constant(name)?),
+        Part::Index(name) => Step::Name(string_literal(name)?),
         Part::Range(None, None) => Step::Each,
         Part::Range(..) => return None,
     };
@@ -233,7 +233,7 @@ fn step((part, option): &(Part<Term<&str>>, Opt)) -> Option<(Step, bool)> {
 }
 
 /// The text of a string without interpolation.
-fn constant(term: &Term<&str>) -> Option<String> {
+fn string_literal(term: &Term<&str>) -> Option<String> {
     let Term::Str(None, parts) = term else { return None };
     let text = |part: &StrPart<&str, Term<&str>>| match part {
         StrPart::Str(text) => Some((*text).to_owned()),
