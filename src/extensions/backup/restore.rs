@@ -1,7 +1,8 @@
-//! Restores a backup's snapshot into a cluster, the *target*. A run checks everything, creates
-//! marked topics, loads them, commits group offsets, and releases the topics. A *marked* topic has
-//! the config `purlin.restore`, whose value (the *marker*) identifies the restore. *Releasing* a
-//! topic removes that config, and so opens the topic to producers.
+//! Restores a backup's snapshot into a cluster, the *target*. A run checks everything, creates the
+//! topics, loads them, commits group offsets, and releases the topics.
+//!
+//! While a topic is loaded, it is *marked* with the config `purlin.restore`, which keeps producers
+//! out. The config's value, the *marker*, identifies the restore. *Releasing* a topic removes it.
 //!
 //! The target holds all state of a run: the markers say which topics belong to it, and the log ends
 //! say how far it is. Every step can be repeated.
@@ -173,7 +174,7 @@ impl<'a> RestoreJob<'a> {
                 Kind::Settings => session.alter(&plan.configs, false).await?,
                 Kind::Topics => (topics, loaded) = self.load_topics(origin, plan).await?,
                 Kind::Groups => self.commit_groups(&topics).await?,
-                Kind::Queues => self.restore_queues(&topics).await?,
+                Kind::Queues => self.restore_share_groups(&topics).await?,
                 Kind::Quotas => session.restore_quotas(&plan.access).await?,
             }
         }
@@ -217,7 +218,8 @@ impl<'a> RestoreJob<'a> {
         }))
         .await?;
 
-        // A topic's former ends say where its partitions ended whenever partitions were added.
+        // A topic's former ends are the end offsets that its partitions had each time that
+        // partitions were added to it.
         session.restore_former_ends(&topics).await?;
         // The lineage marks a topic as the continuation of the saved one. A renamed topic gets
         // none, because the original may live on.
@@ -268,7 +270,7 @@ impl<'a> RestoreJob<'a> {
             let offsets: Vec<_> =
                 group.offsets.iter().filter(|entry| names.contains(&entry.topic)).collect();
             let committed = session.commit(&group.name, &offsets).await;
-            committed.map_err(|error| explain_members(&group.name, error))?;
+            committed.map_err(|error| with_active_members_hint(&group.name, error))?;
             session.meter.advance(1, 0);
             Ok::<(), Error>(())
         }))
@@ -277,13 +279,13 @@ impl<'a> RestoreJob<'a> {
     }
 
     /// Restores the state of the share groups in `topics`.
-    async fn restore_queues(&self, topics: &[&Topic]) -> Result<(), Error> {
+    async fn restore_share_groups(&self, topics: &[&Topic]) -> Result<(), Error> {
         let session = self.session;
         let names: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect_tree();
         for group in &self.snapshot.share_groups {
             let saved = group.partitions.iter().filter(|entry| names.contains(&entry.topic));
             let jobs = saved.map(|entry| session.restore_share(&group.name, entry));
-            concurrently(jobs).await.map_err(|error| explain_members(&group.name, error))?;
+            concurrently(jobs).await.map_err(|error| with_active_members_hint(&group.name, error))?;
             session.meter.advance(1, 0);
         }
         Ok(())
@@ -314,7 +316,7 @@ impl<'a> RestoreJob<'a> {
 }
 
 /// Adds the operator's next step to an error that means that the group has active members.
-fn explain_members(group: &str, error: purlin_client_core::Error) -> Error {
+fn with_active_members_hint(group: &str, error: purlin_client_core::Error) -> Error {
     match error.code() {
         Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Error::refused(
             format!("group '{group}' got members during the restore"),

@@ -88,8 +88,8 @@ impl fmt::Display for Level {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Policy {
-    /// Adding a property with constraints to an open object, which is one that allows undeclared
-    /// properties, is incompatible, because old data may hold any value under that name.
+    /// A property with constraints may not be added to an open object, because old data may hold
+    /// any value under that name. An object is open if it allows undeclared properties.
     #[default]
     Strict,
     /// Optional properties may be added to open objects.
@@ -141,7 +141,8 @@ pub(super) struct Comparison {
     path: Vec<String>,
     /// The incompatibilities found so far.
     messages: Vec<String>,
-    /// Warnings about compatible changes that make the reader see other values than were written.
+    /// Warnings about changes that are compatible, but alter values: the reader sees other values
+    /// than were written.
     alterations: Vec<String>,
     /// The work done so far, which `COMPARE_STEPS_MAX` limits.
     steps: usize,

@@ -1,8 +1,10 @@
 //! The state that the tasks of tiering share on one node.
 //!
-//! A partition's *tier* is its records in the bucket. A cluster *holds* the bucket while the
-//! *claim*, a random number stored there, is its own. If another copy of the cluster has written to
-//! the bucket, the bucket is *ahead*, and this node is *fenced*: it may not upload or delete.
+//! A partition's *tier* is its records in the bucket.
+//!
+//! Two copies of a cluster must not write to the same bucket. The bucket therefore stores a random
+//! number, the *claim*, and the cluster whose number that is *holds* the bucket. If another copy
+//! has written there, this node is *fenced*: it may not upload or delete.
 
 use crate::competitors::CompetingClusters;
 use crate::limits::{CHECK_INTERVAL_MS, OBJECT_BYTES, ROUNDS_MAX};
@@ -57,12 +59,12 @@ pub struct Tiering {
     pub(crate) leaders: Mutex<BTreeMap<PartitionId, handle::Handle>>,
     /// Combines the partitions' changes of log bounds into shared metadata entries.
     pub(crate) commits: commit::CommitBatcher,
-    /// This node's evidence that the bucket is not ahead.
+    /// When this node last made a claim, and when it last checked the claim in the bucket.
     pub(crate) proof: tokio::sync::Mutex<Option<ClaimProof>>,
     /// What is known of other copies of this cluster that need the same bucket.
     pub(crate) competitors: CompetingClusters,
-    /// The state of restore points, which record the offsets of all partitions and groups as of one
-    /// moment.
+    /// The state of restore points. A restore point holds the offsets of all partitions and groups
+    /// as of one moment.
     pub(crate) points: RestorePoints,
     /// Limits how many partitions change their tier at once. One such change is a round.
     pub(crate) rounds: Semaphore,

@@ -33,8 +33,8 @@ pub enum GroupRequest {
     Plain(Caller, Request, Option<Viewer>),
     /// TxnOffsetCommit of the given version. The response is [`Response::OffsetCommit`].
     TxnOffsetCommit { version: i16, producer_id: ProducerId, request: OffsetCommitRequest },
-    /// Stores offset 0, in the named group, for the partitions in which a TxnOffsetCommit was
-    /// refused, because its offsets came from a deleted topic of the same name.
+    /// Stores offset 0 for some partitions in the named group. These are the partitions in which a
+    /// TxnOffsetCommit was refused because its offsets came from a deleted topic of the same name.
     ResetRefusedOffsets(Str, Vec<OffsetCommitTopicResult>),
     /// A request about a share group (KIP-932).
     Share(ShareRequest),
@@ -58,14 +58,14 @@ pub enum GroupResponse {
     Streams(Result<StreamsResponse, Refusal>),
     Mirror(ErrorCode),
     /// The response to `ResetRefusedOffsets`, which has no result.
-    Started,
+    RefusedOffsetsReset,
 }
 
 impl GroupResponse {
     pub(super) fn into_plain(self) -> Option<Response> {
         match self {
             Self::Plain(response) => Some(response),
-            Self::Share(_) | Self::Streams(_) | Self::Mirror(_) | Self::Started => None,
+            Self::Share(_) | Self::Streams(_) | Self::Mirror(_) | Self::RefusedOffsetsReset => None,
         }
     }
 }
@@ -124,7 +124,7 @@ impl Machine for Groups {
             GroupRequest::ResetRefusedOffsets(group, results) => {
                 let mut output =
                     Output::<Self>::from(self.reset_refused_offsets(now, topics, &group, &results));
-                output.responses.push((ticket, GroupResponse::Started));
+                output.responses.push((ticket, GroupResponse::RefusedOffsetsReset));
                 output
             }
             GroupRequest::Mirror { group, offsets, mode, group_type } => {

@@ -27,10 +27,10 @@ use std::time::{Duration, Instant};
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What the admin port reports as the node's state during the wait.
-const STAGE: &str =
+const WAITING_STATUS: &str =
     "starting: waiting for a majority of the seeds to say that they have no cluster";
 
-/// How a waiting founder serves its rpc and admin ports.
+/// How this node serves its rpc and admin ports while it waits for the seeds.
 pub(crate) struct FounderPorts {
     /// What the admin port requires of a connection, on a secure node.
     pub(crate) guard: Option<Guard>,
@@ -52,11 +52,11 @@ pub(crate) async fn await_majority(
 ) -> Result<(), Error> {
     let started = Instant::now();
     let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_create_cluster: true };
-    let mut vote = FounderVote::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
+    let mut vote = SeedTally::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
     // The seeds are asked once before systemd is told of the start, so that `systemctl start` fails
     // if one of them already has a cluster.
     let mut responses = query_all(own, config).await?;
-    if vote.permits(&responses) {
+    if vote.update_and_may_found(&responses) {
         return Ok(());
     }
     // The Kafka port is bound only to find out early whether it is available.
@@ -65,7 +65,7 @@ pub(crate) async fn await_majority(
     let admin = listen(&config.admin, "admin", founder_ports.ports).await?;
     (founder_ports.bound)();
     let data = tokio::runtime::Handle::current();
-    let probes = Arc::new(Probes { started, data, stage: STAGE, sources: OnceLock::new() });
+    let probes = Arc::new(Probes { started, data, stage: WAITING_STATUS, sources: OnceLock::new() });
     let (_running, stop) = shutdown::channel();
     let host = config.admin.host.clone();
     let responding = join(
@@ -74,7 +74,7 @@ pub(crate) async fn await_majority(
     );
     let querying = async {
         let mut last_logged_at: Option<Instant> = None;
-        while !vote.permits(&responses) {
+        while !vote.update_and_may_found(&responses) {
             if last_logged_at.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
                 log_waiting(&config.seeds, &responses);
                 last_logged_at = Some(Instant::now());
@@ -128,30 +128,30 @@ async fn query_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<SeedRespons
 
 /// Decides from rounds of answers whether this node may found a cluster.
 #[derive(Debug)]
-struct FounderVote {
+struct SeedTally {
     /// The random id by which this process is told apart from the other seeds.
     own: IncarnationId,
     /// How many seeds, from the start of the list, count towards the majority.
-    counted: usize,
-    /// The positions of seeds that would found a cluster too, and take precedence because their
-    /// incarnation id is lower. Such a seed stops responding while it founds one, so it stays
-    /// listed until it responds again.
+    counted_seeds: usize,
+    /// The positions in the seed list of other nodes that would found a cluster too. Only those
+    /// with a lower incarnation id are listed, because they take precedence. Such a seed stops
+    /// responding while it founds a cluster, so it stays listed until it responds again.
     competing_founders: Vec<usize>,
 }
 
-impl FounderVote {
-    fn new(own: IncarnationId, counted: usize) -> Self {
-        Self { own, counted, competing_founders: Vec::new() }
+impl SeedTally {
+    fn new(own: IncarnationId, counted_seeds: usize) -> Self {
+        Self { own, counted_seeds, competing_founders: Vec::new() }
     }
 
-    /// Whether this node may found a cluster. `responses` has one entry for each seed, in the same
-    /// order in each round.
-    fn permits(&mut self, responses: &[SeedResponse]) -> bool {
+    /// Takes one round of responses, and returns whether this node may found a cluster. `responses`
+    /// has one entry for each seed, in the same order in each round.
+    fn update_and_may_found(&mut self, responses: &[SeedResponse]) -> bool {
         // A process counts once, also if it is this one or has several names.
         let mut without_cluster = vec![self.own];
         let mut silent = 0;
         for (position, response) in responses.iter().enumerate() {
-            let is_counted = position < self.counted;
+            let is_counted = position < self.counted_seeds;
             let Ok(other) = response else {
                 silent += usize::from(is_counted);
                 continue;
@@ -204,7 +204,7 @@ mod tests {
         ] {
             let responses = responses(words);
             assert_eq!(
-                FounderVote::new(OWN, responses.len()).permits(&responses),
+                SeedTally::new(OWN, responses.len()).update_and_may_found(&responses),
                 expected,
                 "{words}"
             );
@@ -213,16 +213,16 @@ mod tests {
 
     #[test]
     fn a_seed_that_does_not_count_neither_delays_nor_helps() {
-        assert!(FounderVote::new(OWN, 0).permits(&responses("- -")));
-        assert!(!FounderVote::new(OWN, 1).permits(&responses("- 1")));
+        assert!(SeedTally::new(OWN, 0).update_and_may_found(&responses("- -")));
+        assert!(!SeedTally::new(OWN, 1).update_and_may_found(&responses("- 1")));
     }
 
     #[test]
     fn of_two_founders_one_waits_even_while_the_other_is_silent() {
-        assert!(FounderVote::new(OWN, 2).permits(&responses("9! 1")));
-        let mut tally = FounderVote::new(OWN, 2);
-        assert!(!tally.permits(&responses("2! 1")));
-        assert!(!tally.permits(&responses("- 1")));
-        assert!(tally.permits(&responses("3 1")));
+        assert!(SeedTally::new(OWN, 2).update_and_may_found(&responses("9! 1")));
+        let mut tally = SeedTally::new(OWN, 2);
+        assert!(!tally.update_and_may_found(&responses("2! 1")));
+        assert!(!tally.update_and_may_found(&responses("- 1")));
+        assert!(tally.update_and_may_found(&responses("3 1")));
     }
 }

@@ -1,5 +1,5 @@
-//! Sets the cluster-wide config defaults, and creates the topics, that this node's settings
-//! declare.
+//! A node's settings can declare cluster-wide config defaults and topics. This module sets those
+//! defaults and creates those topics.
 
 use purlin_base::env::disk::RealDisk;
 use purlin_base::env::{coalesced_timer, rng, spawn};
@@ -27,7 +27,7 @@ pub(crate) struct Provisioner {
     /// The path of `FILE` in the data directory.
     file: PathBuf,
     /// The defaults that this node declared at its previous start. `None` for a new node.
-    earlier: Option<ConfigMap>,
+    previous_defaults: Option<ConfigMap>,
     /// The defaults that the settings declare now. `None` once they are applied, or if there are
     /// none.
     declared: Option<ConfigMap>,
@@ -43,11 +43,11 @@ impl Provisioner {
         let bytes = read_small(&RealDisk, &file).ok().flatten().unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
-        let earlier = (!is_new)
+        let previous_defaults = (!is_new)
             .then(|| pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree());
         Self {
             file,
-            earlier,
+            previous_defaults,
             declared: provisions.cluster_defaults.clone(),
             topics: provisions.topics.clone(),
             last_failure: String::new(),
@@ -57,7 +57,7 @@ impl Provisioner {
     /// Tries once to apply the remaining defaults and topics, and returns whether all are applied.
     /// A topic may have to wait for further nodes.
     pub(crate) async fn attempt(&mut self, node: &Handles) -> bool {
-        let outcome = self.declare(node).await.and(self.create_topics(node).await);
+        let outcome = self.apply_defaults(node).await.and(self.create_topics(node).await);
         let Err(last_failure) = outcome else { return true };
         if last_failure != self.last_failure {
             purlin_base::warn!("{last_failure}; trying again");
@@ -73,13 +73,14 @@ impl Provisioner {
         }
     }
 
-    /// Proposes the declared defaults as far as they need a change in the cluster, and records them
-    /// in `FILE`. It warns about each default for which the cluster keeps another value.
-    async fn declare(&mut self, node: &Handles) -> Result<(), String> {
+    /// Proposes those declared defaults that need a change in the cluster. It then writes all
+    /// declared defaults to `FILE`. It warns about each default for which the cluster keeps another
+    /// value.
+    async fn apply_defaults(&mut self, node: &Handles) -> Result<(), String> {
         let Some(declared) = &self.declared else { return Ok(()) };
         let failed = |cause: String| format!("cannot set the cluster's defaults: {cause}");
         if let Some(command) =
-            declared::change(node.metadata.image().state(), self.earlier.as_ref(), declared)
+            declared::change(node.metadata.image().state(), self.previous_defaults.as_ref(), declared)
         {
             let response =
                 node.metadata.propose(command).await.map_err(|error| failed(error.to_string()))?;
@@ -104,7 +105,7 @@ impl Provisioner {
                 );
             }
         }
-        if self.earlier.as_ref().unwrap_or(&ConfigMap::new()) != declared {
+        if self.previous_defaults.as_ref().unwrap_or(&ConfigMap::new()) != declared {
             let text: String =
                 declared.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
             let file = self.file.clone();

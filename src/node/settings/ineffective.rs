@@ -13,7 +13,8 @@ fn is_unused(key: &str) -> bool {
     purlin_settings::broker(key).is_some_and(|setting| setting.is_unused)
 }
 
-/// A switch, the value that turns it off, and the prefix of the settings that need it to be on.
+/// Settings that depend on a switch. Each entry has the switch's key, the value that turns it off,
+/// and the prefix of the keys that then have no effect.
 const DEPENDENT_SETTINGS: [(&str, &str, &str); 3] = [
     (names::LOG_CLEANER_ENABLE, "false", "log.cleaner."),
     (names::AUTO_LEADER_REBALANCE_ENABLE, "false", "leader.imbalance.check."),
@@ -28,18 +29,18 @@ pub(super) fn warnings(resolved: &ResolvedSettings, is_secure: bool) -> Vec<Stri
     if is_secure && config.broker.get(names::SECURITY_PROTOCOL).is_none() {
         config.broker.set(names::SECURITY_PROTOCOL, "SASL_SSL");
     }
-    check.unused();
-    check.shadowed();
-    check.topic_defaults();
-    check.numbers(&config);
+    check.warn_of_unused();
+    check.warn_of_shadowed();
+    check.warn_of_topic_defaults();
+    check.warn_of_numbers(&config);
     if is_secure {
         let cause = "the console of a secure node shows records by the user's ACLs";
-        check.no_effect(names::CONSOLE_REMOTE_RECORDS_ENABLE, cause);
+        check.warn_no_effect(names::CONSOLE_REMOTE_RECORDS_ENABLE, cause);
     }
     // Listeners that do not fit together are an error, which is reported elsewhere.
     if let Ok(listeners) = config.listeners() {
-        check.listeners(&listeners, is_secure);
-        check.authorization(&listeners, is_secure);
+        check.warn_of_listeners(&listeners, is_secure);
+        check.warn_of_authorization(&listeners, is_secure);
     }
     check.warnings
 }
@@ -75,12 +76,12 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn no_effect(&mut self, key: &str, cause: &str) {
+    fn warn_no_effect(&mut self, key: &str, cause: &str) {
         self.warn(key, &format!("has no effect, because {cause}"));
     }
 
     /// Warns of settings that Purlin ignores, or that belong to a feature that is turned off.
-    fn unused(&mut self) {
+    fn warn_of_unused(&mut self) {
         let keys: Vec<&str> = self.keys().filter(|key| is_unused(key)).collect();
         if !keys.is_empty() {
             let keys = keys.join(", ");
@@ -89,19 +90,19 @@ impl<'a> Check<'a> {
         }
         let enable = names::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
         if self.has(enable, "true") && self.given(names::REMOTE_URL).is_none() {
-            self.no_effect(enable, "only purlin.remote.url turns tiered storage on");
+            self.warn_no_effect(enable, "only purlin.remote.url turns tiered storage on");
         }
         for (switch, off, prefix) in DEPENDENT_SETTINGS {
             if self.has(switch, off) {
                 for key in self.keys().filter(|key| key.starts_with(prefix) && *key != switch) {
-                    self.no_effect(key, &format!("{switch} is {off}"));
+                    self.warn_no_effect(key, &format!("{switch} is {off}"));
                 }
             }
         }
     }
 
     /// Warns of broker-wide defaults of topic configs that another such default makes ineffective.
-    fn topic_defaults(&mut self) {
+    fn warn_of_topic_defaults(&mut self) {
         const POLICY: &str = names::LOG_CLEANUP_POLICY;
         if self.has(POLICY, "compact") && self.has(names::LOG_CLEANER_ENABLE, "false") {
             let effect = if self.has(POLICY, "delete") { "" } else { ", and topics grow forever" };
@@ -147,7 +148,7 @@ impl<'a> Check<'a> {
 
     /// Warns of settings that a synonym overrides. As in Kafka, `log.retention.ms` overrides
     /// `log.retention.hours` from any source.
-    fn shadowed(&mut self) {
+    fn warn_of_shadowed(&mut self) {
         let settings = &self.resolved.settings;
         for definition in listed(TOPIC) {
             let mut given = definition
@@ -157,18 +158,18 @@ impl<'a> Check<'a> {
             let Some((winner, used)) = given.next() else { continue };
             let cause = format!("{winner}={} in {} takes precedence", used.value, used.source_name);
             for (key, _) in given.filter(|(key, _)| !is_unused(key)) {
-                self.no_effect(key, &cause);
+                self.warn_no_effect(key, &cause);
             }
         }
         let rack = self.resolved.config.rack.as_deref();
         if self.given(names::BROKER_RACK).is_some_and(|given| Some(given) != rack) {
-            self.no_effect(names::BROKER_RACK, "`rack` takes precedence");
+            self.warn_no_effect(names::BROKER_RACK, "`rack` takes precedence");
         }
     }
 
     /// Warns of numeric settings that are outside their effective range, or that conflict with
     /// another setting.
-    fn numbers(&mut self, config: &NodeConfig) {
+    fn warn_of_numbers(&mut self, config: &NodeConfig) {
         let given = |key| config.broker.get(key)?.parse::<i64>().ok();
         let default =
             |key| definitions().find(|row| row.name() == key)?.default?.parse::<i64>().ok();
@@ -248,9 +249,9 @@ impl<'a> Check<'a> {
     }
 
     /// Warns of security settings that no listener uses.
-    fn listeners(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
+    fn warn_of_listeners(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
         if self.given(names::LISTENERS).is_some() {
-            self.no_effect(names::SECURITY_PROTOCOL, "`listeners` names the protocols");
+            self.warn_no_effect(names::SECURITY_PROTOCOL, "`listeners` names the protocols");
         }
         let is_too_often = |ms: u64| ms < JWKS_REFRESH_MS_MIN;
         for key in self.keys() {
@@ -269,7 +270,7 @@ impl<'a> Check<'a> {
             if !is_default && !listeners.iter().filter(is_named).any(has) {
                 let which =
                     name.map_or(String::new(), |name| format!(" named {}", name.to_uppercase()));
-                self.no_effect(key, &format!("no listener{which} {need}"));
+                self.warn_no_effect(key, &format!("no listener{which} {need}"));
             } else if plain == names::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS
                 && self.given(key).and_then(|ms| ms.parse().ok()).is_some_and(is_too_often)
             {
@@ -279,11 +280,11 @@ impl<'a> Check<'a> {
     }
 
     /// Warns of ACL settings that have no effect, lock everyone out, or match no client.
-    fn authorization(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
+    fn warn_of_authorization(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
         const SUPER_USERS: &str = names::SUPER_USERS;
         if !is_secure && self.given(names::AUTHORIZER_CLASS_NAME).is_none() {
             for key in [SUPER_USERS, names::ALLOW_EVERYONE_IF_NO_ACL_FOUND] {
-                self.no_effect(
+                self.warn_no_effect(
                     key,
                     "everything is allowed without authorizer.class.name or --secure",
                 );
@@ -330,7 +331,8 @@ fn requests_certificates(listener: &ListenerConfig) -> bool {
     listener.security.tls.as_ref().is_some_and(|tls| tls.files.client_auth != ClientAuth::None)
 }
 
-/// Words that complete "no listener …" in a warning, and the test of whether a listener does that.
+/// What a setting needs from a listener. The text completes "no listener …" in a warning, and the
+/// function tests whether a listener meets the need.
 type ListenerRequirement = (&'static str, fn(&ListenerConfig) -> bool);
 
 /// What a listener must do for this setting to apply.

@@ -23,9 +23,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// How long the controller may take to describe the quorum.
-const RESPONSE_MAX: Duration = Duration::from_secs(3);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the quorum may take to reach its new size.
-const CHANGE_MAX: Duration = Duration::from_secs(30);
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The command that errors suggest for checking whether a change was made.
@@ -164,15 +164,15 @@ struct Responses {
 
 impl Responses {
     async fn gather(admin: &Admin) -> Result<Self, Failure> {
-        // This request comes first, because if the client has reached a node that is cut off from
-        // the quorum and read-only, the request switches it to the majority's nodes, if there are
-        // any.
+        // This request comes first, because the client may have reached a read-only node that is
+        // cut off from the quorum. The request then switches it to the majority's nodes, if there
+        // are any.
         admin.all_topics().await?;
         let brokers = admin.describe_cluster().await?.brokers;
         let mut requested = brokers.clone();
         // A fenced node is skipped if a live node has taken over its address and would respond.
         requested.retain(|broker| !is_superseded(broker, &brokers));
-        let describing = timeout(RESPONSE_MAX, admin.describe_quorum());
+        let describing = timeout(DESCRIBE_TIMEOUT, admin.describe_quorum());
         let (description, reports) = tokio::join!(describing, admin.nodes().reports(&requested));
         let description = match description {
             Ok(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
@@ -197,7 +197,7 @@ impl Responses {
 
     /// The controller's description of the quorum, unless it is from a controller that has lost its
     /// majority. Such a node still responds, but its description may be stale.
-    fn current_quorum(&self) -> Option<&QuorumInfo> {
+    fn current_description(&self) -> Option<&QuorumInfo> {
         let description = self.description.as_ref()?;
         self.view_of(description.leader?)
             .is_none_or(|view| view.is_controller)
@@ -206,9 +206,9 @@ impl Responses {
 
     fn roles(&self) -> BTreeMap<NodeId, Option<&'static str>> {
         let mut roles: BTreeMap<_, _> = self.racks.keys().map(|id| (*id, None)).collect_tree();
-        if let Some(current_quorum) = self.current_quorum() {
-            roles.extend(current_quorum.voters.iter().map(|member| (member.id, Some(VOTER))));
-            roles.extend(current_quorum.learners.iter().map(|member| (member.id, Some(LEARNER))));
+        if let Some(current_description) = self.current_description() {
+            roles.extend(current_description.voters.iter().map(|member| (member.id, Some(VOTER))));
+            roles.extend(current_description.learners.iter().map(|member| (member.id, Some(LEARNER))));
         } else if let Some(view) = self.best_view() {
             roles.extend(view.voters.iter().map(|id| (*id, Some(VOTER))));
             roles.extend(view.learners.iter().map(|id| (*id, Some(LEARNER))));
@@ -217,14 +217,14 @@ impl Responses {
     }
 
     fn quorum(&self) -> Quorum {
-        let current_quorum = self.current_quorum();
-        let controller = current_quorum.and_then(|current_quorum| current_quorum.leader);
+        let current_description = self.current_description();
+        let controller = current_description.and_then(|current_description| current_description.leader);
         let member_info = |id: NodeId| {
-            let current_quorum = current_quorum?;
-            current_quorum
+            let current_description = current_description?;
+            current_description
                 .voters
                 .iter()
-                .chain(&current_quorum.learners)
+                .chain(&current_description.learners)
                 .find(|member| member.id == id)
         };
         // Lag and last contact are measured against the controller's own entry, so that only its
@@ -254,7 +254,7 @@ impl Responses {
         };
         Quorum {
             controller,
-            term: current_quorum.map(|current_quorum| current_quorum.term),
+            term: current_description.map(|current_description| current_description.term),
             voters_target: self.best_view().and_then(|view| view.voters_target),
             nodes: self.roles().into_iter().map(member).collect(),
         }
@@ -358,11 +358,11 @@ async fn wait_for_voters(admin: &Admin, expected: RangeInclusive<usize>) -> Resu
             }
         }
     };
-    timeout(CHANGE_MAX, reached).await.map_err(|_| {
+    timeout(RESIZE_TIMEOUT, reached).await.map_err(|_| {
         let cause = format!(
             "the number is stored, but the quorum has not reached it in {} s; the controller keeps \
              trying, and needs nodes that are up to date",
-            CHANGE_MAX.as_secs()
+            RESIZE_TIMEOUT.as_secs()
         );
         Failure::new(cause, SHOW_COMMAND)
     })
@@ -370,7 +370,7 @@ async fn wait_for_voters(admin: &Admin, expected: RangeInclusive<usize>) -> Resu
 
 /// The result of `quorum move-vote`.
 #[derive(Serialize)]
-struct Moved {
+struct VoteMoveReport {
     from: NodeId,
     to: NodeId,
     /// The voters after the move.
@@ -406,7 +406,7 @@ async fn move_vote(args: MoveVoteArgs) -> Result<(), Failure> {
     };
     let ids: Vec<String> = voters.iter().map(NodeId::to_string).collect();
     let text = format!("{prefix} {}", ids.join(", "));
-    args.cluster.output.done(&Moved { from, to, voters, changed }, &text)
+    args.cluster.output.done(&VoteMoveReport { from, to, voters, changed }, &text)
 }
 
 /// The result of `quorum move-controller`.

@@ -34,13 +34,15 @@ pub fn reuse_large_blocks(budget_bytes: u64) {
     REUSED_BYTES_MAX.fetch_min(i32::try_from(budget_bytes / 64).unwrap_or(i32::MAX), Relaxed);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if super::platform::is_linux() {
-        arenas::keep_free_ends(true);
+        arenas::set_keeps_free_ends(true);
     }
 }
 
-/// Limits the allocator to one arena for each core, unless the environment sets a limit. When an
-/// async worker blocks, its tasks move to another thread, and so to another arena. Without a limit,
-/// each of these arenas would keep as much memory as the cache of recently written records takes.
+/// Limits the allocator to one arena for each core, unless the environment sets a limit.
+///
+/// When an async worker blocks, its tasks move to another thread, and so to another arena. Without
+/// a limit, each of these arenas would grow to the size of the cache of recently written records,
+/// and keep that memory.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn limit_arenas(cores: usize) {
@@ -88,7 +90,7 @@ mod arenas {
     const ANCHOR_BYTES: usize = 2048;
     /// The size to which an anchor is grown. It is twice the smallest block for which `free` tries
     /// to trim the end of the heap.
-    const LARGE_BYTES: usize = 128 * 1024;
+    const GROWN_ANCHOR_BYTES: usize = 128 * 1024;
     const ANCHORS_MAX: usize = 1024;
 
     /// The anchors, at most one for each heap.
@@ -99,7 +101,7 @@ mod arenas {
     /// without padding. `calloc` would clear that padding, which makes 5 MB of otherwise untouched
     /// tables of the sled database resident.
     #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
-    pub(super) fn keep_free_ends(keeps: bool) {
+    pub(super) fn set_keeps_free_ends(keeps: bool) {
         let reused = super::REUSED_BYTES_MAX.load(super::Relaxed);
         let end = if keeps { 2 * reused } else { 0 };
         for (parameter, bytes) in
@@ -122,12 +124,12 @@ mod arenas {
 
     pub(super) fn trim() {
         let mut anchors = ANCHORS.lock();
-        keep_free_ends(false);
+        set_keeps_free_ends(false);
         for anchor in anchors.iter_mut() {
-            anchor.reserve_exact(LARGE_BYTES);
+            anchor.reserve_exact(GROWN_ANCHOR_BYTES);
             std::hint::black_box(anchor).shrink_to(ANCHOR_BYTES);
         }
-        keep_free_ends(true);
+        set_keeps_free_ends(true);
     }
 }
 

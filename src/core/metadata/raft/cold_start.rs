@@ -1,6 +1,8 @@
-//! Asks the other members before a voter stands for election in its cold start, the phase before it
-//! has led or caught up with a leader (decision 021). An absent member may have newer metadata,
-//! such as a change of voters, so the election may have to wait for it. `vote_check` has the rules.
+//! Decides whether a voter may stand for election during its cold start (decision 021). That is the
+//! phase before it has led or caught up with a leader.
+//!
+//! An absent member may have newer metadata, such as a change of voters. The voter therefore asks
+//! the other members first, and may have to wait for some. `vote_check` has the rules.
 
 use super::clean_stop::CleanStop;
 use super::log_store::LogView;
@@ -25,7 +27,7 @@ use std::time::Duration;
 pub(super) struct ColdStart {
     is_over: AtomicBool,
     /// When a quorum first supported this voter.
-    since: OnceLock<RunningInstant>,
+    first_supported_at: OnceLock<RunningInstant>,
     /// The members that the last election attempt had to wait for.
     awaited: Mutex<Vec<u64>>,
     /// Which members must respond before an election (`purlin.metadata.cold.start.quorum`).
@@ -38,14 +40,15 @@ pub(super) struct ColdStart {
     last_candidacy_term: Mutex<Option<u64>>,
 }
 
-/// A probe in the form of a vote request for term 0, which can elect nobody. The receiver grants it
-/// if its own cold start is over, and responds with the log id of its last change of members.
+/// The probe that asks whether a member's cold start is over. It is sent as a vote request for term
+/// 0, which can elect nobody. A granted vote means yes. The response also has the log id of the
+/// receiver's last change of members.
 pub(super) fn request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 1), None)
 }
 
-/// A second probe in the form of a vote request for term 0. It is granted during a cold start that
-/// follows a clean stop.
+/// The probe that asks whether a member is in a cold start that follows a clean stop. It too is
+/// sent as a vote request for term 0, and a granted vote means yes.
 pub(super) fn stop_request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 2), None)
 }
@@ -62,8 +65,9 @@ impl ColdStart {
         self.stop.filter(|_| !self.is_over())
     }
 
-    /// The term that a candidate skips to, if any, so as not to reuse a term that an absent member
-    /// may know: see [`TermSkip`]. `misses_a_term` says that some voter has not reported its term.
+    /// Notes a candidacy, and returns the term that the candidate skips to, if any. Skipping avoids
+    /// a term that an absent member may know: see [`TermSkip`]. `misses_a_term` says that some
+    /// voter has not reported its term.
     pub(super) fn fresh_term(
         &self,
         local_id: u64,
@@ -90,6 +94,7 @@ impl ColdStart {
         CleanStop::next(self.stop, !self.is_over(), log.vote(), log.last(), now)
     }
 
+    /// Takes the value of `purlin.metadata.cold.start.quorum`. Only the first call has an effect.
     pub(super) fn configure(&self, setting: &str) {
         self.required_quorum.get_or_init(|| match setting.trim().to_ascii_lowercase().as_str() {
             "majority" => ColdStartQuorum::Majority,
@@ -124,7 +129,7 @@ impl ColdStart {
         poll: &PollResponses,
         is_due: impl Fn() -> bool,
     ) -> bool {
-        let waited = self.since.get_or_init(RunningInstant::now).elapsed();
+        let waited = self.first_supported_at.get_or_init(RunningInstant::now).elapsed();
         let required_quorum = self.required_quorum.get().copied().unwrap_or_default();
         if !required_quorum.requires_poll(!self.is_over()) {
             return true;

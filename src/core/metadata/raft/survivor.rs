@@ -28,7 +28,7 @@ use std::time::Duration;
 /// majority may have used later ones than the survivor knows. The gap keeps new epochs above those.
 const FORCED_INDEX_GAP: u64 = 1 << 24;
 
-/// Everything that a node's metadata files hold.
+/// The metadata that was read from the files of the surviving node.
 #[derive(Debug)]
 pub struct Survivor {
     node: NodeId,
@@ -59,11 +59,11 @@ impl Survivor {
         identity: &MetaProperties,
     ) -> Result<Self, String> {
         let owner = Owner { cluster_id: identity.cluster_id, node_id: identity.node_id };
-        Self::collect(disk, raft_dir, state_dir, owner).map_err(|error| error.to_string())
+        Self::salvage_and_apply(disk, raft_dir, state_dir, owner).map_err(|error| error.to_string())
     }
 
     /// Does the work of `read`: salvages the usable snapshot and entries, and applies the entries.
-    fn collect(disk: &dyn Disk, dir: &Path, state_dir: &Path, owner: Owner) -> Result<Self, Error> {
+    fn salvage_and_apply(disk: &dyn Disk, dir: &Path, state_dir: &Path, owner: Owner) -> Result<Self, Error> {
         let mut inspection = Inspection::of(disk, dir, owner)?;
         let stored = store::peek(state_dir, owner).map_err(Error::io(state_dir))?;
         let stored = stored.map_err(Error::foreign(state_dir, owner))?;
@@ -120,7 +120,8 @@ impl Survivor {
         })
     }
 
-    /// Writes a new Raft directory in which this node is the only voter of `cluster_id`.
+    /// Writes the Raft directory from which the recovered cluster starts. It holds `state`, and
+    /// this node is the only voter of `cluster_id`.
     pub fn write_generation(
         &self,
         disk: &Arc<dyn Disk>,

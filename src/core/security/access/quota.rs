@@ -45,7 +45,7 @@ impl QuotaKind {
         })
     }
 
-    /// Checks a value for this quota.
+    /// Checks that `value` is valid for this kind of quota, and converts it to a `Rate`.
     pub fn rate(self, value: f64) -> Result<Rate, String> {
         let key = self.key();
         if !value.is_finite() || value <= 0.0 {
@@ -112,7 +112,7 @@ impl EntityType {
     }
 }
 
-/// Whom one part of an entity stands for.
+/// The user name, client id or address in one part of an entity, or the default for that part.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EntityName {
     /// Everyone without a quota of their own. Each gets a separate budget.

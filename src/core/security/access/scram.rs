@@ -81,10 +81,11 @@ impl ScramMechanism {
     }
 }
 
-/// The secret from which all nodes derive fake salts for unknown users, so that a login does not
-/// reveal whether a user exists. Whoever knows it can tell which users exist. It is random, because
-/// the fake salts of a key derived from a credential would let an attacker guess that password
-/// offline.
+/// The secret from which all nodes derive fake salts for unknown users. A login then does not
+/// reveal whether a user exists, except to someone who knows this key.
+///
+/// The key is random. If it were derived from a credential, an attacker could use the fake salts to
+/// guess that password offline.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DecoyKey(pub [u8; 32]);
 

@@ -94,7 +94,7 @@ const UNSAVED_KEYS: [&str; 3] = ["data-dir", "node-id", "seed"];
 
 impl KnownBrokerKeys<'_> {
     /// Every key that a file may have.
-    fn with_purlin_keys(&self) -> Vec<&str> {
+    fn all_key_names(&self) -> Vec<&str> {
         OWN_KEYS.iter().chain(self.names).copied().collect()
     }
 }
@@ -139,7 +139,7 @@ impl Sources {
         known: KnownBrokerKeys<'_>,
     ) -> Self {
         let mut problems = Problems::default();
-        let names = known.with_purlin_keys();
+        let names = known.all_key_names();
         let mut overrides = layer_of_flags(flags, known, &mut problems);
         let mut kafka = KafkaVariables::default();
         let mut is_pod = false;
@@ -225,7 +225,7 @@ impl Sources {
         } = self;
         let saved_path = data_dir.as_ref().map(|dir| dir.join(SAVED_SETTINGS_FILE));
         let saved_path = saved_path.filter(|_| mode != StartMode::Init);
-        let names = known.with_purlin_keys();
+        let names = known.all_key_names();
         let existing = saved_path.as_deref().filter(|path| path.exists());
         let mut saved = match existing.map(|path| saved::read(path, &names, &mut problems.warnings))
         {
@@ -278,7 +278,7 @@ impl Sources {
         if let Some((path, layer)) = file {
             let replaces = saved_path.as_ref().is_some_and(|saved| !is_same_file(saved, &path));
             if replaces && problems.errors.is_empty() {
-                replace_saved(&mut saved, (&path, &layer), &settings, known, &mut problems);
+                replace_saved_file_settings(&mut saved, (&path, &layer), &settings, known, &mut problems);
             }
             add_missing(&mut settings, layer);
         }
@@ -295,8 +295,8 @@ impl Sources {
         if mode == StartMode::Init {
             config.node_id = config.node_id.or(provisions.preferred_id);
         }
-        // A config file with several of Kafka's voters is refused for a new container without
-        // seeds. The voters are not read from it, so each node would create its own cluster.
+        // A new container without seeds refuses a config file that lists several of Kafka's voters.
+        // The list is not used, so each node would create its own cluster.
         if let Some(voters) = voters.filter(|_| is_new && config.seeds.is_empty()) {
             let reason = format!(
                 "a config file names no other nodes; name this file in {PROPERTIES_VARIABLE} instead"
@@ -384,7 +384,8 @@ fn render(layer: &Layer) -> String {
     )
 }
 
-/// Kafka's key that gives one of our own keys its value.
+/// The Kafka setting from which Purlin's own `key` can take its value, such as `broker.rack` for
+/// `rack`.
 pub fn derived_from(key: &str) -> Option<&'static str> {
     match key {
         "rack" => Some(BROKER_RACK.name),
@@ -394,8 +395,9 @@ pub fn derived_from(key: &str) -> Option<&'static str> {
     }
 }
 
-/// Replaces what was saved from a file with the file that is given now.
-fn replace_saved(
+/// Drops the saved settings that came from an earlier config file, and saves those of the present
+/// one.
+fn replace_saved_file_settings(
     saved: &mut Layer,
     (path, file): (&Path, &Layer),
     overrides: &Layer,
@@ -438,7 +440,8 @@ fn replace_saved(
     }
 }
 
-/// Replaces what was saved from Kafka's variables with those that are set now, as Kafka's images do.
+/// Drops the saved settings that came from Kafka's variables, and saves the variables that are set
+/// now. As in Kafka's images, a variable that is no longer set stops applying.
 fn replace_saved_variables(saved: &mut Layer, variables: &Layer, problems: &mut Problems) {
     saved.retain(|key, setting| {
         let is_replaced = setting.origin == Origin::Kafka;

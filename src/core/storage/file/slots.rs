@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The size of a slot. It divides the sector size, so that an entry is never torn.
-const ENTRY_BYTES: usize = 64;
+const SLOT_BYTES: usize = 64;
 /// The bytes of a slot that its checksum covers. The checksum fills the rest.
-const CHECKED_BYTES: usize = ENTRY_BYTES - 4;
+const CHECKED_BYTES: usize = SLOT_BYTES - 4;
 /// Slots that are at most this far apart share one write, because copying the bytes between them
 /// costs less than another system call.
-const RUN_GAP_BYTES: usize = 4096;
+const SHARED_WRITE_GAP_BYTES_MAX: usize = 4096;
 
 /// The value of an entry. Together with its key, it is encoded in at most [`CHECKED_BYTES`].
 pub(crate) trait Row: Copy + Debug + PartialEq {
@@ -34,15 +34,15 @@ pub(crate) trait Row: Copy + Debug + PartialEq {
     fn decode(bytes: &[u8]) -> (Self::Key, Self);
 }
 
-fn encode<R: Row>(key: R::Key, entry: &R) -> [u8; ENTRY_BYTES] {
-    let mut bytes = [0; ENTRY_BYTES];
+fn encode<R: Row>(key: R::Key, entry: &R) -> [u8; SLOT_BYTES] {
+    let mut bytes = [0; SLOT_BYTES];
     let (checked, crc) = bytes.split_at_mut(CHECKED_BYTES);
     entry.encode(key, checked);
     crc.copy_from_slice(&crc32c::crc32c(checked).to_le_bytes());
     bytes
 }
 
-fn decode<R: Row>(bytes: &[u8; ENTRY_BYTES]) -> Option<(R::Key, R)> {
+fn decode<R: Row>(bytes: &[u8; SLOT_BYTES]) -> Option<(R::Key, R)> {
     let (checked, crc) = bytes.split_at(CHECKED_BYTES);
     (crc == crc32c::crc32c(checked).to_le_bytes()).then(|| R::decode(checked))
 }
@@ -74,10 +74,10 @@ struct Table<R: Row> {
 
 impl<R: Row> Table<R> {
     /// Copies a slot's bytes into `image`. This does not write to the file.
-    fn set_image(&mut self, slot: usize, bytes: &[u8; ENTRY_BYTES]) {
-        let end = (slot + 1) * ENTRY_BYTES;
+    fn set_image(&mut self, slot: usize, bytes: &[u8; SLOT_BYTES]) {
+        let end = (slot + 1) * SLOT_BYTES;
         self.image.resize(self.image.len().max(end), 0);
-        self.image[end - ENTRY_BYTES..end].copy_from_slice(bytes);
+        self.image[end - SLOT_BYTES..end].copy_from_slice(bytes);
     }
 }
 
@@ -102,7 +102,7 @@ impl<R: Row> Slots<R> {
             let bytes = self.read()?;
             table.is_unreadable = bytes.is_none();
             let bytes = bytes.unwrap_or_default();
-            for (slot, bytes) in bytes.as_chunks::<ENTRY_BYTES>().0.iter().enumerate() {
+            for (slot, bytes) in bytes.as_chunks::<SLOT_BYTES>().0.iter().enumerate() {
                 match decode::<R>(bytes).filter(|(key, _)| !table.entries.contains_key(key)) {
                     Some((key, entry)) => _ = table.entries.insert(key, (slot, entry)),
                     None => table.free_slots.push(slot),
@@ -135,7 +135,7 @@ impl<R: Row> Slots<R> {
     }
 
     /// Returns a function that adds the file's path to an I/O error.
-    fn io(&self) -> impl FnOnce(io::Error) -> Error + '_ {
+    fn io_error(&self) -> impl FnOnce(io::Error) -> Error + '_ {
         |source| Error::Io { path: self.dir.join(R::FILE), source }
     }
 
@@ -157,9 +157,9 @@ impl<R: Row> Slots<R> {
             return Ok(false);
         }
         let slot = slot.or(table.free_slots.last().copied()).unwrap_or(table.entries.len());
-        let bytes = new.map_or([0; ENTRY_BYTES], |entry| encode(key, &entry));
-        let file = self.file(&mut table).map_err(self.io())?;
-        file.write_all_at(&bytes, (slot * ENTRY_BYTES) as u64).map_err(self.io())?;
+        let bytes = new.map_or([0; SLOT_BYTES], |entry| encode(key, &entry));
+        let file = self.open_for_writing(&mut table).map_err(self.io_error())?;
+        file.write_all_at(&bytes, (slot * SLOT_BYTES) as u64).map_err(self.io_error())?;
         table.is_dirty = true;
         table.set_image(slot, &bytes);
         if let Some(entry) = new {
@@ -180,7 +180,7 @@ impl<R: Row> Slots<R> {
         updates: impl ExactSizeIterator<Item = (R::Key, impl FnOnce(R) -> R)>,
     ) -> Result<usize, Error> {
         let mut table = self.table()?;
-        let file = self.file(&mut table).map_err(self.io())?;
+        let file = self.open_for_writing(&mut table).map_err(self.io_error())?;
         let mut slots = Group::with_capacity(updates.len());
         for (key, change) in updates {
             let Some((slot, entry)) = table.entries.get_mut(&key) else { continue };
@@ -188,19 +188,19 @@ impl<R: Row> Slots<R> {
             let slot = *slot;
             let bytes = encode(key, entry);
             table.set_image(slot, &bytes);
-            slots.push(slot * ENTRY_BYTES);
+            slots.push(slot * SLOT_BYTES);
         }
         table.is_dirty = true;
         slots.sort_unstable();
-        for run in slots.chunk_by(|previous, next| next - previous <= RUN_GAP_BYTES) {
-            let bytes = &table.image[run[0]..run[run.len() - 1] + ENTRY_BYTES];
-            file.write_all_at(bytes, run[0] as u64).map_err(self.io())?;
+        for run in slots.chunk_by(|previous, next| next - previous <= SHARED_WRITE_GAP_BYTES_MAX) {
+            let bytes = &table.image[run[0]..run[run.len() - 1] + SLOT_BYTES];
+            file.write_all_at(bytes, run[0] as u64).map_err(self.io_error())?;
         }
         Ok(slots.len())
     }
 
     /// Returns the handle for writing, and opens or creates the file on first use.
-    fn file(&self, table: &mut Table<R>) -> io::Result<Arc<dyn DiskFile>> {
+    fn open_for_writing(&self, table: &mut Table<R>) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = &table.file {
             return Ok(Arc::clone(file));
         }
@@ -216,15 +216,15 @@ impl<R: Row> Slots<R> {
 
     /// Opens the file now, so that no later write needs a new descriptor.
     pub(crate) fn open(&self) -> Result<(), Error> {
-        self.file(&mut *self.table()?).map(drop).map_err(self.io())
+        self.open_for_writing(&mut *self.table()?).map(drop).map_err(self.io_error())
     }
 
     /// Writes all entries again.
     pub(crate) fn rewrite(&self) -> Result<(), Error> {
         let mut table = self.table()?;
         table.is_dirty = true;
-        let file = self.file(&mut table).map_err(self.io())?;
-        file.write_all_at(&table.image, 0).map_err(self.io())
+        let file = self.open_for_writing(&mut table).map_err(self.io_error())?;
+        file.write_all_at(&table.image, 0).map_err(self.io_error())
     }
 
     pub(crate) fn sync(&self) -> Result<(), Error> {
@@ -233,7 +233,7 @@ impl<R: Row> Slots<R> {
             table.is_dirty = false;
             table.file.clone()
         };
-        file.map_or(Ok(()), |file| file.sync_data().map_err(self.io()))
+        file.map_or(Ok(()), |file| file.sync_data().map_err(self.io_error()))
     }
 
     pub(crate) fn sync_if_dirty(&self) -> Result<(), Error> {

@@ -1,5 +1,5 @@
-//! `recovery-checkpoint`: what recovery would learn from a segment's batches up to an offset, so
-//! that it can begin there instead of at the segment's start.
+//! The file `recovery-checkpoint` lets recovery begin in the middle of a segment. It stores an
+//! offset, and the state that recovery would have built from the batches before that offset.
 //!
 //! The file is a hint, overwritten in place and never synced. Recovery uses it only if its offset
 //! is known to be durable, and if the batch before that offset, the indexes and the aborted
@@ -112,8 +112,8 @@ pub(super) fn capture(
     encode(&content)
 }
 
-/// The checkpoint in `segment`, if it matches the segment and is not beyond `recovery_point`, the
-/// offset below which the log is known to be durable.
+/// Reads the checkpoint for `segment`. Returns `None` if it does not match the segment, or lies
+/// beyond `recovery_point`. The log is known to be durable only below that offset.
 pub(crate) fn read(
     dir: &LogDir,
     segment: &Segment,

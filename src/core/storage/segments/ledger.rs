@@ -1,9 +1,14 @@
 //! `damaged-from`: a log's record of its corrupt ranges.
 //!
-//! A hole is a corrupt range whose bounds are known. A placeholder header is written over it until
-//! it is repaired. A reported offset is corruption that a scrub, the scan that verifies segments,
-//! has yet to locate. The missing tail is a range that the log has lost at its end. Leader epochs
-//! are proven as far as no corrupt range can hide the start of one.
+//! The ledger holds three kinds of corruption:
+//! - A *hole* is a corrupt range whose bounds are known. A placeholder header is written over it
+//!   until it is repaired.
+//! - A *reported* offset is corruption whose bounds are not known yet. A scrub, the scan that
+//!   verifies segments, has to locate it.
+//! - The *missing tail* is a range that the log has lost at its end.
+//!
+//! A corrupt range may hide the start of a leader epoch, and recovery then has to guess the epochs.
+//! Epochs that needed no guess are *proven*.
 //!
 //! The file's first row is the lowest corrupt offset, which is all that Purlin's first release
 //! reads. Further rows name the ranges, and say how far the leader epochs are proven.
@@ -122,8 +127,8 @@ impl CorruptionLedger {
     }
 
     /// Notes a placeholder that was found in a segment. If the ledger lacks that hole, the ledger's
-    /// file was lost, and with it the record of which epochs the recovery at an earlier start
-    /// guessed. The epochs from the hole on then count as unproven.
+    /// file was lost. It is then unknown which epochs an earlier recovery guessed, so the epochs
+    /// from the hole on count as unproven.
     pub(crate) fn note_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
             self.mark_epochs_unverified_from(hole.start);

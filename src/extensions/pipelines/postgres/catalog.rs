@@ -42,8 +42,8 @@ pub(super) struct Column {
     pub(super) is_identity: bool,
     /// `NOT NULL` without a default.
     pub(super) is_required: bool,
-    /// Whether its collation is nondeterministic, as one that ignores case is.
-    pub(super) is_loosely_collated: bool,
+    /// Whether different texts can compare as equal, as in a collation that ignores case.
+    pub(super) has_nondeterministic_collation: bool,
 }
 
 impl Column {
@@ -68,12 +68,13 @@ impl Column {
         ];
         // A declared scale or length (`modifier`) gives equal values one text, except in an
         // interval, where `1 day` equals `24:00:00` but is stored differently.
-        self.is_loosely_collated
+        self.has_nondeterministic_collation
             || self.format.kind == Kind::Interval
             || (self.modifier.is_none() && !CANONICAL.contains(&self.type_sql.as_str()))
     }
 
-    /// The scale of a column that stores 1.0 and 1.00 alike. It is 0 for integers and floats.
+    /// The number of decimal places, if the column stores 1.0 and 1.00 alike. It is 0 for integers
+    /// and floats.
     pub(super) fn fixed_scale(&self) -> Option<i32> {
         match self.format.kind {
             Kind::Decimal => self.modifier.map(|modifier| numeric_size(modifier).1),
@@ -164,7 +165,7 @@ impl Table {
                 is_identity: row.get(5),
                 is_required: row.get(6),
                 modifier: row.get(7),
-                is_loosely_collated: row.get(8),
+                has_nondeterministic_collation: row.get(8),
             })
             .collect();
         let numbers: Option<Vec<i16>> = table.get(3);
@@ -201,7 +202,8 @@ impl Table {
         self.key.iter().map(|&index| &self.columns[index])
     }
 
-    /// The indexes of the columns outside the key that no `UPDATE` can set to a given value.
+    /// The indexes of the `GENERATED ALWAYS AS IDENTITY` columns outside the key. An `UPDATE`
+    /// cannot set them to a given value.
     pub(super) fn identity_columns(&self) -> impl Iterator<Item = usize> {
         (0..self.columns.len())
             .filter(|index| self.columns[*index].is_identity && !self.key.contains(index))

@@ -53,8 +53,8 @@ pub(crate) struct FetchedRecords {
     pub(crate) acquired: Vec<Acquired>,
     /// The number of acquired records.
     pub(crate) records: i64,
-    /// Whether the response must have no other records, because this is the last delivery that its
-    /// record is allowed.
+    /// Whether the response must have no other records. A record is sent alone on its last allowed
+    /// delivery attempt.
     pub(crate) is_alone: bool,
     /// Whether the fetch used up its reads while deliverable records were left.
     pub(crate) has_more: bool,
@@ -111,7 +111,7 @@ impl SizeEstimates {
 }
 
 /// The offsets that `acquisition` should scan now.
-fn unread(inner: &Inner, acquisition: &Acquisition) -> Option<Range<Offset>> {
+fn next_scan_range(inner: &Inner, acquisition: &Acquisition) -> Option<Range<Offset>> {
     inner.state.unread(acquisition).filter(|offsets| offsets.start < inner.readable_end())
 }
 
@@ -125,7 +125,7 @@ impl Queue {
     pub(super) fn next_read(&self) -> Result<Option<(Offset, Isolation, Offset)>, Error> {
         let inner = self.lock_refreshed()?;
         let any = Acquisition::probe();
-        let wanted = next_read_range(&inner, &any).or_else(|| unread(&inner, &any));
+        let wanted = next_read_range(&inner, &any).or_else(|| next_scan_range(&inner, &any));
         Ok(wanted.map(|offsets| (offsets.start, inner.isolation(), inner.readable_end())))
     }
 
@@ -136,7 +136,8 @@ impl Queue {
         Ok(has_records)
     }
 
-    /// Whether the queue has had ready records ever since the last call.
+    /// Whether the queue has had ready records ever since the last call. Each call starts a new
+    /// period of observation.
     pub(super) fn has_backlog(&self) -> bool {
         let has_records = self.has_records() == Ok(true);
         !self.was_idle.swap(!has_records, Ordering::Relaxed) && has_records
@@ -224,7 +225,7 @@ impl Queue {
         if fetch.chunks.is_empty()
             && has_more != Ok(true)
             && limits.batch.refused().is_none()
-            && let Some(local_start) = self.end_of_remote_jobs(&fetch.acquisition).await
+            && let Some(local_start) = self.local_start_to_skip_to(&fetch.acquisition).await
         {
             // Skip to the local jobs. Only the health report shows the bucket's error, since a
             // member that saw it would give up on the partition.
@@ -266,7 +267,7 @@ impl Queue {
         // An error of the scan is returned only if nothing is acquired below, so that ready records
         // do not wait for later ones that cannot be read.
         let scanned = self
-            .scan(acquisition, unread, Some(limits.batch), &mut reader.sizes, |_, _| true)
+            .scan(acquisition, next_scan_range, Some(limits.batch), &mut reader.sizes, |_, _| true)
             .await;
         let mut has_more = true;
         for _ in 0..READS_PER_TURN_MAX {
@@ -287,9 +288,10 @@ impl Queue {
         Ok(has_more)
     }
 
-    /// Returns the start of the local log if the next records for `acquisition` are only in the
-    /// bucket, while the jobs that the queue has not seen yet are all local.
-    async fn end_of_remote_jobs(&self, acquisition: &Acquisition) -> Option<Offset> {
+    /// Returns the start of the local log if the fetch may skip ahead to it. That needs two things.
+    /// The next records for `acquisition` are only in the bucket, and all jobs that the queue has
+    /// not seen yet are local.
+    async fn local_start_to_skip_to(&self, acquisition: &Acquisition) -> Option<Offset> {
         let (next, fresh) = {
             let inner = self.lock();
             (next_read_range(&inner, acquisition)?.start, inner.state.first_unknown())
@@ -323,13 +325,13 @@ impl Queue {
         })
     }
 
-    /// Reads keys and delivery times for as long as `unread` names offsets. `admit` sees each scan
-    /// and its size first, and says whether to continue. Returns whether it stopped while `unread`
+    /// Reads keys and delivery times for as long as `next_scan_range` names offsets. `admit` sees each scan
+    /// and its size first, and says whether to continue. Returns whether it stopped while `next_scan_range`
     /// may still name offsets.
     pub(super) async fn scan(
         &self,
         acquisition: &Acquisition,
-        unread: fn(&Inner, &Acquisition) -> Option<Range<Offset>>,
+        next_scan_range: fn(&Inner, &Acquisition) -> Option<Range<Offset>>,
         limit: Option<&Arc<BatchLimit>>,
         sizes: &mut SizeEstimates,
         mut admit: impl FnMut(&mut Scan, usize) -> bool,
@@ -337,13 +339,13 @@ impl Queue {
         for _ in 0..READS_PER_TURN_MAX {
             let (offsets, isolation, with_keys) = {
                 let inner = self.lock();
-                let Some(offsets) = unread(&inner, acquisition) else { return Ok(false) };
+                let Some(offsets) = next_scan_range(&inner, acquisition) else { return Ok(false) };
                 (offsets, inner.isolation(), inner.settings.key_order)
             };
             let read =
                 self.read(offsets.start, sizes.bytes_for(&offsets), true, isolation, limit).await?;
             if read.bytes.is_empty() {
-                return self.check_missing(offsets.start).map(|()| false);
+                return self.check_is_downloading(offsets.start).map(|()| false);
             }
             sizes.update(read.bytes.len(), &read.parse()?.batches);
             let bytes = read.bytes.len();
@@ -380,7 +382,7 @@ impl Queue {
     }
 
     /// Succeeds if a read found nothing because its records are being downloaded.
-    fn check_missing(&self, offset: Offset) -> Result<(), Error> {
+    fn check_is_downloading(&self, offset: Offset) -> Result<(), Error> {
         if !self.partition.tiered().is_remote(offset) {
             // Compaction or retention has replaced the segment meanwhile.
             return Err(Error::Unavailable);
@@ -416,7 +418,7 @@ impl Queue {
         };
         let bytes = &read.bytes;
         if bytes.is_empty() && at_least_one {
-            self.check_missing(offsets.start)?;
+            self.check_is_downloading(offsets.start)?;
         }
         if bytes.is_empty() || (bytes.len() > bytes_left && !may_exceed) {
             return Ok(false);
@@ -490,9 +492,9 @@ impl Queue {
         Ok(true)
     }
 
-    /// Finishes the records that compaction has removed from these batches since a fetch passed
-    /// them. librdkafka does not acknowledge a delivery without any record, so the removed record's
-    /// key would stay locked.
+    /// Finishes the jobs whose records compaction has removed from these batches since an earlier
+    /// fetch saw them. Otherwise such a job's key would stay locked, because librdkafka does not
+    /// acknowledge a delivery without any record.
     async fn drop_compacted(&self, read: &Read, from: Offset) -> Result<(), Error> {
         if !self.lock().state.is_below_tracked_end(from) || !read.has_holes() {
             return Ok(());

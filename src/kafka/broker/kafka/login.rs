@@ -51,13 +51,14 @@ pub struct Sasl {
     pub tokens: Option<Arc<TokenValidator>>,
 }
 
-/// What the connections of all listeners share. `guesses` throttles failed logins, and `deletions`
-/// signals that a user may have been deleted.
+/// The login state that the connections of all listeners share.
 #[derive(Debug)]
 pub(super) struct PortState {
+    /// Throttles failed logins, to slow down the guessing of passwords.
     pub(super) guesses: GuessLimiter,
     /// Keeps password hashing from taking every core.
     pub(super) checks: Arc<Semaphore>,
+    /// Signals that a user may have been deleted.
     pub(super) deletions: UserDeletions,
     /// The connections that have not logged in yet.
     pending: Arc<PendingLogins>,
@@ -92,14 +93,14 @@ impl PortState {
         let pending = needs_login.then(|| self.pending.add(peer.ip()));
         let eviction = pending.as_ref().map(|pending| Box::pin(login_deadline(pending.eviction())));
         // This second future still detects an eviction after the login deadline has passed.
-        let late_eviction = pending.as_ref().map(|pending| Box::pin(pending.eviction()));
+        let eviction_after_deadline = pending.as_ref().map(|pending| Box::pin(pending.eviction()));
         let mut login_deadline = pin!(async {
             match eviction {
                 Some(eviction) => eviction.await,
                 None => std::future::pending().await,
             }
         });
-        let give_up = |(reason, message): (&'static str, &str)| {
+        let report_unfinished_login = |(reason, message): (&'static str, &str)| {
             metrics::authentication_failed("none", reason);
             audit::login_failed(peer.ip(), &listener.name, "none", None, message);
         };
@@ -109,7 +110,7 @@ impl PortState {
                 let mut shutdown = self.shutdown.clone();
                 let accepted = tokio::select! {
                     accepted = Box::pin(handshake(tls, socket, listener.sasl.is_none())) => accepted,
-                    why = &mut login_deadline => return give_up(why),
+                    why = &mut login_deadline => return report_unfinished_login(why),
                     () = shutdown.wait() => return,
                 };
                 match accepted {
@@ -144,11 +145,11 @@ impl PortState {
             let why = login_deadline.await;
             // The refusal of a failed login is delayed to slow down guessing. That delay may
             // outlast the login deadline, but the connection can still be evicted.
-            match late_eviction.filter(|_| !gate.penalty().is_zero()) {
+            match eviction_after_deadline.filter(|_| !gate.penalty().is_zero()) {
                 Some(eviction) => {
                     _ = Box::pin(tokio::time::timeout(gate.penalty(), eviction)).await
                 }
-                None => give_up(why),
+                None => report_unfinished_login(why),
             }
         };
         let run = pin!(connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()));
@@ -165,7 +166,8 @@ impl PortState {
     }
 }
 
-/// Resolves if a connection must close before it has logged in, with a metric label and the cause.
+/// Resolves if the connection is evicted or runs out of time before it has logged in. It returns a
+/// metric label and a message for the audit log. After a login, it never resolves.
 async fn login_deadline(eviction: impl Future<Output = bool>) -> (&'static str, &'static str) {
     match tokio::time::timeout(Duration::from_millis(LOGIN_MS_MAX), eviction).await {
         Ok(false) => std::future::pending().await,

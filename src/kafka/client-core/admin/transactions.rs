@@ -151,7 +151,7 @@ impl Admin {
             state: state.transaction_state.to_string(),
             coordinator: coordinator.node().await?,
             timeout_ms: state.transaction_timeout_ms,
-            started: known_time(state.transaction_start_time_ms),
+            started: optional_timestamp(state.transaction_start_time_ms),
             partitions: partitions.collect_tree(),
         })
     }
@@ -236,7 +236,7 @@ impl Admin {
                     start_offset: producer.current_txn_start_offset,
                     producer_id: producer.producer_id,
                     producer_epoch: ProducerEpoch(producer.producer_epoch as i16),
-                    last_timestamp: known_time(producer.last_timestamp),
+                    last_timestamp: optional_timestamp(producer.last_timestamp),
                     coordinator_epoch: producer.coordinator_epoch,
                 }));
             }
@@ -366,6 +366,6 @@ impl Admin {
 }
 
 /// Converts a timestamp from a response, in which a negative value means none.
-fn known_time(ms: i64) -> Option<TimestampMs> {
+fn optional_timestamp(ms: i64) -> Option<TimestampMs> {
     (ms >= 0).then_some(TimestampMs(ms))
 }

@@ -62,7 +62,7 @@ impl Cluster {
                         self.lock().any = Some(connection.clone());
                         return Ok(connection);
                     }
-                    Err(error) if is_refusal(&error) => refusal = Some(error),
+                    Err(error) if is_tls_or_login_failure(&error) => refusal = Some(error),
                     Err(error) => {
                         // Another program listens there; it will not turn into a broker.
                         only_non_brokers &= matches!(error, Error::Protocol { .. });
@@ -92,10 +92,12 @@ impl Cluster {
         state.unresponsive = Some(address.clone());
     }
 
-    /// Waits for a broker's response unless the cluster has replaced that broker, which means that
-    /// it has left the metadata or leads no partition of `topics`. A hung broker keeps its
-    /// connections open, while the others soon know that it is gone. If the request is meant for a
-    /// leader, `topics` names its topics.
+    /// Waits for a broker's response, but gives up once the cluster has replaced that broker. A
+    /// hung broker keeps its connections open, while the others soon know that it is gone.
+    ///
+    /// A broker counts as replaced if it has left the metadata. For a request to a leader, `topics`
+    /// names the request's topics. The broker then also counts as replaced if it leads none of
+    /// their partitions.
     ///
     /// # Errors
     /// Those of the response; [`Error::Disconnected`] when the broker was given up.
@@ -213,7 +215,7 @@ impl Cluster {
 }
 
 /// Whether TLS or the login failed, which another attempt would only repeat.
-fn is_refusal(error: &Error) -> bool {
+fn is_tls_or_login_failure(error: &Error) -> bool {
     use ErrorCode::{IllegalSaslState, SaslAuthenticationFailed, UnsupportedSaslMechanism};
     matches!(error, Error::Settings(_))
         || matches!(

@@ -24,8 +24,9 @@ pub struct Search {
     window: Range<Offset>,
     /// How many records are wanted before the window's end.
     wanted: i64,
-    /// How many records at the start of the window are known to precede the wanted ones.
-    surplus: i64,
+    /// How many records at the start of the window precede the wanted ones. It is set when a window
+    /// turns out to have too many records, and that window is then read again.
+    records_to_skip: i64,
 }
 
 /// What reading a window found.
@@ -33,7 +34,7 @@ pub struct Search {
 pub struct Count {
     /// How many records the window has.
     records: i64,
-    /// The offset of the window's first wanted record, which follows `Search::surplus` others.
+    /// The offset of the window's first record after `Search::records_to_skip` were skipped.
     first: Option<Offset>,
 }
 
@@ -41,7 +42,7 @@ impl Search {
     pub fn new(log_range: Range<Offset>, wanted: i64) -> Self {
         let log_start = log_range.start.min(log_range.end);
         let start = Offset(log_range.end.0.saturating_sub(wanted.max(0))).max(log_start);
-        Self { log_start, window: start..log_range.end, wanted, surplus: 0 }
+        Self { log_start, window: start..log_range.end, wanted, records_to_skip: 0 }
     }
 
     /// The offset that is searched for, if it is known without counting. That is so if no record is
@@ -59,19 +60,20 @@ impl Search {
 
     /// Adds the window's next record to `count`.
     pub fn note(&self, count: &mut Count, offset: Offset) {
-        if count.records == self.surplus {
+        if count.records == self.records_to_skip {
             count.first = Some(offset);
         }
         count.records += 1;
     }
 
-    /// Takes the count of the window. Returns the result, or moves on to the next window.
+    /// Takes the count of the window, and returns the offset that is searched for if it is now
+    /// known. Otherwise the caller has to count the records of `window` next.
     pub fn advance(&mut self, count: Count) -> Option<Offset> {
-        if self.surplus > 0 || count.records == self.wanted {
+        if self.records_to_skip > 0 || count.records == self.wanted {
             return Some(count.first.unwrap_or(self.window.start));
         }
         if count.records > self.wanted {
-            self.surplus = count.records - self.wanted;
+            self.records_to_skip = count.records - self.wanted;
             return None;
         }
         self.wanted -= count.records;
@@ -88,7 +90,7 @@ impl Search {
         if log_start <= self.log_start {
             return false;
         }
-        (self.log_start, self.surplus) = (log_start, 0);
+        (self.log_start, self.records_to_skip) = (log_start, 0);
         self.window = self.window.start.max(log_start)..self.window.end.max(log_start);
         true
     }
@@ -120,7 +122,7 @@ pub(super) fn find<'a>(
             if searches.is_empty() {
                 return Ok(starts);
             }
-            match count(lookup, &searches).await {
+            match count_windows(lookup, &searches).await {
                 Ok(read) => counts = read,
                 Err(Error::OffsetOutOfRange { partition, earliest, .. })
                     if searches
@@ -138,12 +140,12 @@ pub(crate) async fn records_in(
     ranges: BTreeMap<i32, Range<Offset>>,
 ) -> Result<i64, Error> {
     let count_all = |(partition, range)| (partition, Search::new(range, i64::MAX));
-    let counts = count(lookup, &ranges.into_iter().map(count_all).collect_tree()).await?;
+    let counts = count_windows(lookup, &ranges.into_iter().map(count_all).collect_tree()).await?;
     Ok(counts.values().map(|count| count.records).sum())
 }
 
 /// Reads the window of each search.
-async fn count(
+async fn count_windows(
     lookup: Lookup<'_>,
     searches: &BTreeMap<i32, Search>,
 ) -> Result<BTreeMap<i32, Count>, Error> {
@@ -188,7 +190,7 @@ mod tests {
             }
             let within = records.iter().map(|offset| Offset(*offset));
             let within = Vec::from_iter(within.filter(|offset| search.window.contains(offset)));
-            let first = within.get(search.surplus as usize).copied();
+            let first = within.get(search.records_to_skip as usize).copied();
             found = search.advance(Count { records: within.len() as i64, first });
             windows += 1;
         }

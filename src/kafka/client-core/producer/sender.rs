@@ -1,5 +1,5 @@
-//! The task that drains a producer's batches: groups them by leader, keeps a few requests open
-//! per broker, and goes on with whatever each response requires.
+//! The task that sends a producer's batches. It groups them by leader, keeps a few requests in
+//! flight to each broker, and handles the responses.
 
 use super::accumulator::{Accumulator, Identity, PartitionQueue, State};
 use super::batch::Batch;
@@ -36,7 +36,7 @@ pub(super) struct Sender {
     refresh_not_before: Instant,
     awaits_producer_id: bool,
     /// Whether partitions are being added to the transaction.
-    registering: bool,
+    is_adding_partitions: bool,
     /// The most recent error, which is reported for batches that time out.
     pub(super) last_error: Option<String>,
 }
@@ -62,7 +62,7 @@ enum Event {
     Refreshed(Result<(), Error>),
     ProducerIdReceived(Result<Identity, Error>),
     /// The result of adding partitions to the transaction.
-    Registered(Result<Partitions, Error>),
+    PartitionsAdded(Result<Partitions, Error>),
 }
 
 /// The work that one pass over the queues has found.
@@ -70,13 +70,13 @@ enum Event {
 struct SendPlan {
     requests: BTreeMap<NodeId, Request>,
     /// The brokers to which a connection has to be opened first.
-    connect: HashSet<NodeId>,
+    nodes_to_connect: HashSet<NodeId>,
     /// Whether a partition with a batch to send has no known leader.
-    leaderless: bool,
+    has_leaderless_partition: bool,
     /// Whether a batch is waiting for a new producer id.
-    identity_wanted: bool,
+    needs_producer_id: bool,
     /// Partitions that have to join the transaction before they are written to.
-    register: Partitions,
+    partitions_to_add: Partitions,
     /// The earliest time at which another pass is needed.
     wake: Option<Instant>,
 }
@@ -107,7 +107,7 @@ impl Sender {
             refresh_wanted: false,
             refresh_not_before: Instant::now(),
             awaits_producer_id: false,
-            registering: false,
+            is_adding_partitions: false,
             last_error: None,
         }
     }
@@ -170,7 +170,9 @@ impl Sender {
         plan
     }
 
-    /// Whether the open transaction, if any, lets a partition's batches go. Drops them if it failed.
+    /// Whether the open transaction, if any, allows this partition's batches to be sent. If the
+    /// transaction has failed, this fails the batches. If it lacks the partition, this plans to add
+    /// it.
     fn transaction_admits(
         &self,
         state: &mut State,
@@ -183,7 +185,7 @@ impl Sender {
         if let Some(error) = state.transaction.failure.clone() {
             // The batches are failed only once no AddPartitionsToTxn is in flight. The abort waits
             // for these batches, so it cannot overtake that request.
-            if !self.registering
+            if !self.is_adding_partitions
                 && let Some(queue) = partition_queue(state, topic, partition)
             {
                 for batch in std::mem::take(&mut queue.waiting) {
@@ -196,7 +198,7 @@ impl Sender {
         let is_registered = session.version != TransactionVersion::V1
             || state.transaction.registered.get(topic).is_some_and(|all| all.contains(&number));
         if !is_registered {
-            plan.register.entry(topic.clone()).or_default().insert(number);
+            plan.partitions_to_add.entry(topic.clone()).or_default().insert(number);
         }
         is_registered
     }
@@ -241,7 +243,7 @@ impl Sender {
         }
         let leader = info.and_then(|info| info.partitions.get(partition)?.leader);
         let Some(node) = leader else {
-            plan.leaderless = true;
+            plan.has_leaderless_partition = true;
             if !self.refreshing {
                 // The loop wakes when the next metadata refresh is allowed. Otherwise it might
                 // sleep until the batch expires.
@@ -259,7 +261,7 @@ impl Sender {
             // every partition uses the transaction's id and epoch instead.
             let partition_identity = queue.identity.filter(|_| self.accumulator.session.is_none());
             let Some(identity) = partition_identity.or(shared_identity) else {
-                plan.identity_wanted = true;
+                plan.needs_producer_id = true;
                 return;
             };
             let count = front.count();
@@ -334,7 +336,7 @@ impl Sender {
             return false;
         }
         if self.cluster.open_connection(node, Purpose::Produce).is_none() {
-            plan.connect.insert(node);
+            plan.nodes_to_connect.insert(node);
             return false;
         }
         // With `acks=0` there are no responses to pair with requests, so one is sent at a time.
@@ -350,7 +352,7 @@ impl Sender {
         for (node, request) in plan.requests {
             self.dispatch(node, request.sent);
         }
-        for node in plan.connect {
+        for node in plan.nodes_to_connect {
             if self.connecting.insert(node) {
                 let cluster = self.cluster.clone();
                 self.events.push(Box::pin(async move {
@@ -359,7 +361,7 @@ impl Sender {
                 }));
             }
         }
-        let wanted = self.refresh_wanted || plan.leaderless || self.cluster.is_stale();
+        let wanted = self.refresh_wanted || plan.has_leaderless_partition || self.cluster.is_stale();
         if wanted && !self.refreshing && self.refresh_not_before <= now {
             self.refreshing = true;
             self.refresh_wanted = false;
@@ -367,28 +369,28 @@ impl Sender {
             self.refresh_not_before = now + backoff;
             self.events.push(Box::pin(refresh(self.cluster.clone(), self.accumulator.clone())));
         }
-        if plan.identity_wanted && !self.awaits_producer_id {
+        if plan.needs_producer_id && !self.awaits_producer_id {
             self.awaits_producer_id = true;
             let cluster = self.cluster.clone();
             self.events.push(Box::pin(async move {
                 Event::ProducerIdReceived(init_producer_id(cluster).await)
             }));
         }
-        if !plan.register.is_empty() && !self.registering {
-            self.register(plan.register);
+        if !plan.partitions_to_add.is_empty() && !self.is_adding_partitions {
+            self.start_adding_partitions(plan.partitions_to_add);
         }
     }
 
     /// Starts to add the partitions to the open transaction.
-    fn register(&mut self, partitions: Partitions) {
+    fn start_adding_partitions(&mut self, partitions: Partitions) {
         let identity = self.accumulator.lock().identity;
         let Some((session, identity)) = self.accumulator.session.clone().zip(identity) else {
             return;
         };
-        self.registering = true;
+        self.is_adding_partitions = true;
         self.events.push(Box::pin(async move {
             let result = session.register(identity, &partitions).await;
-            Event::Registered(result.map(|()| partitions))
+            Event::PartitionsAdded(result.map(|()| partitions))
         }));
     }
 
@@ -400,7 +402,7 @@ impl Sender {
             }
             sent.batch.attempts += 1;
         }
-        let request = self.request(&mut sent);
+        let request = self.build_request(&mut sent);
         let Some(connection) = self.cluster.open_connection(node, Purpose::Produce) else {
             let error = Error::Closed;
             let event = Event::Responded { node, sent, response: Err(error) };
@@ -434,7 +436,7 @@ impl Sender {
     }
 
     /// Packs the batches into a request.
-    fn request(&self, sent: &mut [InFlightBatch]) -> ProduceRequest {
+    fn build_request(&self, sent: &mut [InFlightBatch]) -> ProduceRequest {
         let mut topics = Vec::new();
         let mut packing = Duration::ZERO;
         // A request names each topic once.
@@ -491,8 +493,8 @@ impl Sender {
                     Err(error) => self.last_error = Some(error.to_string()),
                 }
             }
-            Event::Registered(result) => {
-                self.registering = false;
+            Event::PartitionsAdded(result) => {
+                self.is_adding_partitions = false;
                 match result {
                     Ok(partitions) => {
                         let registered = &mut self.accumulator.lock().transaction.registered;

@@ -5,9 +5,9 @@
 //! directories of deleted partitions are removed in the background.
 //!
 //! Invariants:
-//! - A directory is served only under the topic id that it was made for, and the text checkpoint
-//!   files, which identify topics only by name, never apply a deleted topic's offsets to a new
-//!   topic of that name.
+//! - A directory is served only under the topic id that it was made for.
+//! - A deleted topic's checkpointed offsets never apply to a new topic of the same name, although
+//!   the text checkpoint files identify topics only by name.
 //! - Nothing is deleted but what the metadata says was deleted: a directory that the metadata
 //!   does not know is renamed aside and reported.
 //! - Metadata from before this process registered changes nothing, because it may be rolled back.
@@ -74,7 +74,8 @@ pub(crate) struct Reconciler<F = Manager> {
     pub(crate) controller_requests: Arc<ControllerRequests>,
     /// The fetchers that copy from the leaders.
     pub(crate) fetchers: Arc<F>,
-    /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
+    /// The partitions that are not open yet, because an attempt failed or the first one is still
+    /// running. Each has its offsets from the checkpoint files, for the next attempt.
     pub(crate) failed: Mutex<BTreeMap<PartitionId, UnopenedPartition>>,
     /// The checkpoint files, which store offsets of all partitions.
     pub(crate) checkpoints: Checkpoints,
@@ -101,7 +102,7 @@ pub(crate) struct DeferredWork {
     /// stopped cleanly.
     start: Option<bool>,
     /// Whether deltas were skipped, so that the whole image must be applied.
-    changes: bool,
+    has_skipped_deltas: bool,
     /// The logs are about to be closed.
     is_stopping: bool,
 }
@@ -121,8 +122,9 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Opens the stored partitions that outdated metadata knows, unless current metadata has opened
-    /// them already. They stay idle, and are kept if current metadata confirms them.
+    /// Opens the stored partitions that `image` knows, although that image may be outdated. It does
+    /// nothing if current metadata has opened them already. The partitions stay idle, and are kept
+    /// if current metadata confirms them.
     pub(crate) fn open_for_reading(&self, image: &Image) {
         let deferred = self.lock_changes();
         if let Some(clean_shutdown) = deferred.start.filter(|_| !deferred.is_stopping) {
@@ -130,10 +132,12 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Whether closing the open logs makes a clean stop. Until current metadata has opened them
-    /// all, the stop is clean only if the previous run's was. The result is `None` while logs are
-    /// being opened. Once there is an answer, no more are opened. `was_opening` says that an
+    /// Returns whether the stop is clean if the open logs are closed now, or `None` while logs are
+    /// being opened. Once there is an answer, no more logs are opened. `was_opening` says that an
     /// earlier call returned `None`.
+    ///
+    /// Until current metadata has opened all logs, the stop is clean only if the previous run's
+    /// was.
     pub(crate) fn can_stop_cleanly(&self, was_opening: bool) -> Option<bool> {
         // After a call that found logs being opened, the lock is still needed, because the thread
         // that opened them goes on to write their checkpoints.
@@ -159,14 +163,14 @@ impl<F: Fetchers> Reconciler<F> {
     pub(crate) fn apply(&self, image: &Image, delta: &Delta) {
         let mut deferred = self.lock_changes();
         if !self.is_current(image) || deferred.is_stopping {
-            deferred.changes = true;
+            deferred.has_skipped_deltas = true;
             return;
         }
         if let Some(clean_shutdown) = deferred.start.take() {
             self.open_stored(image, clean_shutdown);
         }
         self.apply_changes(image, delta);
-        if std::mem::take(&mut deferred.changes) {
+        if std::mem::take(&mut deferred.has_skipped_deltas) {
             self.apply_changes(image, &Delta::everything(image.state()));
         }
         // `evidence` tracks the replicas that may have lost records (suspects), for the
@@ -244,7 +248,8 @@ impl<F: Fetchers> Reconciler<F> {
         self.remove_directories(to_remove);
     }
 
-    /// As [`Self::failed_count`], without those whose first attempt is still running.
+    /// How many partitions have failed to open. Unlike [`Self::failed_count`], this leaves out
+    /// those whose first attempt is still running.
     pub(crate) fn open_failures(&self) -> usize {
         self.failed().values().filter(|unopened| unopened.has_failed).count()
     }
@@ -259,7 +264,7 @@ impl<F: Fetchers> Reconciler<F> {
             .collect()
     }
 
-    /// How many partitions did not open.
+    /// How many partitions are not open yet, including those whose first attempt is still running.
     pub(crate) fn failed_count(&self) -> usize {
         self.failed().len()
     }

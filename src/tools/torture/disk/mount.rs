@@ -21,11 +21,11 @@ use std::time::{Duration, UNIX_EPOCH};
 /// through the kernel.
 const CACHE_TTL: Duration = Duration::from_secs(3600);
 
-/// How often a sync that a test has made hang checks whether the test has ended the hang.
-const HANG_POLL: Duration = Duration::from_millis(10);
+/// A test can make syncs hang. A hanging sync checks this often whether it may continue.
+const HANG_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The block size in bytes that `statfs` reports.
-const BLOCK: u64 = 4096;
+const BLOCK_BYTES: u64 = 4096;
 
 /// The capacity that a disk without a limit says it has.
 const UNLIMITED_DISK_BYTES: u64 = 1 << 40;
@@ -41,7 +41,7 @@ pub(super) struct FuseAdapter {
 #[derive(Default)]
 struct DirectoryListings {
     /// The file handle that was last given to an opened directory.
-    next: u64,
+    last_handle: u64,
     /// The entries of each open directory, by file handle: name, inode number, and whether the
     /// entry is a directory.
     open: HashMap<u64, Vec<(OsString, u64, bool)>>,
@@ -63,7 +63,7 @@ impl FuseAdapter {
         let delayed_sync = move || {
             std::thread::sleep(delay);
             while lock(&volume).syncs_hang {
-                std::thread::sleep(HANG_POLL);
+                std::thread::sleep(HANG_POLL_INTERVAL);
             }
             sync();
         };
@@ -319,8 +319,8 @@ impl Filesystem for FuseAdapter {
         match lock(&self.volume).list(ino.0) {
             Ok(names) => {
                 let mut listings = self.listings.lock();
-                listings.next += 1;
-                let handle = listings.next;
+                listings.last_handle += 1;
+                let handle = listings.last_handle;
                 listings.open.insert(handle, names);
                 reply.opened(FileHandle(handle), FopenFlags::empty());
             }
@@ -363,11 +363,11 @@ impl Filesystem for FuseAdapter {
         let volume = lock(&self.volume);
         let total = volume.bytes_max.unwrap_or(UNLIMITED_DISK_BYTES);
         let free = total.saturating_sub(volume.bytes_used());
-        let block = u32::try_from(BLOCK).unwrap_or(u32::MAX);
+        let block = u32::try_from(BLOCK_BYTES).unwrap_or(u32::MAX);
         reply.statfs(
-            total / BLOCK,
-            free / BLOCK,
-            free / BLOCK,
+            total / BLOCK_BYTES,
+            free / BLOCK_BYTES,
+            free / BLOCK_BYTES,
             1 << 20,
             1 << 20,
             block,

@@ -4,8 +4,10 @@
 //! Invariant: only the victim's storage, clock and settings go wrong. Other nodes only crash or lag.
 //!
 //! Most methods return a description of the fault for the run's history. Those that return an
-//! `Option` give `None` if the cluster was not in sync in time. The `expiry` of the workload
-//! `state` is the time in which its tombstones expire.
+//! `Option` give `None` if the cluster was not in sync in time.
+//!
+//! Several scenarios need the workload named `state`. Its `expiry` is the time that its tombstones
+//! take to expire.
 
 use super::health::DETECTION_MAX;
 use super::testbed::{FAULT_DURATION_MIN, IO_ERROR, SYNC_MAX, Testbed};
@@ -117,7 +119,8 @@ impl Victim {
         Ok(format!("node {victim}: {times} reads each of {}", names.join(", ")))
     }
 
-    /// Replaces the victim's directory with a copy from before the tombstones that have expired.
+    /// Copies the victim's data directory, waits until tombstones have expired, and then kills the
+    /// victim and restores the copy.
     pub(super) async fn restore_old_copy(
         &self,
         testbed: &mut Testbed,

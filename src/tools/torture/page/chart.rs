@@ -80,20 +80,20 @@ pub(super) fn legend(timeline: &Timeline, results: &CheckResults) -> String {
 impl<'a> Chart<'a> {
     pub(super) fn draw(timeline: &'a Timeline, results: &CheckResults, window: Span) -> String {
         let mut chart = Self { timeline, window, svg: String::new(), y: 0.0 };
-        chart.cluster_lane();
+        chart.draw_cluster_lane();
         for (node, lane) in &timeline.lanes {
-            chart.node_lane(*node, lane);
+            chart.draw_node_lane(*node, lane);
         }
-        chart.machine_lane();
+        chart.draw_starvation_lane();
         // The curves are left out if they would show under a tenth of the acknowledged records.
         // That can happen because the timeline lacks the writes of the workloads `state` and
         // `share`.
         let drawn: usize = timeline.acks.iter().map(|ack| ack.records).sum();
         if drawn > 0 && drawn as u64 >= results.totals.acknowledged / 10 {
-            chart.curves();
+            chart.draw_curves();
         }
-        chart.event_markers(results);
-        let axis = chart.axis();
+        chart.draw_event_markers(results);
+        let axis = chart.draw_axis();
         format!(
             "<div class=\"scroll\"><svg class=\"timeline\" viewBox=\"0 0 {WIDTH} {}\">\n{axis}{}</svg></div>",
             chart.y, chart.svg
@@ -101,12 +101,12 @@ impl<'a> Chart<'a> {
     }
 
     /// The horizontal position of a time, which is given in seconds since the run began.
-    fn x(&self, second: f64) -> f64 {
+    fn x_at(&self, second: f64) -> f64 {
         let share = (second - self.window.from_s) / self.window.length_s();
         LEFT + share.clamp(0.0, 1.0) * (RIGHT - LEFT)
     }
 
-    fn text(&mut self, class: &str, x: f64, y: f64, html: &str) {
+    fn draw_text(&mut self, class: &str, x: f64, y: f64, html: &str) {
         self.svg += &format!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{html}</text>");
     }
 
@@ -114,16 +114,16 @@ impl<'a> Chart<'a> {
     fn begin_lane(&mut self, title: &str) {
         self.svg += &format!("\n<path class=\"rule\" d=\"M0 {}H{WIDTH}\"/>", self.y + 0.5);
         self.y += PADDING;
-        self.text("title", 16.0, self.y + 13.0, title);
+        self.draw_text("title", 16.0, self.y + 13.0, title);
     }
 
     /// Draws bars that do not overlap, in the order of time. A label that is wider than its bar
     /// is left out, unless `may_overflow`.
-    fn row(&mut self, bars: impl IntoIterator<Item = Bar>, height: f64, may_overflow: bool) {
+    fn draw_row(&mut self, bars: impl IntoIterator<Item = Bar>, height: f64, may_overflow: bool) {
         let mut last_x = f64::MIN;
         for Bar { class, span, label, tooltip } in bars {
-            let x = self.x(span.from_s).max(last_x + BAR_WIDTH_MIN);
-            let end_x = self.x(span.to_s);
+            let x = self.x_at(span.from_s).max(last_x + BAR_WIDTH_MIN);
+            let end_x = self.x_at(span.to_s);
             if !span.overlaps(self.window) || end_x < x {
                 continue;
             }
@@ -139,18 +139,18 @@ impl<'a> Chart<'a> {
             );
             if !label.is_empty() && (may_overflow || label_width(&label) <= width) {
                 let x = (x + 4.0).min(WIDTH - label_width(&label));
-                self.text("", x, self.y + height - 4.5, &clipped(&label, LABEL_BYTES_MAX));
+                self.draw_text("", x, self.y + height - 4.5, &clipped(&label, LABEL_BYTES_MAX));
             }
             self.svg += "</g>";
         }
     }
 
     /// Draws faults in as few rows as keep them and their labels apart.
-    fn faults(&mut self, belongs_to_lane: impl Fn(&InjectedFault) -> bool) {
+    fn draw_faults(&mut self, belongs_to_lane: impl Fn(&InjectedFault) -> bool) {
         let has_all_labels = self.window.length_s() <= SHORT_RUN_S;
         let mut rows: Vec<(f64, Vec<Bar>)> = Vec::new();
         for fault in self.timeline.faults_in(self.window).filter(|fault| belongs_to_lane(fault)) {
-            let x = self.x(fault.span.from_s);
+            let x = self.x_at(fault.span.from_s);
             let label_end = if has_all_labels { x + label_width(&fault.name) } else { x };
             let free = rows.iter().position(|(end_x, _)| *end_x <= x);
             let index = free.unwrap_or(rows.len().min(ROWS_MAX - 1));
@@ -158,37 +158,37 @@ impl<'a> Chart<'a> {
                 rows.push((x, Vec::new()));
             }
             let (end_x, bars) = &mut rows[index];
-            *end_x = self.x(fault.span.to_s).max(label_end);
+            *end_x = self.x_at(fault.span.to_s).max(label_end);
             let tooltip = format!("{}, {}", fault.name, fault.what);
             bars.push(Bar { class: "fault", span: fault.span, label: fault.name.clone(), tooltip });
         }
         for (_, bars) in rows {
-            self.row(bars, BAR_HEIGHT, has_all_labels);
+            self.draw_row(bars, BAR_HEIGHT, has_all_labels);
             self.y += BAR_HEIGHT + 2.0;
         }
     }
 
     /// Draws the faults that name no particular node, if the window has any.
-    fn cluster_lane(&mut self) {
+    fn draw_cluster_lane(&mut self) {
         if self.timeline.faults_in(self.window).any(|fault| fault.nodes.is_empty()) {
             self.begin_lane("Cluster");
-            self.faults(|fault| fault.nodes.is_empty());
+            self.draw_faults(|fault| fault.nodes.is_empty());
             self.y += PADDING - 2.0;
         }
     }
 
-    fn node_lane(&mut self, node: u64, lane: &Lane) {
+    fn draw_node_lane(&mut self, node: u64, lane: &Lane) {
         self.begin_lane(&format!("Node {node}"));
         let top = self.y;
-        self.faults(|fault| fault.nodes.contains(&node));
+        self.draw_faults(|fault| fault.nodes.contains(&node));
         if self.timeline.has_leaders {
-            self.roles(lane);
+            self.draw_roles(lane);
         }
         self.y = self.y.max(top + BAR_HEIGHT) + PADDING;
     }
 
     /// Draws when the node ran, led partitions, was the controller, and was paused or down.
-    fn roles(&mut self, lane: &Lane) {
+    fn draw_roles(&mut self, lane: &Lane) {
         let end_s = self.timeline.end_s;
         let bar = |class, span, label: &str, tooltip: &str| {
             let label = label.to_owned();
@@ -196,28 +196,28 @@ impl<'a> Chart<'a> {
             Bar { class, span, label, tooltip }
         };
         let runs = lane.process.spans(end_s).filter(|(_, state)| *state == State::Up);
-        self.row(runs.map(|(span, _)| bar("none", span, "", "running")), BAR_HEIGHT, false);
+        self.draw_row(runs.map(|(span, _)| bar("none", span, "", "running")), BAR_HEIGHT, false);
         let leads = lane.leads.spans(end_s).filter(|(_, led)| *led > 0).map(|(span, led)| {
             let tooltip = format!("leads {}", counted(led as u64, "partition"));
             bar("follower", span, &format!("leads {led}"), &tooltip)
         });
-        self.row(leads, BAR_HEIGHT, false);
+        self.draw_row(leads, BAR_HEIGHT, false);
         self.y += BAR_HEIGHT;
         let controls = lane.is_controller.spans(end_s).filter(|(_, is_active)| *is_active);
         let controls = controls.map(|(span, _)| bar("stand-in", span, "", "the controller"));
-        self.row(controls, CONTROLLER_HEIGHT, false);
+        self.draw_row(controls, CONTROLLER_HEIGHT, false);
         self.y -= BAR_HEIGHT;
         let outages = lane.process.spans(end_s).filter_map(|(span, state)| match state {
             State::Up => None,
             State::Paused => Some(bar("paused", span, "paused", "paused")),
             State::Down => Some(bar("down", span, "down", "stopping or down")),
         });
-        self.row(outages, BAR_HEIGHT, false);
+        self.draw_row(outages, BAR_HEIGHT, false);
         self.y += BAR_HEIGHT + CONTROLLER_HEIGHT - 2.0;
     }
 
     /// Draws when the test was starved of CPU, if that happened in the window.
-    fn machine_lane(&mut self) {
+    fn draw_starvation_lane(&mut self) {
         let starved = &self.timeline.starved;
         if starved.iter().any(|span| span.overlaps(self.window)) {
             self.begin_lane("Machine");
@@ -227,28 +227,28 @@ impl<'a> Chart<'a> {
                 label: "starved".to_owned(),
                 tooltip: "the run had to wait long for a CPU".to_owned(),
             };
-            self.row(starved.iter().map(bar), BAR_HEIGHT, false);
+            self.draw_row(starved.iter().map(bar), BAR_HEIGHT, false);
             self.y += BAR_HEIGHT + PADDING;
         }
     }
 
     /// Plots the rate and the latency of acknowledged writes.
-    fn curves(&mut self) {
+    fn draw_curves(&mut self) {
         let step_s = (self.window.length_s() / POINTS_MAX).max(0.5);
         let length_s = self.window.to_s.min(self.timeline.end_s) - self.window.from_s;
         let step = |number: u32| {
             let from_s = self.window.from_s + f64::from(number) * step_s;
             let acks = self.timeline.acks_in(Span { from_s, to_s: from_s + step_s });
-            (self.x(from_s + step_s / 2.0), acks)
+            (self.x_at(from_s + step_s / 2.0), acks)
         };
         let steps: Vec<(f64, &[Ack])> = (0..(length_s / step_s).ceil() as u32).map(step).collect();
 
         let rate = |acks: &[Ack]| acks.iter().map(|ack| ack.records).sum::<usize>() as f64 / step_s;
         let top = round_up(steps.iter().map(|(_, acks)| rate(acks)).fold(1.0, f64::max));
         self.begin_plot("Writes", &[(0.0, "0"), (1.0, &format!("{}/s", count(top as u64)))]);
-        self.text("", 16.0, self.y + 29.0, "acknowledged");
+        self.draw_text("", 16.0, self.y + 29.0, "acknowledged");
         let rates = steps.iter().map(|(x, acks)| (*x, Some(rate(acks) / top)));
-        let line = self.curve("leader", rates);
+        let line = self.draw_curve("leader", rates);
         if let Some(((first, _), (last, _))) = steps.first().zip(steps.last()) {
             let bottom = self.y + CURVE_HEIGHT;
             self.svg += &format!(
@@ -259,10 +259,10 @@ impl<'a> Chart<'a> {
 
         self.begin_plot("Latency", &[(0.0, "1 ms"), (0.5, "100 ms"), (1.0, "10 s")]);
         for (percent, class, x) in [(99, "stand-in", 44.0), (50, "leader", 16.0)] {
-            self.text(&format!("key {class}"), x, self.y + 29.0, &format!("p{percent}"));
+            self.draw_text(&format!("key {class}"), x, self.y + 29.0, &format!("p{percent}"));
             let height =
                 |acks| Some(percentile_ms(acks, percent)?.max(1.0).log10() / LATENCY_DECADES);
-            self.curve(class, steps.iter().map(|(x, acks)| (*x, height(acks))));
+            self.draw_curve(class, steps.iter().map(|(x, acks)| (*x, height(acks))));
         }
         self.y += CURVE_HEIGHT + PADDING;
     }
@@ -273,8 +273,8 @@ impl<'a> Chart<'a> {
         self.begin_lane(title);
         let mut shaded_x = LEFT;
         for fault in self.timeline.faults_in(self.window) {
-            let x = self.x(fault.span.from_s).max(shaded_x);
-            let width = self.x(fault.span.to_s) - x;
+            let x = self.x_at(fault.span.from_s).max(shaded_x);
+            let width = self.x_at(fault.span.to_s) - x;
             if width >= BAR_WIDTH_MIN {
                 self.svg += &format!(
                     "<rect class=\"shade\" x=\"{x:.1}\" y=\"{}\" width=\"{width:.1}\" height=\"{CURVE_HEIGHT}\"/>",
@@ -286,12 +286,12 @@ impl<'a> Chart<'a> {
         for (height, label) in scale {
             let y = self.y + (1.0 - height) * CURVE_HEIGHT;
             self.svg += &format!("<path class=\"grid\" d=\"M{LEFT} {y}H{RIGHT}\"/>");
-            self.text("end", LEFT - 6.0, y + height * 9.0, label);
+            self.draw_text("end", LEFT - 6.0, y + height * 9.0, label);
         }
     }
 
     /// Draws a line that has a gap wherever a height is missing, and returns its path.
-    fn curve(&mut self, class: &str, points: impl Iterator<Item = (f64, Option<f64>)>) -> String {
+    fn draw_curve(&mut self, class: &str, points: impl Iterator<Item = (f64, Option<f64>)>) -> String {
         let mut path = String::new();
         let mut is_joined = false;
         for (x, height) in points {
@@ -309,13 +309,13 @@ impl<'a> Chart<'a> {
 
     /// Marks the findings (anomalies that fail the run), and the time at which all injected faults
     /// were healed, across all lanes.
-    fn event_markers(&mut self, results: &CheckResults) {
+    fn draw_event_markers(&mut self, results: &CheckResults) {
         let window = self.window.from_s..=self.window.to_s;
         let bottom = self.y;
         if let Some(healed_s) = self.timeline.healed_s.filter(|second| window.contains(second)) {
-            let x = self.x(healed_s);
+            let x = self.x_at(healed_s);
             self.svg += &format!("<path class=\"moment\" d=\"M{x:.1} 0V{bottom}\"/>");
-            self.text("end", x - 4.0, bottom - PADDING - 3.0, "all faults healed");
+            self.draw_text("end", x - 4.0, bottom - PADDING - 3.0, "all faults healed");
         }
         for finding in results.findings.iter().filter(|finding| finding.anomaly.is_fault()) {
             let second = seconds(finding.time_ns);
@@ -325,7 +325,7 @@ impl<'a> Chart<'a> {
                      <circle cx=\"{x:.1}\" cy=\"6\" r=\"5\"/><title>{second:.1} s: {name}, {}</title></a>",
                     clipped(&finding.what, TOOLTIP_BYTES_MAX),
                     name = finding.anomaly.name(),
-                    x = self.x(second),
+                    x = self.x_at(second),
                 );
             }
         }
@@ -333,13 +333,13 @@ impl<'a> Chart<'a> {
 
     /// Labels the time axis in seconds since the start, and in UTC as the nodes' logs do. Returns
     /// the grid lines that go behind the lanes.
-    fn axis(&mut self) -> String {
+    fn draw_axis(&mut self) -> String {
         let bottom = self.y;
         self.svg += &format!("\n<path class=\"rule\" d=\"M0 {}H{WIDTH}\"/>", bottom + 0.5);
         let started_ms = self.timeline.setup.as_ref().map(|setup| setup.started_ms);
-        self.text("", 16.0, bottom + 16.0, "Since the start");
+        self.draw_text("", 16.0, bottom + 16.0, "Since the start");
         if started_ms.is_some() {
-            self.text("", 16.0, bottom + 30.0, "UTC");
+            self.draw_text("", 16.0, bottom + 30.0, "UTC");
         }
         let least_s = self.window.length_s() / TICKS_MAX;
         let steps_s = [1.0, 2.0, 5.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0, 600.0];
@@ -347,11 +347,11 @@ impl<'a> Chart<'a> {
         let mut lines = String::new();
         for number in 0..=(self.window.length_s() / step_s) as u32 {
             let second = self.window.from_s + f64::from(number) * step_s;
-            let x = self.x(second);
+            let x = self.x_at(second);
             lines += &format!("<path class=\"grid\" d=\"M{x:.1} 0V{bottom}\"/>");
-            self.text("middle", x, bottom + 16.0, &format!("{second:.0} s"));
+            self.draw_text("middle", x, bottom + 16.0, &format!("{second:.0} s"));
             if let Some(started_ms) = started_ms {
-                self.text(
+                self.draw_text(
                     "middle",
                     x,
                     bottom + 30.0,

@@ -51,17 +51,17 @@ pub(super) fn check_client_readable(frame: &[u8]) -> Result<(), BatchError> {
     if flags & INDEPENDENT_BLOCKS == 0 {
         return refuse("the LZ4 frame has linked blocks; use independent ones");
     }
-    if without_end_mark(frame).is_some() {
+    if blocks_if_no_end_mark(frame).is_some() {
         return refuse("the LZ4 frame has no end mark");
     }
     let buffer_bytes = 1_usize << (8 + 2 * ((block_size >> 4) & 0b111));
-    let (mut at, checksum_bytes) = layout(flags);
+    let (mut at, checksum_bytes) = header_and_checksum_bytes(flags);
     while let Some((length, rest)) = frame.get(at..).and_then(|rest| rest.split_first_chunk::<4>())
     {
         let length = u32::from_le_bytes(*length);
         let block = rest.get(..(length & !UNCOMPRESSED) as usize);
         let Some(block) = block.filter(|block| !block.is_empty()) else { break };
-        if length & UNCOMPRESSED == 0 && has_late_match(block, buffer_bytes) == Some(true) {
+        if length & UNCOMPRESSED == 0 && has_match_too_near_end(block, buffer_bytes) == Some(true) {
             return refuse("an LZ4 block has a match too close to its end; use another compressor");
         }
         at += 4 + block.len() + checksum_bytes;
@@ -69,9 +69,10 @@ pub(super) fn check_client_readable(frame: &[u8]) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Whether a compressed block breaks the format's rules for its end, on which the reference decoder
-/// relies when it fills a buffer of `buffer_bytes`. `None` if the block is cut off.
-fn has_late_match(mut block: &[u8], buffer_bytes: usize) -> Option<bool> {
+/// Whether the last match of a compressed block is closer to the end than the format allows. The
+/// reference decoder relies on that distance when it fills a buffer of `buffer_bytes`. Returns
+/// `None` if the block is cut off.
+fn has_match_too_near_end(mut block: &[u8], buffer_bytes: usize) -> Option<bool> {
     // Where the last match so far lies in the output.
     let mut last_match = 0..0;
     loop {
@@ -102,33 +103,33 @@ fn sequence_length(nibble: u8, rest: &mut &[u8]) -> Option<usize> {
 }
 
 /// The bytes of a frame's header, and those of the checksum after each block.
-fn layout(flags: u8) -> (usize, usize) {
+fn header_and_checksum_bytes(flags: u8) -> (usize, usize) {
     let bytes_if = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
     let header_bytes = HEADER_BYTES_MIN + bytes_if(CONTENT_SIZE, 8) + bytes_if(DICTIONARY, 4);
     (header_bytes, bytes_if(BLOCK_CHECKSUMS, 4))
 }
 
-/// The header and the blocks of a frame that has no end mark after them. Releases up to 0.1.3
-/// stored frames that stop before or within the mark, or at an empty block.
-fn without_end_mark(frame: &[u8]) -> Option<&[u8]> {
+/// Returns the header and the blocks of a frame that lacks its end mark, and otherwise `None`.
+/// Releases up to 0.1.3 stored frames that stop before or within the mark, or at an empty block.
+fn blocks_if_no_end_mark(frame: &[u8]) -> Option<&[u8]> {
     let Some([flags, ..]) = frame.strip_prefix(&MAGIC) else {
-        return legacy_without_end_mark(frame);
+        return legacy_blocks_if_partial_end_mark(frame);
     };
-    let (header_bytes, checksum_bytes) = layout(*flags);
-    blocks_without_end_mark(frame, header_bytes, checksum_bytes)
+    let (header_bytes, checksum_bytes) = header_and_checksum_bytes(*flags);
+    walk_blocks_to_missing_end_mark(frame, header_bytes, checksum_bytes)
 }
 
-/// A legacy frame without the partial end mark that follows its blocks, if there is one. That
+/// If a partial end mark follows the blocks of a legacy frame, returns the frame without it. That
 /// format needs no end mark.
-fn legacy_without_end_mark(frame: &[u8]) -> Option<&[u8]> {
+fn legacy_blocks_if_partial_end_mark(frame: &[u8]) -> Option<&[u8]> {
     frame.strip_prefix(&LEGACY_MAGIC)?;
-    blocks_without_end_mark(frame, LEGACY_MAGIC.len(), 0)
+    walk_blocks_to_missing_end_mark(frame, LEGACY_MAGIC.len(), 0)
         .filter(|blocks| blocks.len() < frame.len())
 }
 
 /// Follows the blocks from `at` on, and returns the frame up to the last one if no end mark
 /// follows. A block that is cut off is left for the decoder to refuse.
-fn blocks_without_end_mark(frame: &[u8], mut at: usize, checksum_bytes: usize) -> Option<&[u8]> {
+fn walk_blocks_to_missing_end_mark(frame: &[u8], mut at: usize, checksum_bytes: usize) -> Option<&[u8]> {
     loop {
         match frame.get(at..)?.first_chunk().map(|length| u32::from_le_bytes(*length)) {
             None | Some(UNCOMPRESSED) => return Some(&frame[..at]),
@@ -146,7 +147,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(frame: &'a [u8]) -> Self {
-        let blocks = without_end_mark(frame);
+        let blocks = blocks_if_no_end_mark(frame);
         Self { decoder: decoder(blocks.unwrap_or(frame)), has_end_mark: blocks.is_none() }
     }
 

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The most plans for one set of nodes. Without the limit, a run would never end in a cluster that
 /// changes faster than it is balanced.
-const PASSES_MAX: u32 = 8;
+const PLANS_MAX: u32 = 8;
 
 /// What the controller does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) struct Driver {
     /// The planned moves that have not started.
     queue: Vec<Move>,
     /// How many plans were made for the current nodes.
-    passes: u32,
+    plans_made: u32,
     /// The latest plan found nothing to do.
     balanced: bool,
     /// Set while the driver waits for the set of usable nodes to stop changing.
@@ -55,7 +55,7 @@ impl LinkPause {
     /// The longest pause, because a link that stays broken must not prevent rebalances.
     const MS_MAX: u64 = 60_000;
 
-    /// Whether the rebalance has to pause now.
+    /// Notes whether a link is broken, and returns whether the rebalance has to pause now.
     pub(crate) fn holds(&mut self, now_ms: u64, state: &State, links: &Links) -> bool {
         // A relay is a third node that carries the traffic of a broken link.
         self.broken_since_ms = links.has_relays().then(|| self.broken_since_ms.unwrap_or(now_ms));
@@ -85,7 +85,7 @@ impl Driver {
             self.queue = Vec::new();
             if !(automatic && state.has_new_nodes()) {
                 self.membership_change = None;
-            } else if self.has_settled(now_ms, state.usable_nodes(), SETTLE_MS) {
+            } else if self.note_nodes_and_check_settled(now_ms, state.usable_nodes(), SETTLE_MS) {
                 return Action::Propose(Change::Start { automatic: true, throttle: None });
             }
             return Action::Wait;
@@ -99,7 +99,7 @@ impl Driver {
         // which may only be restarting.
         let is_down = |id: &NodeId| state.broker(*id).is_some() && !state.is_active(*id);
         let settle_ms = if nodes.iter().any(is_down) { SETTLE_MS_MAX } else { SETTLE_MS };
-        if !self.has_settled(now_ms, usable.clone(), settle_ms) {
+        if !self.note_nodes_and_check_settled(now_ms, usable.clone(), settle_ms) {
             return Action::Wait;
         }
         *self = Self { run: run.number, ..Self::default() };
@@ -114,14 +114,14 @@ impl Driver {
 
     /// Takes a new plan as the queue of moves.
     pub(crate) fn planned(&mut self, plan: Plan) {
-        self.passes += 1;
+        self.plans_made += 1;
         self.balanced = plan.moves.is_empty() && !plan.provisional;
         self.queue = plan.moves;
     }
 
-    /// Whether the usable nodes have been unchanged for `settle_ms`, or have kept changing for
-    /// `SETTLE_MS_MAX`.
-    fn has_settled(&mut self, now_ms: u64, nodes: BTreeSet<NodeId>, settle_ms: u64) -> bool {
+    /// Notes the usable `nodes`. Returns whether they have been unchanged for `settle_ms`, or have
+    /// kept changing for `SETTLE_MS_MAX`.
+    fn note_nodes_and_check_settled(&mut self, now_ms: u64, nodes: BTreeSet<NodeId>, settle_ms: u64) -> bool {
         let change = self.membership_change.get_or_insert_with(|| MembershipChange {
             nodes: nodes.clone(),
             first_change_ms: now_ms,
@@ -138,7 +138,7 @@ impl Driver {
     /// for.
     fn advance(&mut self, state: &State) -> Action {
         let Rebalancing { nodes, run, .. } = &*state.rebalancing;
-        if self.passes == 0 {
+        if self.plans_made == 0 {
             return Action::Plan;
         }
         let in_flight: Vec<&Move> =
@@ -155,7 +155,7 @@ impl Driver {
             .filter(|planned_move| has_failed(planned_move))
             .cloned()
             .collect();
-        let start = self.take_next(&in_flight);
+        let start = self.take_startable_moves(&in_flight);
         let queued = self.queue.iter().map(Move::work).sum();
         let step =
             Step { run: run.number, nodes: nodes.clone(), revert, start, queued, finish: false };
@@ -164,7 +164,7 @@ impl Driver {
             Action::Propose(Change::Step(step))
         } else if !in_flight.is_empty() {
             Action::Wait
-        } else if self.balanced || self.passes >= PASSES_MAX {
+        } else if self.balanced || self.plans_made >= PLANS_MAX {
             Action::Propose(Change::Step(Step { finish: true, ..step }))
         } else if state.has_live_reassignments() {
             Action::Wait
@@ -175,7 +175,7 @@ impl Driver {
 
     /// Takes the queued moves that can start now, within the limits on moves in flight and on
     /// replicas being copied to one node.
-    fn take_next(&mut self, in_flight: &[&Move]) -> Vec<Move> {
+    fn take_startable_moves(&mut self, in_flight: &[&Move]) -> Vec<Move> {
         let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
         for id in in_flight.iter().flat_map(|planned_move| planned_move.added()) {
             *copies.entry(id).or_default() += 1;

@@ -60,11 +60,11 @@ struct Inner {
     /// The fetchers, by leader node. Idle ones are kept, since there is at most one for each node.
     workers: BTreeMap<NodeId, Arc<Worker>>,
     /// The leader node from which each partition is fetched.
-    assigned: BTreeMap<PartitionId, NodeId>,
+    leader_by_partition: BTreeMap<PartitionId, NodeId>,
     stopped: bool,
 }
 
-/// One fetcher and its task.
+/// The fetcher for one leader node. Its task and the manager share it.
 #[derive(Debug)]
 struct Worker {
     leader: NodeId,
@@ -75,12 +75,12 @@ struct Worker {
     /// flusher never waits while a response is being applied.
     flushed: Mutex<FxHashMap<PartitionId, FlushReport>>,
     /// When the leader last responded to a fetch.
-    contact: Arc<LastResponse>,
+    last_response: Arc<LastResponse>,
     /// Wakes the task when there may be something new to send, or it must stop.
     wake: Notify,
     /// Runs the appends of fetched records. An append may block, so the thread first hands its
     /// other tasks over to another thread. This helper keeps those handovers rare.
-    appends: spawn::Handover,
+    append_handover: spawn::Handover,
 }
 
 #[derive(Debug)]
@@ -108,14 +108,14 @@ impl Manager {
         let ManagerOptions { node, broker_epoch, pool, clock, throttled_rate } = options;
         let throttle = Throttle::new(throttled_rate, clock.monotonic_ms());
         let workers = BTreeMap::new();
-        let assigned = BTreeMap::new();
+        let leader_by_partition = BTreeMap::new();
         Arc::new(Self {
             pool,
             clock,
             node,
             throttle: Arc::new(Mutex::new(throttle)),
             runtime: tokio::runtime::Handle::current(),
-            inner: Mutex::new(Inner { broker_epoch, workers, assigned, stopped: false }),
+            inner: Mutex::new(Inner { broker_epoch, workers, leader_by_partition, stopped: false }),
         })
     }
 
@@ -134,7 +134,7 @@ impl Manager {
         if inner.stopped {
             return;
         }
-        if let Some(before) = inner.assigned.insert(key, leader).filter(|node| *node != leader)
+        if let Some(before) = inner.leader_by_partition.insert(key, leader).filter(|node| *node != leader)
             && let Some(worker) = inner.workers.get(&before)
         {
             lock(&worker.state).core.remove(key.topic_id, key.partition);
@@ -152,9 +152,9 @@ impl Manager {
             if state.core.is_empty() {
                 // A fetcher without partitions has sent no requests, so the leader's silence so far
                 // means nothing.
-                worker.contact.renew(self.clock.monotonic_ms());
+                worker.last_response.renew(self.clock.monotonic_ms());
             }
-            partition.leader_contact.set(&worker.contact);
+            partition.leader_contact.set(&worker.last_response);
             state.core.add(Arc::clone(partition), leader_epoch);
         }
         worker.wake.notify_one();
@@ -163,7 +163,7 @@ impl Manager {
     /// Stops copying a partition.
     pub fn remove(&self, topic_id: TopicId, partition: PartitionIndex) {
         let mut inner = lock(&self.inner);
-        if let Some(leader) = inner.assigned.remove(&PartitionId::new(topic_id, partition))
+        if let Some(leader) = inner.leader_by_partition.remove(&PartitionId::new(topic_id, partition))
             && let Some(worker) = inner.workers.get(&leader)
         {
             lock(&worker.state).core.remove(topic_id, partition);
@@ -192,8 +192,8 @@ impl Manager {
         lock(&self.throttle).set_rate(bytes_per_second, self.clock.monotonic_ms());
     }
 
-    /// Gives the `listed` replicas a catch-up rate of their own, in place of the node's general
-    /// rate.
+    /// Gives the replicas in `listed` a catch-up rate of their own. The node's general rate then
+    /// does not apply to them.
     pub fn set_listed_replicas(&self, listed: Option<ListedReplicas>) {
         lock(&self.throttle).set_listed(listed, self.clock.monotonic_ms());
     }
@@ -245,7 +245,7 @@ impl Manager {
     pub fn stop(&self) {
         let mut inner = lock(&self.inner);
         inner.stopped = true;
-        inner.assigned.clear();
+        inner.leader_by_partition.clear();
         for worker in std::mem::take(&mut inner.workers).into_values() {
             lock(&worker.state).stopped = true;
             worker.wake.notify_one();
@@ -262,9 +262,9 @@ impl Manager {
             clock: Arc::clone(&self.clock),
             state: Mutex::new(WorkerState { core, address, stopped: false }),
             flushed: Mutex::default(),
-            contact: Arc::default(),
+            last_response: Arc::default(),
             wake: Notify::new(),
-            appends: spawn::Handover::default(),
+            append_handover: spawn::Handover::default(),
         });
         let _in_runtime = self.runtime.enter();
         let run = Arc::clone(&worker).run();
@@ -291,7 +291,7 @@ enum FinishedCall {
 type Calls = Vec<BoxFuture<'static, FinishedCall>>;
 
 /// Removes and returns the oldest call that has finished.
-fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<FinishedCall> {
+fn poll_oldest_finished(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<FinishedCall> {
     for (index, call) in calls.iter_mut().enumerate() {
         if let Poll::Ready(finished) = call.as_mut().poll(cx) {
             drop(calls.remove(index));
@@ -345,7 +345,7 @@ impl Worker {
             };
             tokio::select! {
                 biased;
-                finished = poll_fn(|cx| poll_first(&mut calls, cx)) => {
+                finished = poll_fn(|cx| poll_oldest_finished(&mut calls, cx)) => {
                     reporting &= !matches!(finished, FinishedCall::Report(..));
                     self.apply_finished_call(finished);
                 }
@@ -358,14 +358,14 @@ impl Worker {
     fn apply_finished_call(&self, finished: FinishedCall) {
         let now_ms = self.clock.monotonic_ms();
         if matches!(&finished, FinishedCall::Fetch(_, Ok(response)) if response.error.is_none()) {
-            self.contact.renew(now_ms);
+            self.last_response.renew(now_ms);
         }
         let mut state = lock(&self.state);
         match finished {
             FinishedCall::Fetch(id, Ok(response)) if !response.records.is_empty() => {
                 let bytes = response.records.iter().map(bytes::Bytes::len).sum();
                 let append = || state.core.on_response(now_ms, id, response);
-                self.appends.run(|| batch_flushes(bytes, append));
+                self.append_handover.run(|| batch_flushes(bytes, append));
             }
             FinishedCall::Fetch(id, Ok(response)) => state.core.on_response(now_ms, id, response),
             FinishedCall::Fetch(id, Err(error)) => {

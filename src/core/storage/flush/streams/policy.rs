@@ -1,16 +1,17 @@
 //! Whether a node's larger flushes go to the write-ahead log, or sync their segments in groups.
 //!
 //! These are the two routes. The write-ahead log needs only one sync for all logs, but every byte
-//! is written a second time, when a background sync of the segments reclaims its space. The node
-//! stays on it until that second write keeps the device busy. It then runs a trial, in which logs
-//! with larger flushes ("streams") sync their segments instead, and keeps the faster route.
+//! is written twice. The *second write* comes when a background sync of the segments reclaims the
+//! write-ahead log's space.
+//!
+//! The node stays on the write-ahead log until the second write keeps the device busy. It then runs
+//! a trial, in which logs with larger flushes (*streams*) sync their segments instead, and keeps
+//! the faster route. A *group* is a set of streams whose segment syncs start together.
 //!
 //! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first
 //! groups catch up on that write, and their time therefore counts against the write-ahead log.
 //!
 //! This module reads no clock: callers pass the time since the flusher's start.
-//!
-//! A *group* is a set of streams whose segment syncs start together.
 
 use crate::limits::wal::{STREAM_FLUSH_BYTES, STREAMS_MAX};
 use std::ops::RangeInclusive;
@@ -18,31 +19,31 @@ use std::time::Duration;
 
 /// A sync of the write-ahead log that takes this long counts as *stalled*: it has waited behind
 /// other writes.
-const STALL: Duration = Duration::from_millis(20);
+const STALLED_SYNC_MIN: Duration = Duration::from_millis(20);
 
 /// The device counts as short of bandwidth if the syncs of the write-ahead log compete with the
 /// second write for this long, and for this share of the period. Only time in syncs counts, because
 /// between them the node waits for clients, which no other route would change.
-const CONTENDED_MIN: Duration = Duration::from_millis(500);
+const CONTENDED_TOTAL_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
 
-/// Stalls give an earlier sign that the device is short of bandwidth. If stalled syncs take
-/// `STALLED_SHARE_MIN` of the period, `CONTENDED_SHARE_MIN` need not be reached. If stalls during a
-/// background sync also add up to `STALLED_MIN`, `CONTENDED_MIN` need not be reached either. Stalls
-/// at other times do not count towards `STALLED_MIN`, because they may be transient.
-const STALLED_MIN: Duration = Duration::from_millis(200);
+/// Stalls give an earlier sign that the device is short of bandwidth. If `STALLED_SHARE_MIN` is
+/// reached, this much time in stalls during background syncs replaces `CONTENDED_TOTAL_MIN`. Stalls
+/// at other times do not count, because they may be transient.
+const RECLAIM_STALL_TOTAL_MIN: Duration = Duration::from_millis(200);
+/// If stalled syncs take this share of the period, `CONTENDED_SHARE_MIN` need not be reached.
 const STALLED_SHARE_MIN: f64 = 0.2;
 
 /// No trial starts below this many bytes per second, because then something other than these
 /// flushes keeps the device busy.
-const RATE_MIN: f64 = 12e6;
+const TRIAL_START_RATE_MIN: f64 = 12e6;
 
 /// The shortest and longest period over which the write-ahead log is measured. If possible, a
 /// period ends when a background sync ends, so that it holds whole cycles of filling and
 /// reclaiming.
 const WAL_PERIOD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
 
-/// Groups after which a trial has caught up on the second write.
+/// How many groups a trial takes to catch up on the second write.
 const WARM_UP_GROUPS: u32 = 16;
 
 /// The period over which the rate of streams is measured. A longer gap between syncs means that the
@@ -63,7 +64,7 @@ const POOR_PERIODS_MAX: u32 = 3;
 const POOR_SHARE: f64 = 2.0 / 3.0;
 
 /// The bounds of the pause after streams have lost a trial. It grows with each loss in a row.
-const BACKOFF: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(128);
+const TRIAL_BACKOFF: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(128);
 /// The bounds of the time after which streams that have won must win again. It starts short,
 /// because a first win may be luck, and grows with each win in a row.
 const RETRIAL_INTERVAL: RangeInclusive<Duration> =
@@ -104,7 +105,7 @@ struct Period {
     bytes: u64,
     /// The time in syncs that stalled, or that overlapped a background sync of the segments.
     contended: Duration,
-    /// The time in syncs that took at least `STALL`.
+    /// The time in syncs that took at least `STALLED_SYNC_MIN`.
     stalled: Duration,
     /// The part of `stalled` that overlapped a background sync.
     stalled_by_reclaim: Duration,
@@ -127,11 +128,11 @@ impl Period {
     fn is_short_of_bandwidth(&self, now: Duration) -> bool {
         let share = |time: Duration| time.div_duration_f64(self.elapsed(now));
         let is_stalled = share(self.stalled) >= STALLED_SHARE_MIN;
-        let has_lasted = self.contended >= CONTENDED_MIN
-            || (is_stalled && self.stalled_by_reclaim >= STALLED_MIN);
+        let has_lasted = self.contended >= CONTENDED_TOTAL_MIN
+            || (is_stalled && self.stalled_by_reclaim >= RECLAIM_STALL_TOTAL_MIN);
         has_lasted
             && (is_stalled || share(self.contended) >= CONTENDED_SHARE_MIN)
-            && self.rate(now) >= RATE_MIN
+            && self.rate(now) >= TRIAL_START_RATE_MIN
     }
 
     /// The rate that streams must reach to replace the write-ahead log of this period.
@@ -154,7 +155,7 @@ pub(super) struct StreamPolicy {
     was_contended: bool,
     /// The earliest time at which another trial may start.
     next_trial: Duration,
-    /// The current pause between the end of streams and the next trial (see `BACKOFF`).
+    /// The current pause between the end of streams and the next trial (see `TRIAL_BACKOFF`).
     backoff: Duration,
     /// How long streams last after their latest win (see `RETRIAL_INTERVAL`).
     retrial_interval: Duration,
@@ -194,7 +195,7 @@ impl StreamPolicy {
             (self.route, self.period, self.last_sync) = (Route::Wal, Period::new(began), began);
         }
         self.last_sync = now;
-        let stalled = if sync.duration >= STALL { sync.duration } else { Duration::ZERO };
+        let stalled = if sync.duration >= STALLED_SYNC_MIN { sync.duration } else { Duration::ZERO };
         // The kernel may do the second write by itself, which shows only as stalls.
         let contended = if sync.is_reclaiming { sync.duration } else { stalled };
         self.period.bytes += bytes;
@@ -256,7 +257,7 @@ impl StreamPolicy {
                 Route::Streams { rate_min: rate_min * POOR_SHARE, poor_periods: 0 }
             }
             Route::Trial { .. } => {
-                self.backoff = quadrupled(self.backoff, BACKOFF);
+                self.backoff = quadrupled(self.backoff, TRIAL_BACKOFF);
                 self.end_streams(now)
             }
             Route::Streams { rate_min, poor_periods } => {

@@ -12,7 +12,7 @@ use purlin_pipelines::{KeyHistory, Record};
 use purlin_records::typed::Part;
 use std::borrow::Cow;
 
-/// The members of a row, each with its JSON.
+/// The members of a row's JSON object, as pairs of a name and the value's JSON text.
 pub(in crate::sink) type Members<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
 
 /// One record, parsed as a change.
@@ -27,7 +27,7 @@ pub(super) struct Message<'a> {
     /// The event's position in the stream of Purlin's own source. It is `None` for all other
     /// records.
     pub(super) source_position: Option<SourcePosition<'a>>,
-    /// The record, with the data by which it is ordered among the table's other changes.
+    /// The record, with what is needed to order it among the table's other changes.
     pub(super) sequenced: SequencedRecord<'a>,
     /// The old row of an update in a table without a key, where any column may have changed.
     pub(super) before: Option<Object<'a>>,
@@ -87,9 +87,11 @@ impl<'a> Message<'a> {
         Ok(message)
     }
 
-    /// Whether the message must be rejected if the table has no old row for its omitted values. The
-    /// exception is an event from Purlin's own source that is not an update, such as the insert
-    /// after a change of key. Such an event omits values only if a later event removes the row.
+    /// Whether the message needs the table's old row to fill in its omitted values, and must be
+    /// rejected without it.
+    ///
+    /// Among the events of Purlin's own source, only updates need the row. The others, such as the
+    /// insert after a change of key, omit values only if a later event removes the row.
     pub(super) fn needs_row(&self) -> bool {
         !self.unchanged.is_empty()
             && (self.op.as_deref() == Some("u") || self.source_position.is_none())

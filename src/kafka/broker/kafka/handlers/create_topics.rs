@@ -24,9 +24,10 @@ use purlin_metadata::state::{
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 6;
 
-/// Limits how many created topics get their configs listed in a response. The limit is the size of
-/// the node's memory pool for responses, divided by this. One topic's configs take about 8 KiB.
-const POOL_BYTES_PER_TOPIC: usize = 32 * 1024;
+/// A response lists the configs of a limited number of topics. That number is the size of the
+/// node's memory pool for responses, divided by this constant. One topic's configs take about 8
+/// KiB.
+const POOL_BYTES_PER_DESCRIBED_TOPIC: usize = 32 * 1024;
 
 /// Handles the request. Every requested topic appears once.
 pub(in crate::kafka) async fn handle(
@@ -45,7 +46,7 @@ pub(in crate::kafka) async fn handle(
         match times_named.remove(&*topic.name) {
             // The name appeared earlier in the request, and its result was added then.
             None => {}
-            Some(2..) => rows.push(failed(
+            Some(2..) => rows.push(error_row(
                 &topic.name,
                 ErrorCode::InvalidRequest,
                 "the topic is named more than once in the request",
@@ -54,13 +55,13 @@ pub(in crate::kafka) async fn handle(
                 if &*topic.name == topics::CLUSTER_METADATA_TOPIC
                     || topics::is_protected(&topic.name) =>
             {
-                rows.push(failed(
+                rows.push(error_row(
                     &topic.name,
                     ErrorCode::InvalidRequest,
                     "this topic belongs to the cluster and cannot be created",
                 ))
             }
-            Some(_) if !request.validate_only && !admit(broker, call, topic) => rows.push(failed(
+            Some(_) if !request.validate_only && !charge_mutation_quota(broker, call, topic) => rows.push(error_row(
                 &topic.name,
                 ErrorCode::ThrottlingQuotaExceeded,
                 mutations::EXCEEDED,
@@ -80,7 +81,7 @@ pub(in crate::kafka) async fn handle(
 
 /// Charges the new partitions to the mutation quota, and returns whether it allows them. A topic
 /// that exists is not charged, and is refused later.
-fn admit(broker: &Broker, call: &Call, topic: &CreatableTopic) -> bool {
+fn charge_mutation_quota(broker: &Broker, call: &Call, topic: &CreatableTopic) -> bool {
     let partitions = match (topic.assignments.len(), topic.num_partitions) {
         (0, -1) => usize::try_from(NUM_PARTITIONS.get(&broker.context.config)).unwrap_or(0),
         (0, count) => usize::try_from(count).unwrap_or(0),
@@ -110,7 +111,7 @@ fn new_topic(topic: &CreatableTopic) -> NewTopic {
     }
 }
 
-fn failed(name: &str, error_code: ErrorCode, message: &str) -> CreatableTopicResult {
+fn error_row(name: &str, error_code: ErrorCode, message: &str) -> CreatableTopicResult {
     CreatableTopicResult {
         name: Str::from(name),
         error_code,
@@ -137,14 +138,14 @@ async fn create(
     match context.metadata.propose(command).await {
         Ok(Response::CreateTopics(results)) => {
             let image = context.metadata.image();
-            let described_max = broker.hooks.pools.responses.bytes() / POOL_BYTES_PER_TOPIC;
+            let described_max = broker.hooks.pools.responses.bytes() / POOL_BYTES_PER_DESCRIBED_TOPIC;
             let rows =
                 results.into_iter().enumerate().map(|(index, result)| match result.outcome {
                     Ok(created) if index < described_max => {
-                        succeeded(broker, &image, &result.name, created)
+                        success_row(broker, &image, &result.name, created)
                     }
-                    Ok(created) => without_configs(&result.name, &created),
-                    Err(refusal) => refused(&result.name, &refusal),
+                    Ok(created) => success_row_without_configs(&result.name, &created),
+                    Err(refusal) => refusal_row(&result.name, &refusal),
                 });
             rows.collect()
         }
@@ -152,17 +153,17 @@ async fn create(
         Err(error) => {
             let code = errors::metadata_code(&error);
             let message = error.to_string();
-            names.iter().map(|name| failed(name, code, &message)).collect()
+            names.iter().map(|name| error_row(name, code, &message)).collect()
         }
     }
 }
 
-fn refused(name: &str, refusal: &Refusal) -> CreatableTopicResult {
-    failed(name, errors::refusal_code(refusal.kind), &refusal.message)
+fn refusal_row(name: &str, refusal: &Refusal) -> CreatableTopicResult {
+    error_row(name, errors::refusal_code(refusal.kind), &refusal.message)
 }
 
 /// A success whose configs the client has to ask for with DescribeConfigs.
-fn without_configs(name: &str, created: &CreatedTopic) -> CreatableTopicResult {
+fn success_row_without_configs(name: &str, created: &CreatedTopic) -> CreatableTopicResult {
     CreatableTopicResult {
         name: Str::from(name),
         topic_id: created.id,
@@ -174,7 +175,7 @@ fn without_configs(name: &str, created: &CreatedTopic) -> CreatableTopicResult {
     }
 }
 
-fn succeeded(
+fn success_row(
     broker: &Broker,
     image: &Image,
     name: &str,

@@ -12,11 +12,11 @@ pub(super) const EPOCH_JOIN: i32 = 0;
 pub(super) const EPOCH_STATIC_LEAVE: i32 = -2;
 
 /// The stored state of a member that neither gives up tasks nor waits for any.
-const STABLE: i8 = 1;
+const STATE_STABLE: i8 = 1;
 /// The stored state of a member that has yet to give up tasks.
-const REVOKING: i8 = 2;
+const STATE_REVOKING: i8 = 2;
 /// The stored state of a member that waits for tasks that other members still hold.
-const WAITING: i8 = 3;
+const STATE_WAITING: i8 = 3;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Member {
@@ -73,9 +73,9 @@ impl CurrentAssignment {
         self.epoch == epoch && self.revoking.is_empty() && !self.is_waiting
     }
 
-    /// Computes the member's next assignment. It reaches `epoch` once it has given up all that its
-    /// target lacks. `owned` is what it reports to have, and `is_taken` says whether another member
-    /// still holds a copy that conflicts with the given one.
+    /// Computes the member's next assignment. The member first gives up the copies that are not in
+    /// `target`, and only then moves to `epoch`. `owned` is what the member reports to have.
+    /// `is_taken` says whether another member still holds a copy that conflicts with the given one.
     ///
     /// A task that changes its role on this member is not revoked in between, because a client
     /// closes a task that it loses, and drops any state in memory with it.
@@ -87,7 +87,7 @@ impl CurrentAssignment {
         is_taken: impl Fn(&(Task, Role)) -> bool,
     ) -> Self {
         // Both roles are checked, because the member may not have learned of a promotion.
-        let may_own = |revoking: &Tasks, kept: &Tasks| {
+        let may_still_run_revoked = |revoking: &Tasks, kept: &Tasks| {
             revoking
                 .keys()
                 .flat_map(|(task, _)| {
@@ -97,7 +97,7 @@ impl CurrentAssignment {
                     !kept.contains_key(&copy) && owned.is_none_or(|owned| owned.contains_key(&copy))
                 })
         };
-        if may_own(&self.revoking, &self.assigned) {
+        if may_still_run_revoked(&self.revoking, &self.assigned) {
             return self.clone();
         }
         let (mut assigned, revoking): (Tasks, Tasks) =
@@ -110,7 +110,7 @@ impl CurrentAssignment {
                 assigned.insert(standby, epoch);
             }
         }
-        if may_own(&revoking, &assigned) {
+        if may_still_run_revoked(&revoking, &assigned) {
             return Self { assigned, revoking, is_waiting: false, ..*self };
         }
         for copy in target.keys() {
@@ -134,11 +134,11 @@ impl CurrentAssignment {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
             state: if !self.revoking.is_empty() {
-                REVOKING
+                STATE_REVOKING
             } else if self.is_waiting {
-                WAITING
+                STATE_WAITING
             } else {
-                STABLE
+                STATE_STABLE
             },
             active: to_stored(&self.assigned, Role::Active),
             standby: to_stored(&self.assigned, Role::Standby),
@@ -148,13 +148,14 @@ impl CurrentAssignment {
         }
     }
 
+    /// Reads the stored form, which `to_value` writes.
     pub(super) fn of(value: &CurrentValue) -> Self {
         Self {
             epoch: value.epoch,
             previous_epoch: value.previous_epoch,
             assigned: from_stored(&value.active, &value.standby),
             revoking: from_stored(&value.revoking_active, &value.revoking_standby),
-            is_waiting: value.state == WAITING,
+            is_waiting: value.state == STATE_WAITING,
         }
     }
 }
