@@ -177,8 +177,8 @@ impl Handle {
         }
     }
 
-    /// If this node has applied entries that the cluster has lost, has the controller record that.
-    /// Returns whether the controller did.
+    /// Tells the controller that this node has applied entries which the cluster has lost, if that
+    /// is so. Returns whether the controller recorded it.
     pub fn report_divergence(&self) -> futures::future::BoxFuture<'_, bool> {
         Box::pin(async move {
             let within = Duration::from_millis(DIVERGENCE_REPORT_MS_MAX);
@@ -247,8 +247,8 @@ impl Handle {
         self.0.voter.configure_cold_start(setting);
     }
 
-    /// The nodes that this voter waits for before its first election after a start, because they
-    /// may have newer metadata.
+    /// After a start, this voter holds no election until it has heard from nodes that may have
+    /// newer metadata. Returns the nodes for which it still waits.
     pub fn awaited(&self) -> Vec<NodeId> {
         self.0.voter.awaited()
     }
@@ -274,8 +274,8 @@ impl Handle {
         }
     }
 
-    /// The image, once it has all that was committed before this call. If the controller does not
-    /// respond `within` that time, the image as it is.
+    /// Waits until the image has everything that was committed before this call, and returns it. If
+    /// that fails or takes longer than `within`, the image is returned as it is.
     pub async fn current_image(&self, within: Duration) -> Arc<Image> {
         let catch_up = async {
             if let Ok(quorum) = self.quorum().await {
@@ -376,9 +376,9 @@ impl Handle {
         self.0.lease.may_have_expired(self.0.clock.elapsed_ms())
     }
 
-    /// Registers a broker with the controller, which refuses a second process with the id of one
-    /// that lives; returns once the registration is applied on this node. May be done again after
-    /// any error: the same incarnation keeps its epoch.
+    /// Registers a broker, and returns once the registration is applied on this node. The
+    /// controller refuses it if another live process has the same node id. The call may be repeated
+    /// after any error, because the same incarnation keeps its epoch.
     ///
     /// # Errors
     /// See [`Error`]; the inner result is the controller's own refusal.

@@ -51,10 +51,10 @@ pub(super) struct ConnectionTable {
 #[derive(Debug, Default)]
 struct Table {
     /// The number that was given to the most recent connection.
-    next: u64,
-    /// The memory budget by which connections take turns to receive frames that exceed it. With
-    /// `None`, they do not wait for each other.
-    huge_frames: Option<Budget>,
+    last_connection_number: u64,
+    /// A frame is huge if it is larger than this memory budget. Connections receive such frames one
+    /// at a time. With `None`, they do not wait for each other.
+    huge_frame_budget: Option<Budget>,
     nodes: BTreeMap<NodeId, Entry>,
 }
 
@@ -106,7 +106,7 @@ impl ConnectionTable {
 
     /// Makes new connections receive frames larger than `frame_bytes` one at a time.
     pub(super) fn serialize_frames_above(&self, frame_bytes: usize) {
-        self.table.lock().huge_frames = Some(Budget::new(frame_bytes));
+        self.table.lock().huge_frame_budget = Some(Budget::new(frame_bytes));
     }
 
     pub(super) fn events(&self) -> broadcast::Receiver<Disconnected> {
@@ -123,8 +123,8 @@ impl ConnectionTable {
         close_signal: CloseSignal,
     ) -> Result<ConnectionSlot, CompetingIncarnation> {
         let mut table = self.table.lock();
-        table.next += 1;
-        let number = table.next;
+        table.last_connection_number += 1;
+        let number = table.last_connection_number;
         let entry = table.nodes.entry(node).or_insert_with(|| Entry {
             incarnation,
             rpc: rpc.to_owned(),
@@ -174,7 +174,7 @@ impl ConnectionSlot {
     /// The handle by which this connection waits for other connections before it receives a huge
     /// frame.
     pub(super) fn frame_semaphore(&self) -> FrameSemaphore {
-        FrameSemaphore::new(self.connection_table.table.lock().huge_frames.clone())
+        FrameSemaphore::new(self.connection_table.table.lock().huge_frame_budget.clone())
     }
 
     /// Removes the entry, and reports the disconnection unless this node caused it.

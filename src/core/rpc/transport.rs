@@ -187,13 +187,12 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         }
     }
 
-    /// Sends pings and checks the timeouts. `is_drained` means that all bytes that had arrived were
-    /// read. Only then does silence count, so that a pause of this process is not blamed on the
-    /// other side.
-    fn poll_ping_timer(&mut self, cx: &mut Context<'_>, is_drained: bool) {
+    /// Sends pings and checks the timeouts. Silence counts only with `has_read_all_input`, so that
+    /// a pause of this process is not blamed on the other side.
+    fn poll_ping_timer(&mut self, cx: &mut Context<'_>, has_read_all_input: bool) {
         while self.ping_timer.as_mut().poll(cx).is_ready() {
             self.ping_timer.as_mut().reset(Instant::now() + PING_INTERVAL);
-            if is_drained {
+            if has_read_all_input {
                 self.silent_intervals += 1;
                 // The connection is idle, so it frees its spare buffers.
                 if self.silent_intervals > 1 {

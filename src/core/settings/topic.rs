@@ -2,9 +2,10 @@
 //!
 //! As in Kafka, a config with a broker synonym takes its default from that broker setting.
 //!
-//! `define` takes a config's name, type, default, valid values and help text, and `inherit` takes
-//! all but the name and text from a broker setting. `local` marks a config that each cluster
-//! decides for itself, and `pinned` one that a mirror always sets on its copy of a topic.
+//! `define` takes a config's name, type, default, valid values and help text. `inherit` takes a
+//! name and a help text, and copies the rest from a broker setting. Two marks concern mirrors,
+//! which copy a topic to another cluster. Each cluster has its own value of a `local` config, and a
+//! mirror always sets a `pinned` config on its copy.
 
 use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Synonym;

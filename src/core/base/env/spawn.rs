@@ -29,7 +29,7 @@ thread_local! {
     /// The number of calls of [`in_place`] on this thread.
     static IN_PLACE_CALLS: Cell<u64> = const { Cell::new(0) };
     /// Whether [`keep_on_this_thread`] was called.
-    static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
+    static RUNS_BLOCKING_WORK_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// How many panics have been caught since the process started.
@@ -132,13 +132,13 @@ pub async fn blocking<T: Send + 'static>(
     output.downcast().ok().map(|output| *output)
 }
 
-type Boxed = Box<dyn Any + Send>;
+type BoxedOutput = Box<dyn Any + Send>;
 
 /// Implements `blocking`. It is not generic, so that tokio's code for it is compiled only once.
 async fn blocking_dyn(
     task: &'static str,
-    work: Box<dyn FnOnce() -> Boxed + Send>,
-) -> Option<Boxed> {
+    work: Box<dyn FnOnce() -> BoxedOutput + Send>,
+) -> Option<BoxedOutput> {
     let caught = move || match std::panic::catch_unwind(AssertUnwindSafe(work)) {
         Ok(output) => Some(output),
         Err(panic) => {
@@ -146,7 +146,7 @@ async fn blocking_dyn(
             None
         }
     };
-    if IS_SIMULATED.get() {
+    if RUNS_BLOCKING_WORK_INLINE.get() {
         return caught();
     }
     tokio::task::spawn_blocking(caught).await.ok().flatten()
@@ -154,7 +154,7 @@ async fn blocking_dyn(
 
 /// Makes [`blocking`] run its work on this thread from now on, so that a simulation is repeatable.
 pub fn keep_on_this_thread() {
-    IS_SIMULATED.set(true);
+    RUNS_BLOCKING_WORK_INLINE.set(true);
 }
 
 /// Lets [`in_place`] move the calling thread's other async tasks to another thread before it
@@ -208,8 +208,8 @@ pub fn in_place_if<T>(may_wait: bool, work: impl FnOnce() -> T) -> T {
     if may_wait { in_place(work) } else { work() }
 }
 
-/// Reduces the handovers of a worker's tasks to another thread, in recurring work that calls
-/// [`in_place`] either never or many times, such as a request's appends.
+/// Saves handovers in recurring work that calls [`in_place`] either never or many times, such as a
+/// request's appends. It predicts from the previous run whether to hand over once for all calls.
 #[derive(Debug, Default)]
 pub struct Handover {
     /// Whether the next run is expected to call `in_place` many times.

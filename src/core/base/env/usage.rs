@@ -44,8 +44,8 @@ fn parse_cpu_time_ms(time: &str) -> Option<u64> {
     parts.map(|(part, ms)| Some((part.parse::<f64>().ok()? * ms).round() as u64)).sum()
 }
 
-/// Resident memory without the program's code, which the kernel can take back. Only Linux reports
-/// it.
+/// This process's anonymous resident memory. That leaves out mapped files such as the program's
+/// code, which the kernel can take back. Only Linux reports it.
 pub fn anonymous_bytes() -> Option<u64> {
     field_bytes(&read_kernel_file("/proc/self/status")?, "RssAnon:")
 }

@@ -48,7 +48,7 @@ pub struct Recorder {
 
 impl SyncObserver for Recorder {
     fn observe(&self, scope: &'static str, elapsed: Duration) {
-        self.synced(scope, elapsed);
+        self.record_sync(scope, elapsed);
     }
 }
 
@@ -83,7 +83,7 @@ impl Recorder {
     }
 
     /// Records the duration of a sync. The disk calls this from any thread.
-    pub(crate) fn synced(&self, scope: &'static str, elapsed: std::time::Duration) {
+    pub(crate) fn record_sync(&self, scope: &'static str, elapsed: std::time::Duration) {
         if self.is_detailed {
             self.syncs.get_or_create(&[("scope", scope)]).observe(elapsed.as_secs_f64());
         }

@@ -1,8 +1,8 @@
-//! Drains partition leaders before a planned leader change, so that no `acks=1` record is lost. To
-//! drain, a leader seals its log, which pauses writes, until its successor has caught up. A
-//! transfer is the change of one partition's leader, and a handover is the draining for all
-//! transfers of one proposal. [`Preparation`] decides which leaders to ask, and this module makes
-//! the calls.
+//! Drains partition leaders before a planned leader change, so that no `acks=1` record is lost. A
+//! leader *drains* by pausing writes (it *seals* its log) until its successor has caught up. A
+//! *transfer* is the change of one partition's leader. One proposal can cause many transfers, and a
+//! *handover* drains all of their leaders. [`Preparation`] decides which leaders to ask, and this
+//! module makes the calls.
 //!
 //! A handover stores nothing until its Raft entry is written. If the controller fails or the
 //! proposal is dropped before that, the seals expire and the leaders take writes again.
@@ -38,9 +38,9 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time limit of `Handovers::prepare`, including its waits for the commit lock.
-const HANDOVER_MAX: Duration = Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
+const PREPARE_TIMEOUT: Duration = Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
 /// For this long, a preferred election is tried again for the leaders that did not move.
-const ELECTION_MAX: Duration = Duration::from_secs(5);
+const ELECTION_RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// The pause before another attempt to move the remaining leaders.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 /// Leaders that cannot be moved cause one warning in this many attempts.
@@ -49,7 +49,7 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 /// How long a leader waits within one call, first for its metadata and then for its successors.
 pub(crate) const CALL_WAIT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX / 4);
 /// How often a drain is checked. Writes are paused meanwhile, so the interval adds to their pause.
-const POLL: Duration = Duration::from_millis(1);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Sends and serves the calls that drain partition leaders.
 #[derive(Debug)]
@@ -112,7 +112,7 @@ impl Handovers {
                 }
             }
         };
-        timeout(HANDOVER_MAX, while_leading(proposer, prepare)).await.ok()?.ok()?
+        timeout(PREPARE_TIMEOUT, while_leading(proposer, prepare)).await.ok()?.ok()?
     }
 
     async fn call_leaders(
@@ -209,7 +209,7 @@ impl Handovers {
                 if !responses.contains(&Readiness::Pending) {
                     break;
                 }
-                sleep(POLL).await;
+                sleep(DRAIN_POLL_INTERVAL).await;
             }
         };
         let _ = timeout(CALL_WAIT, poll).await;
@@ -293,11 +293,11 @@ pub(super) async fn elect_preferred(
     let began = Instant::now();
     let mut written = proposer.write(Command::ElectLeaders(elect), within).await?;
     while let Response::ElectLeaders(results) = &mut written.response {
-        let unmoved = still_electable(proposer.publisher.image().state(), results);
+        let unmoved = settle_results_and_list_retries(proposer.publisher.image().state(), results);
         if unmoved.is_empty() {
             break;
         }
-        if began.elapsed() >= ELECTION_MAX {
+        if began.elapsed() >= ELECTION_RETRY_PERIOD {
             let partitions = unmoved.len();
             purlin_base::warn!(
                 partitions,
@@ -319,9 +319,10 @@ pub(super) async fn elect_preferred(
     Ok(written)
 }
 
-/// Returns the partitions whose preferred election was refused, and is worth another attempt. Those
-/// whose preferred replica leads by now count as elected, whichever election did that.
-fn still_electable(state: &State, results: &mut [ElectionResult]) -> Vec<(String, PartitionIndex)> {
+/// Goes through the elections that were refused because the preferred replica was not available. If
+/// that replica leads by now, the result is changed to a success. Returns those of the other
+/// partitions that are worth another attempt.
+fn settle_results_and_list_retries(state: &State, results: &mut [ElectionResult]) -> Vec<(String, PartitionIndex)> {
     let mut unmoved = Vec::new();
     for ElectionResult { topic, partition, outcome } in results {
         let kind = outcome.as_ref().err().map(|refusal| refusal.kind);
@@ -339,23 +340,24 @@ fn still_electable(state: &State, results: &mut [ElectionResult]) -> Vec<(String
     unmoved
 }
 
-/// Moves the leaders that an operator's drain of a node, or a reassignment, had to leave in place,
-/// once their successors are ready. Runs for one term of this controller, until it is aborted.
+/// A node's drain or a reassignment leaves a leader in place if its successor is not ready. This
+/// task moves such leaders once their successors are ready. It runs for one term of this
+/// controller, until it is aborted.
 pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
     let mut attempt = 0;
-    let mut idle_at_count = None;
+    let mut applied_count_without_work = None;
     loop {
         coalesced_timer::sleep(ATTEMPT_PAUSE).await;
         let image = proposer.publisher.image();
         let applied_count = Some(image.applied_count());
-        if idle_at_count == applied_count {
+        if applied_count_without_work == applied_count {
             continue;
         }
         let find = move || PlannedChange::postponed(image.state(), attempt);
         let Some(PlannedChange(proposal)) =
             spawn::blocking("postponed moves", find).await.flatten()
         else {
-            idle_at_count = applied_count;
+            applied_count_without_work = applied_count;
             attempt = 0;
             continue;
         };

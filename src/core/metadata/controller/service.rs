@@ -46,8 +46,8 @@ pub(crate) struct Service {
     clock: Arc<dyn Clock>,
     /// The queue of the controller's task, which handles registrations and heartbeats.
     event_loop: mpsc::Sender<Message>,
-    /// How recently a majority must have confirmed this controller, for it to tell a broker that it
-    /// is not fenced.
+    /// The controller tells a broker that it is not fenced only if a majority has confirmed its
+    /// leadership within this time.
     confirmation_age_max: Duration,
     /// Validates commands one at a time, so that each sees the effect of those before it.
     validator: Arc<Validator>,
@@ -240,7 +240,7 @@ impl Service {
                 self.heartbeat(heartbeat).await.map(ControlResponse::Heartbeat)
             }
             ControlCall::Register(command) => {
-                self.compare_clocks(&command);
+                self.warn_if_clocks_differ(&command);
                 let message_for = |reply| Message::Register(Box::new(command), reply);
                 let (outcome, applied_count) = self.call_event_loop(message_for).await?;
                 Ok(ControlResponse::Registered { outcome, applied_count })
@@ -290,7 +290,7 @@ impl Service {
         Ok(ControlResponse::Proposed { response, applied_count })
     }
 
-    fn compare_clocks(&self, command: &RegisterBroker) {
+    fn warn_if_clocks_differ(&self, command: &RegisterBroker) {
         let ahead_ms = command.now.0.saturating_sub(self.clock.now().0);
         if ahead_ms.saturating_abs() > CLOCK_DIFFERENCE_MS_MAX {
             purlin_base::warn!(

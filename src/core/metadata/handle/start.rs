@@ -20,13 +20,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, broadcast};
 
-/// Starts this node's part of the group on the current runtime. In a group of one it returns once
-/// the node is its controller, with everything that was ever acknowledged applied.
+/// Starts this node's Raft member on the current runtime. If it is the only voter, this returns
+/// once the node is the controller and has applied every acknowledged entry.
 ///
 /// # Errors
 /// [`Error::Failed`] when what is on disk can't be read, or belongs to another cluster.
 pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
-    start_member(options, Pause::Never).await
+    start_member(options, PausePolicy::Never).await
 }
 
 /// As [`start`], but the member [is paused](super::Migration::is_paused) if its state needs a
@@ -36,20 +36,20 @@ pub fn start_node(
     options: MetadataOptions,
     is_directory_old: bool,
 ) -> BoxFuture<'static, Result<Handle, Error>> {
-    let pause = if is_directory_old { Pause::Always } else { Pause::IfStateIsOld };
+    let pause = if is_directory_old { PausePolicy::Always } else { PausePolicy::IfStateIsOld };
     Box::pin(start_member(options, pause))
 }
 
 /// When a member starts paused for a migration of its metadata. A paused member votes and
 /// replicates, but does not act as the controller.
 #[derive(Debug, Clone, Copy)]
-enum Pause {
+enum PausePolicy {
     Never,
     IfStateIsOld,
     Always,
 }
 
-impl Pause {
+impl PausePolicy {
     fn applies_to(self, state: &State) -> bool {
         match self {
             Self::Never => false,
@@ -63,7 +63,7 @@ impl Pause {
     }
 }
 
-async fn start_member(options: MetadataOptions, pause: Pause) -> Result<Handle, Error> {
+async fn start_member(options: MetadataOptions, pause: PausePolicy) -> Result<Handle, Error> {
     let failed = |error: String| Error::Failed(error);
     let publisher = Publisher::new(options.cluster_id);
     let node = raft::raft_id(options.node_id);

@@ -47,7 +47,8 @@ pub(crate) struct Raft {
     vote_lock: Arc<RwLock<()>>,
     /// Signals each change of `Roles`, apart from heartbeats.
     changes: watch::Receiver<()>,
-    /// The last announcement by a leader that it has given up its role, which ends its lease.
+    /// A `Release` is a leader's announcement that it has given up its role, which ends its lease.
+    /// This holds the latest one.
     released: watch::Sender<Option<Release>>,
 }
 
@@ -97,7 +98,7 @@ fn config(options: &MetadataOptions) -> openraft::Config {
 
 /// Signals real role changes only. openraft reports each heartbeat to a follower as a change, which
 /// would wake every watcher.
-fn filter_changes(engine: &Engine) -> watch::Receiver<()> {
+fn spawn_role_change_filter(engine: &Engine) -> watch::Receiver<()> {
     let (changed, changes) = watch::channel(());
     let mut metrics = engine.server_metrics();
     spawn::spawn("metadata roles", async move {
@@ -117,7 +118,7 @@ fn filter_changes(engine: &Engine) -> watch::Receiver<()> {
 }
 
 /// The next voter configuration on the way to `goal`: first the joint one, and then `goal` alone.
-fn step_towards(current: &[BTreeSet<u64>], goal: &BTreeSet<u64>) -> Vec<BTreeSet<u64>> {
+fn next_voter_config(current: &[BTreeSet<u64>], goal: &BTreeSet<u64>) -> Vec<BTreeSet<u64>> {
     let latest = current.last().filter(|_| !current.contains(goal));
     latest.into_iter().chain([goal]).cloned().collect()
 }
@@ -133,7 +134,7 @@ impl Raft {
         let config = Arc::new(config(options).validate().map_err(|error| error.to_string())?);
         let engine = Engine::new(raft_id(options.node_id), config, network, log, machine).await;
         let engine = engine.map_err(|error| error.to_string())?;
-        let changes = filter_changes(&engine);
+        let changes = spawn_role_change_filter(&engine);
         let released = watch::Sender::new(None);
         Ok(Self { engine, timing: options.timing, vote_lock: Arc::default(), changes, released })
     }
@@ -209,7 +210,7 @@ impl Raft {
     pub(crate) async fn change_voters(&self, goal: &BTreeSet<u64>) -> Result<(), String> {
         let mut current = Membership::clone(&self.membership());
         loop {
-            let voters = step_towards(current.get_joint_config(), goal);
+            let voters = next_voter_config(current.get_joint_config(), goal);
             let nodes: BTreeMap<_, _> =
                 current.nodes().map(|(id, peer)| (*id, peer.clone())).collect_tree();
             let next = Members::new(voters, nodes).map_err(|error| error.to_string())?;
@@ -251,7 +252,7 @@ impl Raft {
         self.process_vote(request, Some(self.timing.lease())).await
     }
 
-    /// Durably raises this member's own vote to `vote`, which a candidate does to skip terms before
+    /// Durably raises this member's own vote to `vote`. A candidate does this to skip terms before
     /// it stands. The lease and the log comparison are bypassed. Otherwise a late append from the
     /// old leader could make openraft refuse the vote, and the candidate would stand in too low a
     /// term.
@@ -326,8 +327,8 @@ mod tests {
         let four = BTreeSet::from([1, 2, 3, 4]);
         let other = BTreeSet::from([2, 3, 5]);
         let joint = [four.clone(), three.clone()];
-        assert_eq!(step_towards(std::slice::from_ref(&four), &three), joint);
-        assert_eq!(step_towards(&joint, &three), std::slice::from_ref(&three));
-        assert_eq!(step_towards(&joint, &other), [three, other]);
+        assert_eq!(next_voter_config(std::slice::from_ref(&four), &three), joint);
+        assert_eq!(next_voter_config(&joint, &three), std::slice::from_ref(&three));
+        assert_eq!(next_voter_config(&joint, &other), [three, other]);
     }
 }

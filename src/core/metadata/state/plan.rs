@@ -184,9 +184,9 @@ fn rank(
     (!broker.active, broker.draining, same_rack, is_crowded, held, broker.id)
 }
 
-/// The partitions that need a preferred [`ElectLeaders`](super::ElectLeaders): those of the brokers
-/// that lead less than `100 - imbalance_percent_max` percent of what they are preferred for.
-/// Returns at most `count_max`; call again for the rest.
+/// The partitions that need a preferred [`ElectLeaders`](super::ElectLeaders). A broker gets its
+/// partitions back if others lead more than `imbalance_percent_max` percent of those that prefer
+/// it. Returns at most `count_max`; call again for the rest.
 #[must_use]
 pub fn plan_preferred_leaders(
     state: &State,
@@ -247,11 +247,11 @@ pub(crate) fn plan_grown_leaders(
     due
 }
 
-/// Reassignments that give all partitions of the named topics (of every topic: `None`) this many
-/// replicas. Existing replicas are kept where possible, above all those in sync. New replicas are
-/// spread over racks, and then by load. The preferred leaders of the changed partitions spread over
-/// their replicas, so that newly added brokers also lead. Partitions that have that many replicas
-/// already are left out.
+/// Plans the reassignments that give each partition of `topics` `replication_factor` replicas.
+/// `None` stands for all topics. Existing replicas are kept where possible, above all those in
+/// sync. New replicas are spread over racks, and then by load. The preferred leaders of the changed
+/// partitions spread over their replicas, so that newly added brokers also lead. Partitions that
+/// have that many replicas already are left out.
 ///
 /// # Errors
 /// When there are too few brokers, a topic is not known, or a reassignment is under way.
@@ -292,7 +292,7 @@ pub fn plan_weighted_replication_factor(
         topics.is_none_or(|topics| topics.contains(&partition.topic))
     };
     let mut load = ClusterLoad::of(layout, weights);
-    let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut topic_numbers: BTreeMap<&str, usize> = BTreeMap::new();
     let mut items = Vec::new();
     for partition in &layout.partitions {
         let fixed = !named(&partition) || partition.replicas.len() == factor;
@@ -306,10 +306,10 @@ pub fn plan_weighted_replication_factor(
         let replicas = if fixed {
             partition.replicas.clone()
         } else {
-            resized(layout, partition, factor, &mut load)
+            resize_replicas(layout, partition, factor, &mut load)
         };
-        let next = numbers.len();
-        let topic = *numbers.entry(&partition.topic).or_insert(next);
+        let next = topic_numbers.len();
+        let topic = *topic_numbers.entry(&partition.topic).or_insert(next);
         items.push(Item { topic, replicas, leader: partition.leader, bytes: 0, fixed });
     }
     let targets = layout.partitions.iter().zip(balance_leaders(&layout.brokers, &items));
@@ -322,8 +322,9 @@ pub fn plan_weighted_replication_factor(
     Ok(changed.map(reassignment).collect())
 }
 
-/// The replicas of a partition once there are `factor` of them.
-fn resized<'a>(
+/// Adds or drops replicas until the partition has `factor` of them, and returns the new list.
+/// `load` is updated to match.
+fn resize_replicas<'a>(
     layout: &Layout,
     partition: &'a LayoutPartition,
     factor: usize,

@@ -359,7 +359,8 @@ pub async fn probe_stage(address: &str, trust: Option<&Trust>) -> Option<ProbedN
     Some(ProbedNode::of(response))
 }
 
-/// The node at `address`, if it accepts plaintext. An error if no node listens there.
+/// Returns the id of the node at `address` if that node accepts plaintext, and `None` if the
+/// handshake fails. It is an error only if something other than a node's rpc port responds.
 pub(crate) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     match dial(address, Class::Probe, &hello, None).await {
@@ -376,11 +377,11 @@ pub(crate) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Erro
 pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> ProbeResponse {
     let time_limit = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
     let until = Instant::now() + time_limit;
-    timeout(time_limit, probe_now(address, trust, until)).await.unwrap_or(ProbeResponse::Unknown)
+    timeout(time_limit, probe_without_timeout(address, trust, until)).await.unwrap_or(ProbeResponse::Unknown)
 }
 
 /// Does the work of `probe`, whose timeout bounds it.
-async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> ProbeResponse {
+async fn probe_without_timeout(address: &str, trust: Option<&Trust>, until: Instant) -> ProbeResponse {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     // A dying process resets the connections that wait to be accepted, and only the next attempt is
     // refused. So a reset is retried.

@@ -25,7 +25,7 @@ pub const GROUP_PREFIX: &str = "Group:";
 /// Checks the name of a group, without its prefix.
 pub fn check_group_name(name: &str) -> Result<(), String> {
     check_name("group's principal", &format!("{GROUP_PREFIX}{name}"))?;
-    check_part("group name", name)
+    check_user_or_group_name("group name", name)
 }
 
 /// Checks the name of a member. It need not have a password: tokens and certificates name users
@@ -34,11 +34,11 @@ pub fn check_member_name(name: &str) -> Result<(), String> {
     if name.starts_with(GROUP_PREFIX) {
         return Err("a member is a user, because groups do not nest".to_owned());
     }
-    check_part("user name", name)
+    check_user_or_group_name("user name", name)
 }
 
-/// Checks a user or group name. `what` says which, for the error message.
-fn check_part(what: &str, name: &str) -> Result<(), String> {
+/// `what` says which kind of name this is, for the error message.
+fn check_user_or_group_name(what: &str, name: &str) -> Result<(), String> {
     check_name(what, name)?;
     if name == WILDCARD {
         return Err(format!("* is no {what}; an ACL for everyone names User:*"));

@@ -120,8 +120,9 @@ impl Rules {
         }
     }
 
-    /// Calls `on_difference` for every item that differs, with the change that sets it as in `self`
-    /// and the one that sets it as in `after`. `None` means that the item is absent there.
+    /// Calls `on_difference` for every item that differs. It gets the item's old form (in `self`)
+    /// and its new form (in `after`), each as the `Change` that would set it. `None` means that the
+    /// item is absent there.
     pub fn diff(
         &self,
         after: &Self,
@@ -180,10 +181,9 @@ impl Rules {
         self.accounts.is_same_account(user, &earlier.accounts)
     }
 
-    /// After these rules were loaded from a snapshot, carries over from `earlier`, the rules that
-    /// they replace, which users have existed without a break. A snapshot does not tell a new
-    /// password from a new user of the same name, so only a user who still has one of its
-    /// credentials counts as the same user.
+    /// Carries the users' accounts over from `earlier`, after these rules were loaded from a
+    /// snapshot to replace it. A snapshot does not tell a new password from a new user of the same
+    /// name. So a user keeps its account only if one of its credentials is unchanged.
     pub fn continue_from(&mut self, earlier: &Self) {
         let mut accounts = earlier.accounts.clone();
         for (user, _, _) in earlier.credentials() {

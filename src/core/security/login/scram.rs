@@ -82,7 +82,7 @@ pub(super) struct ClientFirst<'a> {
     /// The GS2 header, which precedes the user name.
     header: &'a str,
     /// The message without its GS2 header.
-    bare: &'a str,
+    message_without_header: &'a str,
     nonce: &'a str,
     pub(super) user: String,
 }
@@ -94,8 +94,8 @@ impl<'a> ClientFirst<'a> {
         if message.starts_with("p=") {
             return Err(Rejection::malformed("SCRAM channel binding is not supported"));
         }
-        let (acting_as, bare) = split_gs2(message).ok_or_else(malformed)?;
-        let mut fields = bare.split(',');
+        let (acting_as, message_without_header) = split_gs2(message).ok_or_else(malformed)?;
+        let mut fields = message_without_header.split(',');
         let mut field = |prefix: &str| fields.next()?.strip_prefix(prefix);
         let user = field("n=").and_then(unescape).ok_or_else(malformed)?;
         let is_nonce = |nonce: &&str| {
@@ -112,7 +112,7 @@ impl<'a> ClientFirst<'a> {
         if acting_as.is_some_and(|other| other != user) {
             return Err(Rejection::impersonation(&user));
         }
-        Ok(Self { header: &message[..message.len() - bare.len()], bare, nonce, user })
+        Ok(Self { header: &message[..message.len() - message_without_header.len()], message_without_header, nonce, user })
     }
 
     /// The server's first message, and the state that checks the client's proof.
@@ -128,10 +128,10 @@ impl<'a> ClientFirst<'a> {
         let challenge = Challenge {
             mechanism,
             credential,
-            binding: STANDARD.encode(self.header),
+            encoded_header: STANDARD.encode(self.header),
             client_nonce: self.nonce.to_owned(),
             nonce,
-            transcript: format!("{},{message}", self.bare),
+            transcript: format!("{},{message}", self.message_without_header),
             user: self.user,
         };
         (message.into_bytes(), challenge)
@@ -144,7 +144,7 @@ pub struct Challenge {
     mechanism: ScramMechanism,
     credential: ScramCredential,
     /// The client's GS2 header in base64, which its final message must repeat.
-    binding: String,
+    encoded_header: String,
     /// The nonce from the client's first message.
     client_nonce: String,
     /// The combined nonce: the client's, followed by the server's.
@@ -167,17 +167,17 @@ impl Challenge {
         let parse = || {
             let (signed, proof) = std::str::from_utf8(message).ok()?.rsplit_once(",p=")?;
             let mut fields = signed.split(',');
-            let binding = fields.next()?.strip_prefix("c=")?;
+            let encoded_header = fields.next()?.strip_prefix("c=")?;
             let nonce = fields.next()?.strip_prefix("r=")?;
-            Some((signed, binding, nonce, STANDARD.decode(proof).ok()?))
+            Some((signed, encoded_header, nonce, STANDARD.decode(proof).ok()?))
         };
-        let (signed, binding, nonce, proof) =
+        let (signed, encoded_header, nonce, proof) =
             parse().ok_or_else(|| malformed("the final SCRAM message is malformed"))?;
         // The client must return the combined nonce of both sides. librdkafka before 2.6.1 puts its
         // own nonce in front of that once more, which is accepted too.
         let is_our_nonce =
             nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
-        if !is_our_nonce || binding != self.binding {
+        if !is_our_nonce || encoded_header != self.encoded_header {
             return Err(malformed("the final SCRAM message does not belong to this exchange"));
         }
         let transcript = format!("{},{signed}", self.transcript);
@@ -192,14 +192,14 @@ impl Challenge {
     }
 }
 
-/// A client that has sent its first message.
+/// The client's state while it waits for the server's challenge.
 #[derive(Debug)]
 pub struct Client {
     mechanism: ScramMechanism,
     password: Secret,
     nonce: String,
     /// The client's first message without its GS2 header.
-    bare: String,
+    message_without_header: String,
 }
 
 impl Client {
@@ -209,8 +209,8 @@ impl Client {
         password: Secret,
         nonce: String,
     ) -> (Vec<u8>, Self) {
-        let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
-        (format!("n,,{bare}").into_bytes(), Self { mechanism, password, nonce, bare })
+        let message_without_header = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
+        (format!("n,,{message_without_header}").into_bytes(), Self { mechanism, password, nonce, message_without_header })
     }
 
     /// Returns the client's final message, and the final message that the server must send.
@@ -237,7 +237,7 @@ impl Client {
         let client_key = sign(mechanism, &salted, "Client Key");
         // `biws` is the GS2 header `n,,` in base64.
         let signed = format!("c=biws,r={nonce}");
-        let transcript = format!("{},{text},{signed}", self.bare);
+        let transcript = format!("{},{text},{signed}", self.message_without_header);
         let signature = sign(mechanism, hash(mechanism, &client_key).as_ref(), &transcript);
         let proof = STANDARD.encode(&*xor(&client_key, &signature));
         let server_signature =

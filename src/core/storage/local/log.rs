@@ -63,8 +63,9 @@ pub struct Log {
     pub(crate) replaced: Option<ReplacedSegments>,
     /// When this process saw the log's offsets, independent of record timestamps.
     pub(crate) observed_times: ObservedTimes,
-    /// The offset from which recovery found other leader epochs in the batches than the node had
-    /// recorded as flushed. The files may then be an older copy of the log.
+    /// Recovery compares the batches' leader epochs with those that the node had recorded as
+    /// flushed. This is the offset from which they differ, if any. The files may then be an older
+    /// copy of the log.
     pub(crate) diverges_at: Option<Offset>,
 }
 
@@ -148,9 +149,9 @@ impl Log {
         self.producers.active()
     }
 
-    /// Lowers a high watermark that was `stored` before the node restarted to the offset at which
-    /// this log may diverge. If the files were replaced by an older copy, they can hold records
-    /// below `stored` that were never committed.
+    /// `stored` is the high watermark from before the node restarted. Returns it, capped at the
+    /// offset at which this log may diverge. If the files were replaced by an older copy, they can
+    /// hold records below `stored` that were never committed.
     pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
         self.diverges_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
     }

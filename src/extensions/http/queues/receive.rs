@@ -26,12 +26,12 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The bytes that a request fetches for each job that it wants. Its first batch may be larger.
-const JOB_BYTES: usize = 128 << 10;
+const FETCH_BYTES_PER_JOB: usize = 128 << 10;
 /// The most bytes that a request fetches in total, unless its first batch is larger.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 
 /// A response of this size gets no further job.
-const RESPONSE_BYTES_FULL: usize = 8 << 20;
+const RESPONSE_BYTES_SOFT_MAX: usize = 8 << 20;
 
 /// How long failures are retried, if `wait` is shorter.
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -100,7 +100,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
 
 impl Receiver<'_> {
     async fn serve(&self, wait: Duration, decodes: bool) -> Result<Response, Error> {
-        let acquired = timeout(wait + EXTRA_TIME_MAX, self.find(wait)).await;
+        let acquired = timeout(wait + EXTRA_TIME_MAX, self.acquire_with_retries(wait)).await;
         match acquired.map_err(|_| Error::unavailable("the queue did not respond in time"))?? {
             Some(acquired) => {
                 let renderer = Renderer::new(decodes.then(|| self.session.registry.clone()));
@@ -111,7 +111,7 @@ impl Receiver<'_> {
     }
 
     /// Acquires jobs, and waits and retries as needed. Returns `None` if none came within `wait`.
-    async fn find(&self, wait: Duration) -> Result<Option<AcquiredJobs>, Error> {
+    async fn acquire_with_retries(&self, wait: Duration) -> Result<Option<AcquiredJobs>, Error> {
         let began = Instant::now();
         let mut backoff = self.session.cluster.backoff();
         let mut target = None;
@@ -138,7 +138,7 @@ impl Receiver<'_> {
                 // An error during the wait is dropped and leaves `target` empty. The next
                 // acquisition then asks all leaders, and reports the error if it persists.
                 target = tokio::select! {
-                    ready = timeout_at(began + wait, self.wait()) => ready.ok().flatten(),
+                    ready = timeout_at(began + wait, self.wait_for_jobs()) => ready.ok().flatten(),
                     error = self.call.caller().ended(&self.rights) => return Err(error),
                 };
                 self.call.caller().check(&self.rights)?;
@@ -150,7 +150,7 @@ impl Receiver<'_> {
     }
 
     /// Waits until a leader has jobs, and returns that leader. Returns `None` after an error.
-    async fn wait(&self) -> Option<LeaderPartitions> {
+    async fn wait_for_jobs(&self) -> Option<LeaderPartitions> {
         let (wait_queue, _) = self.wait_queue().await.ok()?;
         wait_queue.wait(self.call.host()).await.ok()?
     }
@@ -178,7 +178,7 @@ impl Receiver<'_> {
         let mut targets = only_target.map_or(all, |target| vec![target]);
         let first = (rng::positive_i32() as usize).checked_rem(targets.len()).unwrap_or(0);
         targets.rotate_left(first);
-        let bytes_max = (self.limit * JOB_BYTES).min(FETCH_BYTES_MAX);
+        let bytes_max = (self.limit * FETCH_BYTES_PER_JOB).min(FETCH_BYTES_MAX);
         let bytes_max = bytes_max.min(self.call.port().memory().output_bytes_max());
         let permit = wait_queue.acquire_permit().await?;
         let mut memory = Reservation::new(Arc::clone(self.call.port().memory()), bytes_max);
@@ -256,7 +256,7 @@ async fn respond(
     let mut body = br#"{"records":["#.to_vec();
     for Acquisition { jobs, locks, .. } in &mut acquisitions {
         let mut count = 0;
-        while let Some(job) = jobs.get(count).filter(|_| body.len() < RESPONSE_BYTES_FULL) {
+        while let Some(job) = jobs.get(count).filter(|_| body.len() < RESPONSE_BYTES_SOFT_MAX) {
             renderer.write(job.record.clone(), &mut body).await?;
             let receipt = locks.receipt(&job.record).text();
             let deliveries = job.deliveries;

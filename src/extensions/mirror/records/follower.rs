@@ -49,9 +49,10 @@ pub(crate) enum Effect {
 
 /// The state machine that follows one partition of the source.
 pub(crate) struct Follower {
-    /// The progress that is stored. Its `tail` is the source's epoch of the last copied batch with
-    /// the offset after that batch. Until `safe_until`, the source keeps the tombstones that the
-    /// copy lacks. `is_doubted` says that one may have been missed, which calls for a comparison.
+    /// The progress that is stored. Its `tail` is a pair: the source's epoch of the last copied
+    /// batch, and the offset after that batch. Until `safe_until`, the source keeps the tombstones
+    /// that the copy lacks. `is_doubted` means that the copy may have missed a tombstone, and must
+    /// be compared with the source.
     checkpoint: Checkpoint,
     stage: Stage,
     /// Turns the source's batches into those that are appended locally, at the same offsets.
@@ -64,8 +65,8 @@ pub(crate) struct Follower {
     source_start: Offset,
     /// A high watermark of the source that the copy has not reached yet, and when it was seen.
     pending_source_end: Option<(Offset, TimestampMs)>,
-    /// The log end after the latest gap in the fetched offsets in which the source's compaction may
-    /// have removed a tombstone or a transaction marker before it was copied.
+    /// The source's compaction may remove a tombstone or a transaction marker before it is copied,
+    /// which leaves a gap in the fetched offsets. This is the log end after the latest such gap.
     last_gap: Offset,
 }
 
@@ -185,19 +186,19 @@ impl Follower {
     pub(crate) fn unchanged(&mut self, now: TimestampMs) {
         match (self.stage, self.checkpoint.source_end) {
             (Stage::Epoch, _) => self.next_stage(),
-            (Stage::Copy, Some(end)) => self.observe(end, now),
+            (Stage::Copy, Some(end)) => self.note_source_end(end, now),
             _ => {}
         }
     }
 
-    /// Records the source's end when fetched records are not appended, so that they count as lag.
+    /// Notes the source's end when a fetch's records are not appended, so that they count as lag.
     pub(crate) fn hold_back(&mut self, source_end: Offset) {
         self.checkpoint.source_end = Some(source_end);
     }
 
     /// Takes note of the source's high watermark, and updates the time as of which the copy is
     /// complete.
-    fn observe(&mut self, source_end: Offset, now: TimestampMs) {
+    fn note_source_end(&mut self, source_end: Offset, now: TimestampMs) {
         let copied = self.checkpoint.copied;
         let reached = self
             .pending_source_end
@@ -223,7 +224,7 @@ impl Follower {
             self.diverged();
         } else if self.stage != Stage::Copy {
             self.next_stage();
-        } else if self.can_reach(start) {
+        } else if self.check_gap_or_stop(start) {
             // The source has deleted records that were never copied, possibly with the markers of
             // the transactions that are open here. Those are aborted, with each marker at one of
             // the skipped offsets. If there are too few offsets, the partition is copied afresh. A
@@ -238,11 +239,11 @@ impl Follower {
             }
             (self.source_start, self.has_records, self.checkpoint.tail) = (start, false, None);
         }
-        self.output()
+        self.take_append_effect()
     }
 
     /// Whether the copy may skip to `offset`. Stops the copy if that is more than `GAP_MAX` ahead.
-    fn can_reach(&mut self, offset: Offset) -> bool {
+    fn check_gap_or_stop(&mut self, offset: Offset) -> bool {
         if offset.since(self.checkpoint.copied) > GAP_MAX {
             self.stop(format!("the source continues at offset {offset}, which is too far ahead"));
         }
@@ -250,7 +251,7 @@ impl Follower {
     }
 
     /// Takes the rewritten batches for appending, and advances the checkpoint past them.
-    fn output(&mut self) -> Effect {
+    fn take_append_effect(&mut self) -> Effect {
         self.checkpoint.copied = self.rewriter.end();
         Some(self.rewriter.take())
             .filter(|rewritten| !rewritten.is_empty())
@@ -266,23 +267,23 @@ impl Follower {
         now: TimestampMs,
     ) -> Result<Effect, BatchError> {
         self.checkpoint.source_end = Some(fetched.end);
-        match self.take(fetched, last, now) {
+        match self.compare_or_copy(fetched, last, now) {
             Err(BatchError::Magic(magic)) => self.stop(format!(
                 "the record at offset {} has message format {magic}, from before Kafka 0.11",
                 self.checkpoint.copied
             )),
             result => result?,
         }
-        let effect = self.output();
+        let effect = self.take_append_effect();
         if self.is_current() {
             self.source_start = self.source_start.max(fetched.start);
-            self.observe(fetched.end, now);
+            self.note_source_end(fetched.end, now);
         }
         Ok(effect)
     }
 
     /// Compares or copies the fetched batches, as the current stage requires.
-    fn take(
+    fn compare_or_copy(
         &mut self,
         fetched: &FetchedBatches,
         last: &Bytes,
@@ -292,7 +293,7 @@ impl Follower {
             (Stage::Epoch, _) => self.next_stage(),
             (_, None) => {}
             (Stage::Copy, _) => self.copy(&fetched.batches, now)?,
-            (Stage::Overlap, Some((header, batch))) if self.matches(&batch, last)? => {
+            (Stage::Overlap, Some((header, batch))) if self.matches_local_batch(&batch, last)? => {
                 self.next_stage();
                 if header.next_offset() == self.checkpoint.copied {
                     self.checkpoint.tail = Some((header.leader_epoch, self.checkpoint.copied));
@@ -303,7 +304,7 @@ impl Follower {
         Ok(())
     }
 
-    fn matches(&self, at_source: &Bytes, last: &Bytes) -> Result<bool, BatchError> {
+    fn matches_local_batch(&self, at_source: &Bytes, last: &Bytes) -> Result<bool, BatchError> {
         let Some((_, local)) = batches::first(last)? else { return Ok(true) };
         let local = batches::digests(&local)?;
         let at_source = batches::digests(at_source)?;
@@ -320,7 +321,7 @@ impl Follower {
     fn copy(&mut self, bytes: &Bytes, now: TimestampMs) -> Result<(), BatchError> {
         let end = self.checkpoint.copied;
         let selection = select(bytes, Offset::ZERO, end..Offset(i64::MAX))?;
-        if !self.can_reach(selection.next) {
+        if !self.check_gap_or_stop(selection.next) {
             return Ok(());
         }
         let mut rest = bytes.slice(selection.range);

@@ -24,11 +24,12 @@ const SHORT_PAUSE_MS: i64 = 12_000;
 /// The step between the probed times in the recent past. A pause can be underestimated by this
 /// much.
 const PROBE_STEP_MS: i64 = 1_000;
-/// The pause that is assumed for a slow producer whose writes a faster one may have hidden.
+/// A fast producer's writes can hide a slow producer on the same topic. Such a slow producer is
+/// assumed to pause for this long.
 const HIDDEN_PAUSE_MS: i64 = 4_600;
 /// How many of its latest pauses are remembered for a topic.
 const PAUSES_MAX: usize = 8;
-/// The number of pauses from which writes count as regular.
+/// A topic counts as regularly written once this many pauses have been seen.
 const REGULAR_PAUSES_MIN: usize = 4;
 /// A promotion waits this long for a topic to become quiet. If a topic needs longer, the promotion
 /// is refused.
@@ -45,8 +46,9 @@ pub(crate) struct WriteActivity {
 }
 
 impl WriteActivity {
-    /// Derives the pauses from timestamp lookups, latest first. Each of the `probes` has the age
-    /// (milliseconds before now) that was looked up, and the age of the first write since then.
+    /// Derives the pauses from timestamp lookups, latest first. An age is a number of milliseconds
+    /// before now. Each probe is a pair: the age that was looked up, and the age of the first write
+    /// since then, if there is one.
     fn from_probes(probes: impl Iterator<Item = (i64, Option<i64>)>) -> Self {
         let mut activity = Self::default();
         let mut later = None;
@@ -97,7 +99,8 @@ impl WriteActivity {
         }
     }
 
-    /// The entry of the promotion's report that says that `topic` still seems to have a producer.
+    /// Builds an entry for the promotion's report, which warns that `topic` still seems to have a
+    /// producer.
     pub(crate) fn item(&self, topic: &str) -> Item {
         let [pause, silence, wait] =
             [self.pause_ms(), self.silence_ms, self.wait_ms()].map(|ms| (ms + 999) / 1000);
@@ -114,7 +117,7 @@ struct TopicEndHistory {
     /// The highest sum of the topic's end offsets so far.
     ends: i128,
     /// When that sum last grew, or `None` if it has not grown since the first observation.
-    moved_ms: Option<i64>,
+    last_growth_ms: Option<i64>,
     activity: WriteActivity,
 }
 
@@ -129,10 +132,10 @@ impl EndOffsetHistory {
         for (topic, ends) in ends {
             let history = self.0.entry(topic).or_insert(TopicEndHistory {
                 ends,
-                moved_ms: None,
+                last_growth_ms: None,
                 activity: WriteActivity::default(),
             });
-            if history.ends < ends && history.moved_ms.replace(now_ms).is_some() {
+            if history.ends < ends && history.last_growth_ms.replace(now_ms).is_some() {
                 history.activity.pauses_ms.push_front(history.activity.silence_ms);
                 history.activity.pauses_ms.truncate(PAUSES_MAX);
                 // As with timestamps, writes outside the window do not count.
@@ -141,7 +144,7 @@ impl EndOffsetHistory {
                 }
             }
             history.ends = history.ends.max(ends);
-            history.activity.silence_ms = history.moved_ms.map_or(0, |moved_ms| now_ms - moved_ms);
+            history.activity.silence_ms = history.last_growth_ms.map_or(0, |last_growth_ms| now_ms - last_growth_ms);
         }
     }
 
@@ -151,7 +154,7 @@ impl EndOffsetHistory {
 }
 
 /// The times to probe, as ages: each second at first, and then ever more coarsely.
-fn ages() -> impl Iterator<Item = i64> {
+fn probe_ages() -> impl Iterator<Item = i64> {
     let next = |age: &i64| {
         (*age < WINDOW_MS).then(|| {
             if *age < 2 * SHORT_PAUSE_MS {
@@ -165,7 +168,7 @@ fn ages() -> impl Iterator<Item = i64> {
 }
 
 /// For each partition with a record at or after `time`, that record's timestamp.
-async fn first_writes(
+async fn first_timestamps_since(
     session: &Bulk,
     partitions: &[(&str, i32)],
     time: i64,
@@ -208,13 +211,13 @@ pub(crate) async fn probe(
     let session = source.session();
     let all = Vec::from_iter(all);
     let read = async || {
-        let active = first_writes(&session, &all, now.0 - WINDOW_MS).await?;
+        let active = first_timestamps_since(&session, &all, now.0 - WINDOW_MS).await?;
         let active =
             Vec::from_iter(active.iter().map(|(topic, index, _)| (topic.as_str(), *index)));
-        try_join_all(ages().map(|age| first_writes(&session, &active, now.0 - age))).await
+        try_join_all(probe_ages().map(|age| first_timestamps_since(&session, &active, now.0 - age))).await
     };
     let mut earliest = BTreeMap::new();
-    for (age, writes) in ages().zip(Box::pin(session.retrying(None, read)).await?) {
+    for (age, writes) in probe_ages().zip(Box::pin(session.retrying(None, read)).await?) {
         // A timestamp in the future does not tell when its record was written.
         for (topic, _, time) in
             writes.into_iter().filter(|(.., time)| *time <= now.0 + PROBE_STEP_MS)
@@ -225,7 +228,7 @@ pub(crate) async fn probe(
     }
     let activity = |topic: &String| {
         let probes =
-            ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
+            probe_ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
         (topic.clone(), WriteActivity::from_probes(probes))
     };
     Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic))
@@ -242,7 +245,7 @@ mod tests {
     /// For writes of these ages.
     fn wait_ms(writes: impl IntoIterator<Item = i64>) -> i64 {
         let writes = BTreeSet::from_iter(writes);
-        WriteActivity::from_probes(ages().map(|age| (age, writes.range(..=age).last().copied())))
+        WriteActivity::from_probes(probe_ages().map(|age| (age, writes.range(..=age).last().copied())))
             .wait_ms()
     }
 
@@ -269,8 +272,8 @@ mod tests {
 
     #[test]
     fn a_busy_producer_may_hide_a_slow_one() {
-        let mut busy = WriteActivity::from_probes(ages().map(|age| (age, Some(age))));
-        let mut once = WriteActivity::from_probes(ages().map(|age| (age, Some(100))));
+        let mut busy = WriteActivity::from_probes(probe_ages().map(|age| (age, Some(age))));
+        let mut once = WriteActivity::from_probes(probe_ages().map(|age| (age, Some(100))));
         busy.assume_hidden_producer();
         once.assume_hidden_producer();
         assert_eq!([busy.wait_ms(), once.wait_ms()], [7_000, 0]);

@@ -1,6 +1,6 @@
-//! The records of `__purlin_schemas`, each of which stores one entry of the schema registry. An
-//! export for a backup lists the same entries. A *scope* is a subject, a context or the whole
-//! registry.
+//! Defines the record format of the topic `__purlin_schemas`. Each record stores one entry of the
+//! schema registry, and an export for a backup lists the same entries. A config or a mode applies
+//! to a *scope*, which is a subject, a context or the whole registry.
 //!
 //! A key is text, such as `version:3:orders-value`. A value is JSON; null deletes the entry.
 

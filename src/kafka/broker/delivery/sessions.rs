@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 /// The epochs that open and close a session.
-const OPEN: i32 = 0;
-const CLOSE: i32 = -1;
+const OPENING_EPOCH: i32 = 0;
+const CLOSING_EPOCH: i32 = -1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SessionError {
@@ -102,8 +102,8 @@ pub(super) struct Sessions {
     last_id: u64,
 }
 
-/// A client connection. Dropping it ends the sessions that were opened on it. Its first session
-/// stores the node's share delivery state and a connection id here.
+/// A client connection. Dropping it ends the sessions that were opened on it. It is empty until its
+/// first session opens, and then holds the node's `Delivery` and an id for the connection.
 #[derive(Debug, Default)]
 pub(crate) struct Connection(OnceLock<(Arc<Delivery>, u64)>);
 
@@ -168,7 +168,7 @@ impl Sessions {
             None => Owner { member: fnv1a(name.1.bytes()), session: id },
         };
         let partitions = BTreeSet::new();
-        let session = Session { id, owner, connection, next_epoch: OPEN, partitions, fetches: 0 };
+        let session = Session { id, owner, connection, next_epoch: OPENING_EPOCH, partitions, fetches: 0 };
         self.by_name.insert(name.clone(), session);
         Ok(())
     }
@@ -208,7 +208,7 @@ impl Delivery {
     ) -> Result<Member, SessionError> {
         let name: SessionKey = (request.group.into(), request.member.into());
         let limit =
-            (request.epoch == OPEN).then(|| self.handles.coordinators.shares().sessions_max());
+            (request.epoch == OPENING_EPOCH).then(|| self.handles.coordinators.shares().sessions_max());
         let mut sessions = self.sessions.lock();
         if let Some(limit) = limit {
             request.fetch.as_ref().ok_or(SessionError::Epoch)?;
@@ -216,7 +216,7 @@ impl Delivery {
             sessions.open(&name, *id, limit)?;
         }
         let session = sessions.by_name.get_mut(&name).ok_or(SessionError::NotFound)?;
-        let is_closing = request.epoch == CLOSE;
+        let is_closing = request.epoch == CLOSING_EPOCH;
         if !is_closing && request.epoch != session.next_epoch {
             return Err(SessionError::Epoch);
         }

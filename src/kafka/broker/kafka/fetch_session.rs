@@ -41,7 +41,7 @@ const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a request that closes its session, or wants none.
 const FINAL_EPOCH: i32 = -1;
 
-/// A topic as the client named it. One session only ever holds one kind.
+/// A topic as the client named it. A session uses either ids or names, never both.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum TopicRef {
     /// By id: Fetch 13 and later.
@@ -116,7 +116,8 @@ pub(super) enum SessionError {
 /// A fetch that may go ahead.
 #[derive(Debug)]
 pub(super) struct FetchPlan {
-    /// What to fetch, in order. An incremental fetch starts empty; see [`SessionCache::select`].
+    /// What to fetch, in order. It is empty for an incremental fetch, whose partitions come from
+    /// [`SessionCache::select`].
     pub(super) wanted: Vec<(PartitionKey, PartitionRequest)>,
     /// The number of partitions that the fetch covers, including those that are not due.
     pub(super) partition_count: usize,
@@ -374,7 +375,7 @@ impl SessionCache {
         while inner.sessions.len() >= self.sessions_max
             || inner.partitions + partitions.len() > self.partitions_max
         {
-            if !inner.evict_for(partitions.len(), now) {
+            if !inner.evict_to_fit(partitions.len(), now) {
                 return NO_SESSION;
             }
         }
@@ -463,7 +464,7 @@ impl Inner {
 
     /// Evicts a session to free capacity for one of `size` partitions: an idle one, or else an old
     /// one that is no larger. Returns whether it found one.
-    fn evict_for(&mut self, size: usize, now: Instant) -> bool {
+    fn evict_to_fit(&mut self, size: usize, now: Instant) -> bool {
         let age_min = Duration::from_millis(FETCH_SESSION_IDLE_MS);
         let oldest = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));
         let stale = oldest

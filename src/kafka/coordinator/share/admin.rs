@@ -154,9 +154,9 @@ impl Shares {
         }
     }
 
-    /// The group's progress in every partition of its topics, each with its lag where known. With
-    /// `with_finished`, it lists the exact ranges of finished offsets, which are not delivered
-    /// again. Otherwise only their total length is exact.
+    /// Returns the group's progress in every partition of its topics, each with its lag where
+    /// known. Finished offsets are those that are not delivered again. With `with_finished`, their
+    /// exact ranges are listed. Without it, only the total length of the listed ranges is right.
     pub async fn progress(
         self: &Arc<Self>,
         group: &str,

@@ -17,14 +17,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The bytes that a record of a compacted log is charged beyond its size, because it is hashed on
+/// Each record of a compacted log costs this many bytes on top of its size, because it is hashed on
 /// its own.
 const RECORD_COST_BYTES: u64 = 1024;
 
 /// Reads batches from an offset on, up to about so many bytes.
 pub(super) type Read<'a> = &'a dyn Fn(Offset, usize) -> Result<Chunk, AuditReadError>;
 
-/// The contents of a log from a given offset up to `next`.
+/// A hash of a log's contents, from the offset at which the hashing began up to `next`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Digest {
     pub(super) hash: u128,
@@ -32,7 +32,7 @@ pub(super) struct Digest {
 }
 
 /// The first 128 bits of a SHA-256 hash.
-fn truncated(hash: &aws_lc_rs::digest::Digest) -> u128 {
+fn first_128_bits(hash: &aws_lc_rs::digest::Digest) -> u128 {
     u128::from_be_bytes(*hash.as_ref().first_chunk().expect("invariant: SHA-256 has 32 bytes"))
 }
 
@@ -77,12 +77,12 @@ pub(super) fn of_batches(
             }
         }
     }
-    Ok((Digest { hash: truncated(&hash.finish()), next }, bytes))
+    Ok((Digest { hash: first_128_bits(&hash.finish()), next }, bytes))
 }
 
-/// Whether about [`STEP_BYTES`] of batches have gaps that compaction explains, and the bytes read.
-/// The search ends at the first record without a key, because compaction would not have left such a
-/// record before a gap.
+/// Searches about [`STEP_BYTES`] of batches for an offset gap that compaction explains. Returns
+/// whether it found one, and the bytes read. The search ends at the first record without a key,
+/// because compaction would not have left such a record before a gap.
 pub(super) fn shows_compaction(
     read: Read<'_>,
     range: Range<Offset>,
@@ -126,7 +126,7 @@ pub(super) struct KeyScan {
     /// This pass covers the key hashes from here on; `None` after the last pass.
     pass_from: Option<u128>,
     /// The lowest key hash that did not fit into this pass.
-    overflow: Option<u128>,
+    next_pass_from: Option<u128>,
     /// The hash of each key's latest record in this pass, by the key's hash.
     latest: BTreeMap<u128, u64>,
     /// The sum of the record hashes of the finished passes.
@@ -137,7 +137,7 @@ impl KeyScan {
     pub(super) fn new(range: Range<Offset>, keys_max: usize) -> Self {
         let next = range.start;
         let latest = BTreeMap::new();
-        Self { range, keys_max, next, pass_from: Some(0), overflow: None, latest, sum: 0 }
+        Self { range, keys_max, next, pass_from: Some(0), next_pass_from: None, latest, sum: 0 }
     }
 
     /// The result, once the scan is complete.
@@ -178,7 +178,7 @@ impl KeyScan {
         for record in std::mem::take(&mut self.latest).into_values() {
             self.sum = self.sum.wrapping_add(u128::from(record));
         }
-        (self.pass_from, self.next) = (self.overflow.take(), self.range.start);
+        (self.pass_from, self.next) = (self.next_pass_from.take(), self.range.start);
     }
 
     /// Adds a batch's keys to this pass, and returns the cost beyond the batch's stored size.
@@ -190,8 +190,8 @@ impl KeyScan {
         for record in RawRecords::new(&records, count).flatten().take_while(|_| is_whole) {
             let offset = header.base_offset.0.saturating_add(i64::from(record.offset_delta));
             let Some(key) = record.key.filter(|_| offset >= self.range.start.0) else { continue };
-            let key = truncated(&digest(&SHA256, key));
-            if key < pass_from || self.overflow.is_some_and(|overflow| key >= overflow) {
+            let key = first_128_bits(&digest(&SHA256, key));
+            if key < pass_from || self.next_pass_from.is_some_and(|next_pass_from| key >= next_pass_from) {
                 continue;
             }
             if !record.has_value {
@@ -204,9 +204,9 @@ impl KeyScan {
             encoded.extend(offset.to_be_bytes());
             record
                 .write_with_delta(header.record_timestamp(record.timestamp_delta).0, &mut encoded);
-            self.latest.insert(key, truncated(&digest(&SHA256, &encoded)) as u64);
+            self.latest.insert(key, first_128_bits(&digest(&SHA256, &encoded)) as u64);
             if self.latest.len() > self.keys_max {
-                self.overflow = self.latest.pop_last().map(|(key, _)| key);
+                self.next_pass_from = self.latest.pop_last().map(|(key, _)| key);
             }
         }
         records.len().saturating_sub(batch.len()) as u64 + count as u64 * RECORD_COST_BYTES

@@ -118,7 +118,7 @@ async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure
 }
 
 /// The failure for a setting that does not exist, with the nearest `known` name as a suggestion.
-fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
+fn unknown_setting_failure<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
     Failure::new(
         format!("brokers have no setting '{key}'{}", did_you_mean(key, known)),
         LIST_ALL_ADVICE,
@@ -145,7 +145,7 @@ async fn get(args: GetArgs) -> Result<(), Failure> {
         let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await?;
         let names = || entries.iter().map(|entry| entry.name.as_str());
         if let Some(key) = args.keys.iter().find(|key| names().all(|name| name != *key)) {
-            return Err(unknown(key, names()));
+            return Err(unknown_setting_failure(key, names()));
         }
         for ConfigEntry { name, value, source, read_only, .. } in entries {
             let is_shown = args.keys.contains(&name)
@@ -194,7 +194,7 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
         changes.iter().find(|change| definition(change.name()).is_none())
         && admin.describe_configs(&resource, false).await?.iter().all(|entry| entry.name != *key)
     {
-        return Err(unknown(key, known().map(|row| row.name())));
+        return Err(unknown_setting_failure(key, known().map(|row| row.name())));
     }
     // The assessment says what risks the change has, for the user to review before it is made.
     let assessment = [assess_configs(&admin, &resource, &changes).await?];

@@ -32,7 +32,7 @@ use std::time::Duration;
 const ROUNDS_MAX: usize = 10;
 
 /// How long an election may take, before or after the removal.
-const ELECTION_MAX: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `node remove`.
 #[derive(Debug, clap::Args)]
@@ -87,9 +87,9 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
             if !args.if_exists {
                 require_hosts(&admin, &args.host).await?;
             }
-            let is_named =
+            let is_host_to_remove =
                 |host: &str| args.host.iter().any(|named| named.eq_ignore_ascii_case(host));
-            remove_hosts(&admin, options, &is_named).await?
+            remove_hosts(&admin, options, &is_host_to_remove).await?
         }
     };
     match args.dry_run {
@@ -115,11 +115,11 @@ async fn require_hosts(admin: &Admin, hosts: &[String]) -> Result<(), Failure> {
     })
 }
 
-/// Removes every node whose advertised host satisfies `is_named`.
+/// Removes every node whose advertised host satisfies `is_host_to_remove`.
 pub(super) async fn remove_hosts(
     admin: &Admin,
     args: RemovalOptions<'_>,
-    is_named: &dyn Fn(&str) -> bool,
+    is_host_to_remove: &dyn Fn(&str) -> bool,
 ) -> Result<Outcome, Failure> {
     let mut removed = Vec::new();
     // This repeats, because a pod that restarts meanwhile can join again.
@@ -129,20 +129,20 @@ pub(super) async fn remove_hosts(
         // Nodes that are down are removed first, because no replica can move to them.
         brokers.sort_dyn_by_key(|broker| !broker.fenced);
         let (leaving, staying): (Vec<_>, Vec<_>) =
-            brokers.iter().partition(|broker| is_named(&broker.address.host));
+            brokers.iter().partition(|broker| is_host_to_remove(&broker.address.host));
         if leaving.is_empty() {
             let text =
                 format!("{} removed; no node is at these hosts", counted(removed.len(), "node"));
             return Ok((json!({ "nodes": removed, "removed": true }), text));
         }
-        require_describe(admin).await?;
-        let too_large = topics_with_more_replicas(
+        require_describe_permission(admin).await?;
+        let overreplicated_topics = topics_with_more_replicas(
             admin,
             staying.iter().filter(|broker| !broker.fenced).count(),
         )
         .await?;
-        if too_large.values().any(|is_internal| !is_internal) && !args.lower_replication_factor {
-            let names: Vec<String> = too_large
+        if overreplicated_topics.values().any(|is_internal| !is_internal) && !args.lower_replication_factor {
+            let names: Vec<String> = overreplicated_topics
                 .into_iter()
                 .filter(|(_, is_internal)| !is_internal)
                 .map(|(name, _)| name)
@@ -160,7 +160,7 @@ pub(super) async fn remove_hosts(
         // All are drained first, so that no replica moves to a node that is removed next. The drain
         // is skipped if a replication factor must be lowered, because the leaving nodes are then
         // needed as targets of moves.
-        for broker in leaving.iter().filter(|_| too_large.is_empty()) {
+        for broker in leaving.iter().filter(|_| overreplicated_topics.is_empty()) {
             drain::set_flag(admin, broker.id, DRAIN).await?;
         }
         for broker in leaving {
@@ -208,7 +208,7 @@ async fn remove(admin: &Admin, args: RemovalOptions<'_>, node: NodeId) -> Result
         Err(_) if members.any(|member| member.node == node && member.max.is_none()) => false,
         known => known.map(|()| true)?,
     };
-    require_describe(admin).await?;
+    require_describe_permission(admin).await?;
     let Plan { moves: plan, lowered } = match is_broker {
         true => plan(admin, args, node, "nothing was changed").await?,
         false => Plan::default(),
@@ -265,7 +265,7 @@ async fn remove(admin: &Admin, args: RemovalOptions<'_>, node: NodeId) -> Result
 
 /// Fails with clear advice if the user lacks Describe on the cluster, which both the stop check and
 /// the plan need.
-async fn require_describe(admin: &Admin) -> Result<(), Failure> {
+async fn require_describe_permission(admin: &Admin) -> Result<(), Failure> {
     match admin.moving().await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
             Err(Failure::new(
@@ -319,7 +319,7 @@ pub(super) async fn quorum(admin: &Admin, former_leader: Option<NodeId>) -> Opti
             }
         }
     };
-    tokio::time::timeout(ELECTION_MAX, elected).await.ok()
+    tokio::time::timeout(ELECTION_TIMEOUT, elected).await.ok()
 }
 
 /// Drains the node, and moves every replica off it. The drain also keeps the controller from adding

@@ -30,10 +30,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// The most requests per second to one partition. Higher rates make larger batches.
-const REQUESTS_MAX: u64 = 100;
+const REQUESTS_PER_SECOND_MAX: u64 = 100;
 
 /// The pause between two transactions.
-const TRANSACT_EVERY: Duration = Duration::from_millis(500);
+const TRANSACTION_PAUSE: Duration = Duration::from_millis(500);
 
 /// The share of the run's write rate that each of the two producers of the pair topics sends.
 const PAIR_WRITER_PERCENT: u64 = 10;
@@ -151,7 +151,7 @@ impl Applications {
 /// Starts the application again after each error, as its supervisor would.
 async fn run(world: Arc<World>, role: Role, stop: Shutdown) {
     while !stop.has_begun() {
-        if let Err(error) = work(&world, role, &stop).await {
+        if let Err(error) = run_once(&world, role, &stop).await {
             role.record_error(&world, &error);
             sleep(RETRY_BACKOFF).await;
         }
@@ -164,7 +164,7 @@ async fn connect(world: &World) -> Result<Arc<Cluster>, Error> {
     Cluster::connect_with(options, world.security()).await
 }
 
-async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Error> {
+async fn run_once(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Error> {
     let cluster = connect(world).await?;
     let keys = world.keys();
     let (first, second) = keys.split_at(keys.len() / 2);
@@ -237,7 +237,7 @@ impl Writer {
     /// Writes `rate` records per second to `key` until `stop`. A `Process` is the client under
     /// which the history lists the writes.
     async fn write(&self, world: &World, role: Role, key: Key, rate: u64, stop: &Shutdown) {
-        let count = rate.div_ceil(REQUESTS_MAX);
+        let count = rate.div_ceil(REQUESTS_PER_SECOND_MAX);
         let mut ticks = interval(Duration::from_secs_f64(count as f64 / rate as f64));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut process = world.new_process();
@@ -258,11 +258,11 @@ impl Writer {
     ) {
         let values: Vec<Value> = (0..count).map(|_| world.next_value(key)).collect();
         let records: Vec<(Key, Value)> = values.iter().map(|value| (key, *value)).collect();
-        let invoked = Action::Steps(steps(&records, &[]));
+        let invoked = Action::Steps(send_steps(&records, &[]));
         world.recorder.record_entry(*process, Kind::Invoke, invoked.clone(), None);
         match self.send(world, key, &values).await {
             Ok(offsets) => {
-                let stored = Action::Steps(steps(&records, &offsets));
+                let stored = Action::Steps(send_steps(&records, &offsets));
                 world.recorder.record_entry(*process, Kind::Ok, stored, None);
             }
             Err(error) => {
@@ -361,14 +361,14 @@ async fn transact(
             break;
         }
         let records: Vec<_> = pair.iter().map(|key| (*key, world.next_value(*key))).collect();
-        let action = Action::Txn(steps(&records, &[]));
+        let action = Action::Txn(send_steps(&records, &[]));
         world.recorder.record_entry(process, Kind::Invoke, action.clone(), None);
         if let Err(error) = commit(world, &mut producer, &records).await {
             world.recorder.record_entry(process, Kind::Info, action, Some(error.to_string()));
             return Err(error.cause().cloned().unwrap_or(Error::Settings(error.to_string())));
         }
         world.recorder.record_entry(process, Kind::Ok, action, None);
-        sleep(TRANSACT_EVERY).await;
+        sleep(TRANSACTION_PAUSE).await;
     }
     Ok(())
 }
@@ -393,7 +393,7 @@ pub(super) fn record(world: &World, key: Key, value: Value) -> ProducerRecord {
 }
 
 /// The sends of these records, with the offsets that are known.
-fn steps(records: &[(Key, Value)], offsets: &[LogOffset]) -> Vec<Step> {
+fn send_steps(records: &[(Key, Value)], offsets: &[LogOffset]) -> Vec<Step> {
     let offset = |at: usize| offsets.get(at).copied().filter(|offset| *offset >= 0);
     let numbered = records.iter().copied().enumerate();
     numbered.map(|(at, (key, value))| Step::Send { key, value, offset: offset(at) }).collect()

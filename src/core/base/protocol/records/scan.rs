@@ -103,9 +103,9 @@ trait Source: ByteSource {
 }
 
 /// The error for a record whose fields need more bytes than its length field gives.
-const LENGTH_TOO_SHORT: BatchError =
+const DECLARED_LENGTH_TOO_SHORT: BatchError =
     BatchError::Malformed("a record is longer than its length says");
-const LENGTH_TOO_LONG: BatchError =
+const DECLARED_LENGTH_TOO_LONG: BatchError =
     BatchError::Malformed("a record is shorter than its length says");
 const TRAILING_BYTES: BatchError = BatchError::Malformed("bytes follow the last record");
 
@@ -117,7 +117,7 @@ fn scan(
 ) -> Result<(), BatchError> {
     for index in 0..count {
         let length = read_length(source)?.ok_or(BatchError::Malformed("a record has no length"))?;
-        let end = source.position().checked_add(length).ok_or(LENGTH_TOO_SHORT)?;
+        let end = source.position().checked_add(length).ok_or(DECLARED_LENGTH_TOO_SHORT)?;
         source.skip(1)?; // attributes, unused
         let timestamp_delta = read_long(source)?;
         let offset_delta = read_int(source)?;
@@ -135,8 +135,8 @@ fn scan(
             }
         }
         match source.position() {
-            position if position < end => return Err(LENGTH_TOO_LONG),
-            position if position > end => return Err(LENGTH_TOO_SHORT),
+            position if position < end => return Err(DECLARED_LENGTH_TOO_LONG),
+            position if position > end => return Err(DECLARED_LENGTH_TOO_SHORT),
             _ => {}
         }
         on_record(RecordMeta {
@@ -159,13 +159,13 @@ pub(super) const NULL_HEADER: BatchError = BatchError::Malformed("a header has n
 
 /// The longest value of a delivery time header. No valid time is longer, even with the name of its
 /// time zone.
-const TIME_BYTES_MAX: usize = 128;
+const DELIVER_AT_BYTES_MAX: usize = 128;
 
 /// Reads the length of a field, which must end within its record.
 fn field_length(source: &mut impl Source, end: usize) -> Result<Option<usize>, BatchError> {
     let Some(length) = read_length(source)? else { return Ok(None) };
     if end.checked_sub(source.position()).is_none_or(|remaining| length > remaining) {
-        return Err(LENGTH_TOO_SHORT);
+        return Err(DECLARED_LENGTH_TOO_SHORT);
     }
     Ok(Some(length))
 }
@@ -194,7 +194,7 @@ fn is_deliver_at_header(source: &mut impl Source, end: usize) -> Result<bool, Ba
 /// Reads the value of a `purlin-deliver-at` header, in a record that ends at position `end`.
 fn read_due(source: &mut impl Source, end: usize) -> Result<Due, BatchError> {
     let Some(length) = field_length(source, end)? else { return Ok(Due::AtOnce) };
-    let mut buffer = [0; TIME_BYTES_MAX];
+    let mut buffer = [0; DELIVER_AT_BYTES_MAX];
     let Some(value) = buffer.get_mut(..length) else {
         return source.skip(length).map(|()| Due::Malformed);
     };

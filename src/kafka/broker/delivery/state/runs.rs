@@ -1,9 +1,10 @@
-//! A share-partition's *active* records, as *runs*: ranges of records in the same state. Unfinished
-//! records that are not active *wait* in a separate set, such as for a delay or for their key.
+//! Keeps the state of a share-partition's *active* records as *runs*, which are ranges of records
+//! in the same state. A record that must *wait*, such as for a delay or for its key, is moved to a
+//! separate set. It is not active until it is moved back.
 //!
-//! A *job* is a record to deliver, and the *store* is the share coordinator. A *receipt* stands for
-//! the lock of an HTTP caller, which has no share session, and its *holder* is a random id. A lock
-//! is *inherited* if an earlier leader granted it.
+//! A *job* is a record to deliver, and the *store* is the share coordinator. An HTTP caller has no
+//! share session, so it locks records under a random id (the *holder*), and gets a *receipt* for
+//! each. A lock is *inherited* if an earlier leader granted it.
 
 use super::keys::KeyHash;
 use super::{len, overlap};
@@ -20,8 +21,8 @@ const UNSTORED_RANGES_MAX: usize = 8_000;
 pub(super) const NO_BACKOFF: i64 = i64::MIN;
 
 /// The `session` values of a receipt's lock: granted by this leader, or by an earlier one.
-const RECEIPT: u64 = u64::MAX;
-const INHERITED_RECEIPT: u64 = u64::MAX - 1;
+const RECEIPT_SESSION: u64 = u64::MAX;
+const INHERITED_RECEIPT_SESSION: u64 = u64::MAX - 1;
 
 /// Who holds a lock: a member, for as long as it has a session on this node, or a receipt's holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,15 +35,15 @@ pub(crate) struct Owner {
 
 impl Owner {
     pub(crate) fn receipt(holder: Holder) -> Self {
-        Self { member: holder.0, session: RECEIPT }
+        Self { member: holder.0, session: RECEIPT_SESSION }
     }
 
     pub(super) fn inherited_receipt(holder: Holder) -> Self {
-        Self { member: holder.0, session: INHERITED_RECEIPT }
+        Self { member: holder.0, session: INHERITED_RECEIPT_SESSION }
     }
 
     pub(crate) fn is_receipt(self) -> bool {
-        matches!(self.session, RECEIPT | INHERITED_RECEIPT)
+        matches!(self.session, RECEIPT_SESSION | INHERITED_RECEIPT_SESSION)
     }
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Lock {
 
 impl Lock {
     pub(super) fn is_inherited(&self) -> bool {
-        matches!(self.owner.session, 0 | INHERITED_RECEIPT)
+        matches!(self.owner.session, 0 | INHERITED_RECEIPT_SESSION)
     }
 
     /// Whether `owner` holds this lock. An inherited lock matches any session of its member.
@@ -72,15 +73,15 @@ impl Lock {
 pub(super) enum Readiness {
     /// Nothing holds the record back.
     Free,
-    /// The record is free now, after it was `Behind`.
+    /// The record may be delivered, because the earlier record of its key has finished.
     Next,
     /// An earlier record of its key is unfinished.
     Behind,
     /// Its key and time are not known yet.
     Unread,
-    /// The log has no record there, and may never have had a job.
+    /// The log has no record at this offset, and it is not known to have had a job there.
     Gone,
-    /// The log no longer has this job.
+    /// The offset is known to have had a job, which the log has since deleted.
     Removed,
 }
 
@@ -213,7 +214,7 @@ impl Run {
     }
 
     /// Whether it belongs among the waiting records.
-    fn waits(&self) -> bool {
+    fn must_wait(&self) -> bool {
         self.durability == Durability::Stored
             && match self.state {
                 State::Available { at_ms } => {
@@ -359,7 +360,7 @@ impl Runs {
         UNSTORED_RANGES_MAX.saturating_sub(unstored.count())
     }
 
-    /// Calls `change` for the tracked parts of `ranges`, which ascend and do not overlap.
+    /// Calls `change` for the active parts of `ranges`, which ascend and do not overlap.
     pub(super) fn update<T: Copy>(
         &mut self,
         ranges: &[(Range<Offset>, T)],
@@ -399,6 +400,6 @@ impl Runs {
             }
             can_merge
         });
-        self.list.extract_if(.., |run| run.is_durably_finished() || run.waits()).collect()
+        self.list.extract_if(.., |run| run.is_durably_finished() || run.must_wait()).collect()
     }
 }

@@ -89,13 +89,13 @@ pub(super) struct AlterResult {
     pub(super) resource_name: Str,
 }
 
-/// Parses a request's resource type and name. Topics, brokers and unknown types are left to
-/// `standard`.
+/// Parses a request's resource type and name. It calls `parse_standard` for topics, brokers and
+/// unknown types.
 pub(super) fn target(
     kind: i8,
     name: &str,
     local_node: NodeId,
-    standard: impl FnOnce(i8, &str) -> Result<ConfigResource, ResourceError>,
+    parse_standard: impl FnOnce(i8, &str) -> Result<ConfigResource, ResourceError>,
 ) -> Result<Target, ResourceError> {
     match kind {
         GROUP | CLIENT_METRICS if name.is_empty() => {
@@ -107,7 +107,7 @@ pub(super) fn target(
         BROKER_LOGGER => Err(ResourceError::invalid_request(format!(
             "this is broker {local_node}, not {name:?}; each broker serves only its own loggers"
         ))),
-        _ => standard(kind, name).map(Target::Standard),
+        _ => parse_standard(kind, name).map(Target::Standard),
     }
 }
 

@@ -36,7 +36,7 @@ use purlin_security::access::{Operation, Resource};
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-fn denies(call: &Call, operation: Operation, topic: &str) -> bool {
+fn denies_and_audits(call: &Call, operation: Operation, topic: &str) -> bool {
     !call.access.may(operation, Resource::topic(topic))
 }
 
@@ -50,7 +50,7 @@ pub(in crate::kafka) fn list_offsets(
             error_code: DENIED,
             ..Default::default()
         });
-        denies(call, Operation::Describe, &topic.name).then(|| ListOffsetsTopicResponse {
+        denies_and_audits(call, Operation::Describe, &topic.name).then(|| ListOffsetsTopicResponse {
             name: topic.name.clone(),
             partitions: rows.collect(),
             ..Default::default()
@@ -72,7 +72,7 @@ pub(in crate::kafka) fn offset_for_leader_epoch(
             error_code: DENIED,
             ..Default::default()
         });
-        denies(call, Operation::Describe, &topic.topic).then(|| OffsetForLeaderTopicResult {
+        denies_and_audits(call, Operation::Describe, &topic.topic).then(|| OffsetForLeaderTopicResult {
             topic: topic.topic.clone(),
             partitions: rows.collect(),
             ..Default::default()
@@ -97,7 +97,7 @@ pub(in crate::kafka) fn describe_producers(
         // An illegal name is left for the handler, which rejects it as invalid whatever the user's
         // rights, as Kafka does.
         TopicName::new(&topic.name).ok()?;
-        denies(call, Operation::Read, &topic.name).then(|| TopicResponse {
+        denies_and_audits(call, Operation::Read, &topic.name).then(|| TopicResponse {
             name: topic.name.clone(),
             partitions: rows.collect(),
             ..Default::default()
@@ -137,7 +137,7 @@ pub(in crate::kafka) fn create_partitions(
     request: &mut CreatePartitionsRequest,
 ) -> AuthDecision<CreatePartitionsResponse> {
     let refused = take_refused(&mut request.topics, |topic| {
-        denies(call, Operation::Alter, &topic.name).then(|| CreatePartitionsTopicResult {
+        denies_and_audits(call, Operation::Alter, &topic.name).then(|| CreatePartitionsTopicResult {
             name: topic.name.clone(),
             error_code: DENIED,
             error_message: message(DENIED),
@@ -194,7 +194,7 @@ pub(in crate::kafka) fn delete_records(
             error_code: DENIED,
             ..Default::default()
         });
-        denies(call, Operation::Delete, &topic.name).then(|| DeleteRecordsTopicResult {
+        denies_and_audits(call, Operation::Delete, &topic.name).then(|| DeleteRecordsTopicResult {
             name: topic.name.clone(),
             partitions: rows.collect(),
             ..Default::default()

@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// The pause between two rounds over all replicas.
-const ROUND_MS: u64 = 3_000;
+const ROUND_PAUSE_MS: u64 = 3_000;
 
 /// Asks the leader for one offset with ListOffsets. A `PartitionIncarnation` is a partition of one
 /// particular creation of a topic.
@@ -61,7 +61,7 @@ impl ReplicaReader {
 
     /// Reads until the run is over. Replicas that do not respond are left for the next round.
     pub(super) async fn read_replicas(self) {
-        while self.context.sleep_unless_over(ROUND_MS).await {
+        while self.context.sleep_unless_over(ROUND_PAUSE_MS).await {
             let _ = self.read_all_replicas(Duration::ZERO).await;
             let mut current = self.context.groups();
             let suffix = self.context.group_suffix();
@@ -72,20 +72,20 @@ impl ReplicaReader {
 
     /// Reads every replica of a healthy cluster. The error names one that stays unreadable.
     pub(crate) async fn read_all_replicas(&self, timeout: Duration) -> Result<(), String> {
-        self.read_with_retries(self.context.permanent_topics(), false, Instant::now() + timeout)
+        self.read_topics_with_retries(self.context.permanent_topics(), false, Instant::now() + timeout)
             .await
     }
 
     /// Reads every replica to the end of its partition, and every group.
     pub(super) async fn read_everything(&self, timeout: Duration) -> Result<(), String> {
         let until = Instant::now() + timeout;
-        self.read_with_retries(self.context.topics(), true, until).await?;
+        self.read_topics_with_retries(self.context.topics(), true, until).await?;
         let read = || async { self.read_groups(&self.context.groups()).await };
         retry_until(until, RETRY_BACKOFF, read).await.map_err(|error| error.to_string())
     }
 
     /// Reads all replicas of `topics`, and retries each topic until the deadline `until`.
-    async fn read_with_retries(
+    async fn read_topics_with_retries(
         &self,
         topics: Vec<Topic>,
         is_final: bool,
@@ -142,10 +142,10 @@ impl ReplicaReader {
             local_start = leader.offset(LOCAL_START).await.map_err(text)?;
         }
         // Only the leader serves remote records.
-        let is_local = |node| topic.is_tiered && info.leader != Some(node);
+        let reads_local_part_only = |node| topic.is_tiered && info.leader != Some(node);
         let mut scans = Vec::new();
         for node in info.replicas.clone() {
-            let start = if is_local(node) { local_start } else { bounds.start };
+            let start = if reads_local_part_only(node) { local_start } else { bounds.start };
             let bounds = start..bounds.end;
             scans.push(async move {
                 let scan = match Replica::on(cluster, node, topic, index).await {
@@ -184,9 +184,9 @@ impl ReplicaReader {
             } else {
                 Source::Follower
             };
-            let source = if is_local(node) { Source::Local } else { source };
+            let source = if reads_local_part_only(node) { Source::Local } else { source };
             if source != Source::Local {
-                self.count_rare_states(topic, &topic_partition, &scan, local_start);
+                self.record_coverage(topic, &topic_partition, &scan, local_start);
             } else if scan.start > bounds.start && !scan.records.is_empty() {
                 self.context.record_reached("local part of a follower read");
             }
@@ -215,7 +215,7 @@ impl ReplicaReader {
     }
 
     /// Records which rarely reached situations this scan met, for the report's coverage counts.
-    fn count_rare_states(
+    fn record_coverage(
         &self,
         topic: &Topic,
         topic_partition: &PartitionIncarnation,
@@ -255,8 +255,9 @@ impl ReplicaReader {
         Ok(())
     }
 
-    /// Records a group's committed offset. `backup` has the name and the times of the snapshot that
-    /// `admin`'s cluster was restored from, if any.
+    /// Reads a group's committed offset, and adds it to the history. If `admin`'s cluster was
+    /// restored from a backup, `backup` has that backup's name and the period in which it was
+    /// taken.
     pub(super) async fn read_group(
         &self,
         admin: &Admin,

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 const ROUNDS_MAX: usize = 16;
 
 /// The most partitions that all rounds of balancing together examine.
-const BALANCED_PARTITIONS_MAX: usize = 4_000_000;
+const EXAMINED_PARTITIONS_MAX: usize = 4_000_000;
 
 /// The owner of a partition that is not assigned.
 const UNASSIGNED: u32 = u32::MAX;
@@ -44,7 +44,7 @@ pub(in crate::group::consumer) fn uniform(input: &AssignmentInput<'_>) -> Vec<Pa
         builder.assign_unowned(topic);
     }
     let partitions: usize = builder.owners.iter().map(Vec::len).sum();
-    let rounds = (BALANCED_PARTITIONS_MAX / partitions.max(1)).clamp(1, ROUNDS_MAX);
+    let rounds = (EXAMINED_PARTITIONS_MAX / partitions.max(1)).clamp(1, ROUNDS_MAX);
     for _ in 0..rounds {
         let mut has_moved = false;
         for &(topic, subscribers) in &topics {
@@ -73,7 +73,8 @@ struct AssignmentBuilder {
 }
 
 impl AssignmentBuilder {
-    /// Starts from the previous targets, less duplicates and topics that are no longer subscribed.
+    /// Starts from the previous target assignment. It drops a partition that already has an owner,
+    /// or whose topic the member no longer subscribes to.
     fn new(input: &AssignmentInput<'_>) -> Self {
         let mut owners: Vec<Vec<u32>> = input
             .topics
@@ -112,8 +113,9 @@ impl AssignmentBuilder {
         }
     }
 
-    /// The member with the least load of each class that wants a topic, by load.
-    fn least_loaded(&self, topic: usize) -> BTreeSet<(usize, usize)> {
+    /// Takes the least loaded member from each class that subscribes to the topic. Returns them as
+    /// pairs of load and member.
+    fn least_loaded_per_class(&self, topic: usize) -> BTreeSet<(usize, usize)> {
         let classes = self.classes[topic].iter();
         classes.filter_map(|class| self.by_load[*class].first().copied()).collect_tree()
     }
@@ -147,7 +149,7 @@ impl AssignmentBuilder {
 
     /// Assigns a topic's unassigned partitions to the least loaded members.
     fn assign_unowned(&mut self, topic: usize) {
-        let mut receivers = self.least_loaded(topic);
+        let mut receivers = self.least_loaded_per_class(topic);
         for partition in 0..self.owners[topic].len() {
             if self.owners[topic][partition] != UNASSIGNED {
                 continue;
@@ -162,7 +164,7 @@ impl AssignmentBuilder {
     /// Moves a topic's partitions from the most to the least loaded members, while their loads
     /// differ by two or more. Returns whether any moved.
     fn balance_topic(&mut self, topic: usize) -> bool {
-        let mut receivers = self.least_loaded(topic);
+        let mut receivers = self.least_loaded_per_class(topic);
         // The topic's assigned partitions, as pairs of owner and partition.
         let mut owned: Vec<(usize, usize)> = Vec::with_capacity(self.owners[topic].len());
         for (partition, owner) in self.owners[topic].iter().enumerate() {
