@@ -52,8 +52,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime;
 use tokio::time::{Instant, timeout_at};
 
-/// The least time between two warnings about unknown callers on the rpc port, in milliseconds.
-const RPC_BAD_HELLO_WARNING_MS: u64 = 10_000;
+/// The least time between two warnings about rejected connections, in milliseconds.
+const REJECTION_WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// Responds to other nodes on the rpc port.
 #[derive(Debug)]
@@ -86,10 +86,10 @@ struct Count {
 #[derive(Debug, Default)]
 struct ConnectionCounts {
     /// How many of the process's file descriptors are allotted to this port, if that was set.
-    share: Option<usize>,
+    descriptor_share: Option<usize>,
     all: Count,
     by_address: BTreeMap<IpAddr, Count>,
-    /// When the last warning about an unknown caller was logged.
+    /// When the last warning about a rejected connection was logged.
     warned_at: Option<Instant>,
 }
 
@@ -118,7 +118,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         let identity = Arc::clone(identity);
         let handlers = handlers.clone();
         let counts = Mutex::new(ConnectionCounts {
-            share: self.0.counts.lock().share,
+            descriptor_share: self.0.counts.lock().descriptor_share,
             ..ConnectionCounts::default()
         });
         Self(Arc::new(Inner {
@@ -131,10 +131,10 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         }))
     }
 
-    /// Limits the port by its `share` of file descriptors. It accepts 1.5 times that many
-    /// connections, of which at most half the share may be unidentified.
-    pub fn within_descriptors(self, share: usize) -> Self {
-        self.0.counts.lock().share = Some(share);
+    /// Limits the port by its `descriptor_share`, a number of file descriptors. It accepts 1.5
+    /// times that many connections, of which at most half the share may be unidentified.
+    pub fn within_descriptors(self, descriptor_share: usize) -> Self {
+        self.0.counts.lock().descriptor_share = Some(descriptor_share);
         self
     }
 
@@ -164,10 +164,10 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         match ConnectionPermit::acquire(&inner, from.ip().to_canonical()) {
             Ok(permit) => {
                 let shutdown = shutdown.clone();
-                spawn::spawn("rpc handshake", inner.receive(socket, from, permit, shutdown));
+                spawn::spawn("rpc handshake", inner.relay_or_serve(socket, from, permit, shutdown));
             }
             Err(reason) => {
-                inner.warn(from, reason);
+                inner.log_rejection(from, reason);
                 // The refusal is written without blocking, because a surplus connection is not
                 // worth a wait.
                 let refusal = Refusal::new((*inner.identity).clone(), Reason::Busy, reason);
@@ -189,17 +189,17 @@ impl<R, C, P> ConnectionPermit<R, C, P> {
     fn acquire(inner: &Arc<Inner<R, C, P>>, address: IpAddr) -> Result<Self, &'static str> {
         let mut counts = inner.counts.lock();
         let of_address = counts.by_address.get(&address).copied().unwrap_or_default();
-        let share = counts.share.unwrap_or(RPC_CONNECTIONS_MAX);
+        let descriptor_share = counts.descriptor_share.unwrap_or(RPC_CONNECTIONS_MAX);
         // The limit is 1.5 times the share, because pings and relaying need extra connections.
         // Unidentified callers cannot use up the extra connections, because a check below limits
         // such callers to half the share.
-        if counts.all.open >= share + share / 2 {
+        if counts.all.open >= descriptor_share + descriptor_share / 2 {
             return Err("there are too many connections of nodes");
         }
         if of_address.open >= RPC_CONNECTIONS_PER_ADDRESS_MAX {
             return Err("there are too many connections from this address");
         }
-        if counts.all.unidentified >= RPC_HANDSHAKES_MAX.min(share / 2) {
+        if counts.all.unidentified >= RPC_HANDSHAKES_MAX.min(descriptor_share / 2) {
             return Err("too many connections have not said who they are");
         }
         if of_address.unidentified >= RPC_HANDSHAKES_PER_ADDRESS_MAX {
@@ -241,9 +241,9 @@ impl ConnectionCounts {
 
 impl<R, C, P> Inner<R, C, P> {
     /// Logs a refused connection, at bounded cost: hostile callers must not fill the log.
-    fn warn(&self, from: SocketAddr, reason: &str) {
+    fn log_rejection(&self, from: SocketAddr, reason: &str) {
         let mut counts = self.counts.lock();
-        let interval = Duration::from_millis(RPC_BAD_HELLO_WARNING_MS);
+        let interval = Duration::from_millis(REJECTION_WARNING_INTERVAL_MS);
         if counts.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= interval) {
             counts.warned_at = Some(Instant::now());
             drop(counts);
@@ -291,7 +291,7 @@ macro_rules! run {
 
 impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     /// Relays a connection that is meant for another node, and runs the handshake on any other.
-    async fn receive(
+    async fn relay_or_serve(
         self: Arc<Self>,
         mut socket: TcpStream,
         from: SocketAddr,
@@ -320,7 +320,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             Ok(Ok(None)) => {
                 return self.handshake_and_serve(socket, from, until, permit, shutdown).await;
             }
-            Ok(Err(error)) => return self.warn(from, &dial::describe_io_error(&error)),
+            Ok(Err(error)) => return self.log_rejection(from, &dial::describe_io_error(&error)),
             Err(_) => return purlin_base::debug!(%from, "a connection timed out in the handshake"),
         };
         permit.mark_identified();
@@ -371,7 +371,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         let (mut socket, (class, caller, slot)) = match verified {
             Ok(Ok(Some(verified))) => verified,
             Ok(Ok(None)) => return,
-            Ok(Err(reason)) => return self.warn(from, &reason),
+            Ok(Err(reason)) => return self.log_rejection(from, &reason),
             Err(_) => return purlin_base::debug!(%from, "a connection timed out in the handshake"),
         };
         permit.mark_identified();

@@ -65,8 +65,8 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// A sync did not begin, because the disk had no space for the appended bytes that were buffered in
-/// memory ("staged") and had to be written first. They are still in memory.
+/// A sync did not begin, because the disk had no space for the staged bytes. Those are appended
+/// bytes that are buffered in memory and must be written before a sync. They are still in memory.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub(super) struct StagedWriteError(pub(super) io::Error);

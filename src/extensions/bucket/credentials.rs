@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a connection may take to open.
-const CONNECT_MS: u64 = 5_000;
+const CONNECT_TIMEOUT_MS: u64 = 5_000;
 /// Largest file that holds a key.
 const SECRET_FILE_BYTES_MAX: u64 = 64 * 1024;
 
@@ -30,7 +30,7 @@ const ALIASES: [(&str, &str); 2] = [
 ];
 
 /// Secrets shorter than this are not redacted from errors, where they would match ordinary words.
-const SECRET_BYTES_MIN: usize = 8;
+const REDACTED_SECRET_BYTES_MIN: usize = 8;
 
 /// The operator's choices, besides the variables.
 #[derive(Debug, Clone, Copy)]
@@ -64,13 +64,12 @@ pub fn aws_credentials(
 pub(super) struct Settings {
     provider: Provider,
     values: BTreeMap<String, String>,
-    /// For each variable that was read from a regular file, the path from which it can be read
-    /// again.
+    /// The path of each variable that was read from a regular file, so that it can be read again.
     files: BTreeMap<String, String>,
 }
 
 /// Parses a variable's name as a config key of `object_store`.
-fn key_of<K: FromStr>(name: &str) -> Option<K> {
+fn parse_config_key<K: FromStr>(name: &str) -> Option<K> {
     name.to_ascii_lowercase().parse().ok()
 }
 
@@ -87,8 +86,9 @@ fn read_secret(path: &str) -> io::Result<String> {
     }
 }
 
-/// Rejects values that cannot be part of an HTTP header, because `object_store` panics on them.
-fn is_usable(key: &str, value: &str) -> bool {
+/// Whether the value can be part of an HTTP header, because `object_store` panics otherwise. A
+/// service account key is exempt from this check.
+fn is_header_safe(key: &str, value: &str) -> bool {
     key.ends_with("SERVICE_ACCOUNT_KEY") || !value.contains(char::is_control)
 }
 
@@ -130,9 +130,9 @@ impl Settings {
             let name =
                 ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |alias| alias.1);
             let (prefix, is_key) = match provider {
-                Provider::S3 => ("AWS_", key_of::<AmazonS3ConfigKey>(name).is_some()),
-                Provider::Google => ("GOOGLE_", key_of::<GoogleConfigKey>(name).is_some()),
-                Provider::Azure => ("AZURE_", key_of::<AzureConfigKey>(name).is_some()),
+                Provider::S3 => ("AWS_", parse_config_key::<AmazonS3ConfigKey>(name).is_some()),
+                Provider::Google => ("GOOGLE_", parse_config_key::<GoogleConfigKey>(name).is_some()),
+                Provider::Azure => ("AZURE_", parse_config_key::<AzureConfigKey>(name).is_some()),
             };
             (is_key && name.starts_with(prefix)).then(|| name.to_owned())
         };
@@ -149,7 +149,7 @@ impl Settings {
             } else {
                 continue;
             };
-            if !is_usable(&key, &value) {
+            if !is_header_safe(&key, &value) {
                 return Err(format!("{name} holds a line break or another control character"));
             }
             if values.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
@@ -163,7 +163,7 @@ impl Settings {
     /// rotation.
     pub(super) fn reread_files(&mut self) {
         for (key, path) in &self.files {
-            if let Some(value) = read_secret(path).ok().filter(|value| is_usable(key, value)) {
+            if let Some(value) = read_secret(path).ok().filter(|value| is_header_safe(key, value)) {
                 self.values.insert(key.clone(), value);
             }
         }
@@ -184,7 +184,7 @@ impl Settings {
     }
 
     fn parsed_values<K: FromStr>(&self) -> impl Iterator<Item = (K, &String)> {
-        self.values.iter().filter_map(|(name, value)| Some((key_of(name)?, value)))
+        self.values.iter().filter_map(|(name, value)| Some((parse_config_key(name)?, value)))
     }
 
     /// Whether all keys of at least one of `sets` have a value.
@@ -201,7 +201,7 @@ impl Settings {
         };
         let secrets =
             self.values.iter().filter(|(name, _)| is_secret(name)).map(|(_, value)| value);
-        secrets.filter(|value| value.len() >= SECRET_BYTES_MIN).cloned().collect()
+        secrets.filter(|value| value.len() >= REDACTED_SECRET_BYTES_MIN).cloned().collect()
     }
 
     /// Fails if no credentials are set, unless `instance_credentials` allows the store to ask the
@@ -300,7 +300,7 @@ impl Settings {
         self.check(options.instance_credentials)?;
         let client = ClientOptions::new()
             .with_allow_http(self.has_plain_endpoint()?)
-            .with_connect_timeout(Duration::from_millis(CONNECT_MS))
+            .with_connect_timeout(Duration::from_millis(CONNECT_TIMEOUT_MS))
             .with_timeout(Duration::from_millis(REQUEST_MS));
         let max_backoff = Duration::from_millis(BACKOFF_MS_MAX);
         let retry = RetryConfig {

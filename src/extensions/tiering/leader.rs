@@ -67,7 +67,7 @@ pub(super) fn start(
         schedule: Schedule::default(),
         position: None,
         published: None,
-        garbage: Vec::new(),
+        objects_to_delete: Vec::new(),
         swept_at: Instant::now(),
         sweep_within_ms: EARLY_SWEEP_MS,
         needs_commit: false,
@@ -100,13 +100,14 @@ struct LeaderTask {
     /// The latest manifest whose head this task has written.
     published: Option<PublishedManifest>,
     /// The objects that the last commit has dropped. They are deleted once its head is written.
-    garbage: Vec<Entry>,
+    objects_to_delete: Vec<Entry>,
     /// When the last sweep ended, or when the task started.
     swept_at: Instant,
     /// An upper bound on the time between sweeps, which is lowered while orphans are likely.
     sweep_within_ms: u64,
-    /// Whether a manifest must be committed even if nothing has changed. A sweep has found orphans
-    /// of the next generation, which it may delete only once that generation is committed.
+    /// Whether a manifest must be committed even if nothing has changed. It is set when a sweep
+    /// finds orphans of the next generation. They may be deleted only once that generation is
+    /// committed.
     needs_commit: bool,
     /// When rebuilding a lost manifest from its objects last failed.
     rebuild_failed_at: Option<Instant>,
@@ -170,7 +171,7 @@ impl LeaderTask {
         report.problem = problem;
     }
 
-    fn until_sweep(&self) -> Duration {
+    fn time_until_sweep(&self) -> Duration {
         let mut interval_ms = self.sweep_within_ms.min(self.task_settings.sweep_interval_ms);
         if self.has_retired {
             interval_ms = interval_ms
@@ -187,7 +188,7 @@ impl LeaderTask {
             .map(|ms| ms.saturating_sub(CHECK_INTERVAL_MS).min(CLAIM_RENEW_MS));
         let limits = upload_ms.into_iter().chain(needs_polling.then_some(BACKOFF_MS_MAX));
         let longest = self
-            .until_sweep()
+            .time_until_sweep()
             .min(Duration::from_millis(tiering.host.config.retention_check_interval_ms()));
         limits.map(Duration::from_millis).fold(longest, Duration::min)
     }
@@ -214,13 +215,13 @@ impl LeaderTask {
             (topic.bounds(index), image.retention_pauses(topic, index), is_mirrored)
         };
         let Some(config) = self.task_settings.config else {
-            return self.turn_off(tiering, partition, bounds).await;
+            return self.step_with_tiering_off(tiering, partition, bounds).await;
         };
-        let (local, upload) = self.scan(tiering, partition, config, pauses.clone(), bounds).await?;
+        let (local, upload) = self.scan_local_log(tiering, partition, config, pauses.clone(), bounds).await?;
         let _round = tiering.begin_round(partition.topic_id()).await;
         let tier = PartitionTier::new(tiering, partition, epoch, bounds)?;
         if let Some(pointer) = bounds.pointer()
-            && !self.publish(&tier, pointer).await?
+            && !self.publish_head(&tier, pointer).await?
         {
             return self.rebase(&tier, pointer, &local).await.map(|()| true);
         }
@@ -256,7 +257,7 @@ impl LeaderTask {
         let needs_head =
             is_emptied && bounds.pointer().is_none() && !config.copy_disabled && !is_mirrored;
         if (upload.is_some() || needs_head || self.needs_commit || self.has_expired(&expiry))
-            && self.change(&tier, &expiry, upload).await?
+            && self.expire_and_upload(&tier, &expiry, upload).await?
         {
             return swept.map(|()| true);
         }
@@ -273,7 +274,7 @@ impl LeaderTask {
     }
 
     /// Examines the local log, and returns its state with the upload that is due, if any.
-    async fn scan(
+    async fn scan_local_log(
         &mut self,
         tiering: &Tiering,
         partition: &Arc<Partition>,
@@ -323,7 +324,7 @@ impl LeaderTask {
 
     /// The step for a topic whose tiering is off: it removes the pointer, and then sweeps the
     /// objects. Returns whether another step is needed.
-    async fn turn_off(
+    async fn step_with_tiering_off(
         &mut self,
         tiering: &Tiering,
         partition: &Arc<Partition>,
@@ -336,10 +337,10 @@ impl LeaderTask {
             // The head is written first, since it will be the only record of the tier. A failure is
             // ignored, because turning tiering off must work without the bucket.
             let _ =
-                timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish(&tier, pointer)).await;
+                timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish_head(&tier, pointer)).await;
         }
         self.schedule = Schedule::default();
-        self.garbage.clear();
+        self.objects_to_delete.clear();
         partition.tiered().retry_unreadable();
         {
             let mut report = self.shared.report.lock();
@@ -377,7 +378,7 @@ impl LeaderTask {
 
     /// Writes the head of a new pointer, and then deletes what it replaces. Returns false if the
     /// manifest is lost or another cluster's.
-    async fn publish(&mut self, tier: &PartitionTier<'_>, pointer: Pointer) -> Result<bool, Error> {
+    async fn publish_head(&mut self, tier: &PartitionTier<'_>, pointer: Pointer) -> Result<bool, Error> {
         if self.published.as_ref().is_some_and(|published| published.pointer == pointer) {
             return Ok(true);
         }
@@ -388,7 +389,7 @@ impl LeaderTask {
             manifest => manifest?.entries().first().cloned(),
         };
         let head =
-            format::seal(&head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?);
+            format::seal(&build_head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?);
         tier.check_claim().await?;
         store.put(&home.head(*index, pointer.manifest.generation), vec![head]).await?;
         if pointer.manifest.generation == 1
@@ -399,12 +400,12 @@ impl LeaderTask {
         }
         let before = self.published.replace(PublishedManifest { pointer, first });
 
-        if !self.garbage.is_empty() && !tier.may_delete().await? {
-            self.garbage.clear();
+        if !self.objects_to_delete.is_empty() && !tier.may_delete().await? {
+            self.objects_to_delete.clear();
             self.is_sweep_deferred = true;
         }
         let (not_attached, attached): (Vec<_>, Vec<_>) =
-            self.garbage.drain(..).partition(|entry| entry.home.is_none());
+            self.objects_to_delete.drain(..).partition(|entry| entry.home.is_none());
         let old_head =
             before.map(|published| home.head(*index, published.pointer.manifest.generation));
         let names =
@@ -491,7 +492,7 @@ impl LeaderTask {
         let mut change = tier.change(Manifest::clone(&*tier.manifest().await?));
         change.truncate(block.start.max(local_start)).await?;
         change.refill(local).await?;
-        self.retire(tier).await?;
+        self.retire_head(tier).await?;
         change.commit(false).await?;
         let partition = tier.partition.topic_partition();
         let object = tier.objects().name(block);
@@ -500,12 +501,12 @@ impl LeaderTask {
     }
 
     /// Keeps the current head for the grace period. Must precede a commit that drops records.
-    async fn retire(&mut self, tier: &PartitionTier<'_>) -> Result<(), Error> {
+    async fn retire_head(&mut self, tier: &PartitionTier<'_>) -> Result<(), Error> {
         let Some(pointer) = tier.bounds.pointer().filter(|_| self.task_settings.grace_ms > 0)
         else {
             return Ok(());
         };
-        let head = head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?;
+        let head = build_head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?;
         self.has_retired = true;
         tier.check_claim().await?;
         Ok(RetiredHead::write(&tier.store, &tier.home, tier.index, &head).await?)
@@ -530,7 +531,7 @@ impl LeaderTask {
 
     /// Expires and uploads records, and returns whether it committed a manifest. After a partial
     /// failure, it still commits the part that succeeded.
-    async fn change(
+    async fn expire_and_upload(
         &mut self,
         tier: &PartitionTier<'_>,
         expiry: &ExpiryPolicy,
@@ -561,12 +562,12 @@ impl LeaderTask {
         }
         let dropped = before.start()..change.manifest.start().min(before.end());
         if !dropped.is_empty() {
-            self.retire(tier).await?;
+            self.retire_head(tier).await?;
         }
-        self.garbage = change.commit(false).await?;
+        self.objects_to_delete = change.commit(false).await?;
         if self.task_settings.grace_ms > 0 {
             // A retired head may still need these objects, so the sweeps delete them later.
-            self.garbage.clear();
+            self.objects_to_delete.clear();
         }
         if !dropped.is_empty() {
             let reason =
@@ -588,7 +589,7 @@ impl LeaderTask {
         let corrupt = self.shared.lost.lock().take();
         let may_resume_deletions =
             self.is_sweep_deferred && !tier.tiering.competitors.blocks_deletions();
-        if !self.until_sweep().is_zero() && corrupt.is_none() && !may_resume_deletions {
+        if !self.time_until_sweep().is_zero() && corrupt.is_none() && !may_resume_deletions {
             return Ok(Vec::new());
         }
         let grace = GracePeriod::new(self.task_settings.grace_ms, &*tier.tiering.host.clock);
@@ -615,8 +616,8 @@ fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
     topics.held_from(partition).unwrap_or(Offset(i64::MAX))
 }
 
-/// Applies local retention to what the published `pointer` covers, unless it finds that blocks for
-/// those records are lost. Then it evicts nothing, and returns those blocks.
+/// Applies local retention to the records that the published `pointer` covers. If blocks with those
+/// records are lost, it evicts nothing and returns the lost blocks.
 async fn evict(
     tier: &PartitionTier<'_>,
     pointer: Pointer,
@@ -644,7 +645,7 @@ async fn evict(
 
 /// Builds the head for `pointer`, with what a restore needs to recreate the topic. Returns `None`
 /// if the topic is gone.
-fn head(tier: &PartitionTier<'_>, pointer: Pointer, config: Option<TierConfig>) -> Option<Head> {
+fn build_head(tier: &PartitionTier<'_>, pointer: Pointer, config: Option<TierConfig>) -> Option<Head> {
     let host = &tier.tiering.host;
     let image = tier.tiering.metadata.image();
     let topic = image.topic_by_id(tier.home.topic)?;

@@ -31,7 +31,7 @@ use tokio::net::TcpListener;
 /// How long a process that is barred from starting responds to probes before it exits. Copies of
 /// other nodes that start at about the same time can then see it, which matters if their own
 /// originals are down.
-const LINGER: Duration = Duration::from_secs(2);
+const BARRED_EXIT_DELAY: Duration = Duration::from_secs(2);
 
 /// How long a node waits for a response at its own advertised address, which it may be unable to reach.
 const OWN_ADDRESS_WAIT: Duration = Duration::from_millis(500);
@@ -105,15 +105,15 @@ impl Ownership {
         let search = match this.record.start_at(&this.address) {
             Start::Proceed => return Ok(this),
             Start::Check => Ok(Search::new(&own, applicant.seeds, peers, applicant.trust)),
-            Start::Refuse => Err(this.refusal(&start_ban.unwrap_or_default())),
+            Start::Refuse => Err(this.barred_error(&start_ban.unwrap_or_default())),
         };
         let deciding = async {
             let outcome = match search {
-                Ok(search) => this.begin(search).await,
+                Ok(search) => this.search_before_voting(search).await,
                 Err(refusal) => Err(refusal),
             };
             if outcome.is_err() {
-                tokio::time::sleep(LINGER).await;
+                tokio::time::sleep(BARRED_EXIT_DELAY).await;
             }
             outcome
         };
@@ -156,11 +156,11 @@ impl Ownership {
         // Another process with this node's id runs at the advertised address. The stored address is
         // cleared, so that the start ban holds wherever the directory starts.
         self.record = AddressRecord::new(Some(String::new()), false);
-        Err(self.ban_start(&format!("node {} also ran at {}", own.node_id, self.address)))
+        Err(self.bar_directory(&format!("node {} also ran at {}", own.node_id, self.address)))
     }
 
     /// Searches for duplicates before the node votes, and keeps the search for `guard` to continue.
-    async fn begin(&mut self, mut search: Search) -> Result<(), Error> {
+    async fn search_before_voting(&mut self, mut search: Search) -> Result<(), Error> {
         purlin_base::info!(
             stored = self.record.stored().map(String::as_str),
             rpc = self.address,
@@ -168,7 +168,7 @@ impl Ownership {
         );
         self.save("");
         if let Some(evidence) = search.before_voting().await {
-            return Err(self.ban_start(&evidence));
+            return Err(self.bar_directory(&evidence));
         }
         self.search = Some(search);
         Ok(())
@@ -189,11 +189,11 @@ impl Ownership {
         let result = tokio::select! {
             biased;
             () = reported => Ok(()),
-            evidence = search.until_found() => return Err(self.ban_start(&evidence)),
+            evidence = search.until_found() => return Err(self.bar_directory(&evidence)),
             result = registering => result,
         };
         let report = reports.borrow().clone();
-        report.map_or(result, |evidence| Err(self.ban_start(&evidence)))
+        report.map_or(result, |evidence| Err(self.bar_directory(&evidence)))
     }
 
     /// Makes this process's address the stored one.
@@ -203,10 +203,10 @@ impl Ownership {
     }
 
     /// Bars the directory, and returns the error for that. `evidence` describes the duplicate.
-    fn ban_start(&mut self, evidence: &str) -> Error {
+    fn bar_directory(&mut self, evidence: &str) -> Error {
         self.record.bar();
         self.save(evidence);
-        self.refusal(evidence)
+        self.barred_error(evidence)
     }
 
     /// Stores the record. A failure is only logged, because a full disk must not stop a node.
@@ -217,7 +217,7 @@ impl Ownership {
     }
 
     /// Builds the error that tells the operator why the directory is barred, and what to do.
-    fn refusal(&self, evidence: &str) -> Error {
+    fn barred_error(&self, evidence: &str) -> Error {
         let dir = shell_word(self.root.display());
         let stored = self.record.stored().filter(|stored| !stored.is_empty());
         let stored = stored.map_or("its original's machine", String::as_str);

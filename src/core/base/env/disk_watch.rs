@@ -58,7 +58,7 @@ impl Activity {
         Sample { slowest: finished.slowest.max(oldest), ..finished }
     }
 
-    fn sync<T>(&self, scope: &'static str, sync: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn track_sync<T>(&self, scope: &'static str, sync: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let start = RunningInstant::now();
         let result = self.track(sync);
         if let Some(observer) = &self.1 {
@@ -113,7 +113,7 @@ impl Disk for Tracked<dyn Disk> {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.activity.sync("directory", || self.inner.sync_dir(path))
+        self.activity.track_sync("directory", || self.inner.sync_dir(path))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -163,11 +163,11 @@ impl DiskFile for Tracked<dyn DiskFile> {
     }
 
     fn write_back(&self) -> io::Result<()> {
-        self.activity.sync("write_back", || self.inner.write_back())
+        self.activity.track_sync("write_back", || self.inner.write_back())
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.activity.sync("file", || self.inner.sync_data())
+        self.activity.track_sync("file", || self.inner.sync_data())
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {

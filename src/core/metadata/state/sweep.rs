@@ -2,9 +2,9 @@
 //! affects.
 //!
 //! Commands change an existing partition through [`put`], so that the delta (the list of what a
-//! command changed) names it. `put` also ends the throttle of a finished reassignment, and updates
-//! the record of an election that may have lost records. The caller raises the epochs, usually
-//! through [`Election::settle`].
+//! command changed) names it. `put` also ends the throttle of a finished reassignment. After an
+//! election that may have lost records, it notes which absent replicas have returned. The caller
+//! raises the epochs, usually through [`Election::settle`].
 
 use super::configs::{ConfigMap, ConfigResource, SharedConfig};
 use super::delta::Delta;
@@ -30,8 +30,8 @@ pub(super) fn shared_config_of(
 ) -> SharedConfig {
     let mut config = SharedConfig::of(topic_configs, default);
     if config.write_caching && INTERNAL_TOPICS.contains(&topic.as_str()) {
-        // Internal topics ignore `write.caching`. An `OldRule` is the way in which entries of old
-        // metadata versions apply, and under `InternalTopicsCached` they obey it.
+        // Internal topics ignore `write.caching`. Old metadata versions applied it to them too, and
+        // their entries must still be replayed that way.
         config.write_caching = state.old_rules().has(OldRule::InternalTopicsCached);
     }
     config
@@ -126,7 +126,7 @@ pub(super) fn by_id(
             format!("there is no topic with id {topic}"),
         ));
     };
-    with_partition(existing, partition)
+    clone_topic_and_partition(existing, partition)
 }
 
 /// A partition by its topic's name.
@@ -141,10 +141,10 @@ pub(super) fn by_name(
             format!("there is no topic '{topic}'"),
         ));
     };
-    with_partition(existing, partition)
+    clone_topic_and_partition(existing, partition)
 }
 
-fn with_partition(topic: &Topic, index: PartitionIndex) -> Result<(Topic, Partition), Refusal> {
+fn clone_topic_and_partition(topic: &Topic, index: PartitionIndex) -> Result<(Topic, Partition), Refusal> {
     match topic.partition(index) {
         Some(partition) => Ok((topic.clone(), partition.clone())),
         None => Err(Refusal::new(

@@ -26,8 +26,8 @@ pub struct ReplicaFetch {
     pub bytes_max: usize,
     /// Return the first batch even if it is larger than `bytes_max`.
     pub at_least_one: bool,
-    /// Whether this request carried the follower's position. If not, the fetch session remembers it
-    /// from an earlier request, which was already counted, and it is not counted again.
+    /// Whether this request carried the follower's position. Otherwise the position comes from the
+    /// fetch session. An earlier request has counted it then, so it is not counted again.
     pub fresh: bool,
 }
 
@@ -42,8 +42,8 @@ pub enum ReplicaFetchResult {
         log_start: Offset,
         /// The log end offset.
         log_end: Offset,
-        /// The offset above which nobody depends on this follower's records, so that it may
-        /// truncate them if they are corrupt. See
+        /// The follower may truncate corrupt records above this offset, because nobody depends on
+        /// its copy of them. See
         /// [`Fetched::unneeded_above`](purlin_rpc::replica::Fetched::unneeded_above).
         unneeded_above: Option<Offset>,
         /// The batches.
@@ -222,7 +222,7 @@ impl Followers<'_> {
         let end = report.end;
         let flushed = report.flushed;
         let mut inner = self.0.lock();
-        inner.check_replica(follower, broker_epoch, leader_epoch)?;
+        inner.check_report_sender(follower, broker_epoch, leader_epoch)?;
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
         // The state machine would ignore this report, and an idle follower would send no other. The
         // error makes the follower fetch again, which tells the leader its position.
@@ -242,7 +242,7 @@ impl Followers<'_> {
         inner.replica.leader().is_some_and(|leader| leader.waits_for(follower))
     }
 
-    /// Whether this leader has counted the follower with a longer log than one that ends at `end`.
+    /// Whether the log end that this leader has recorded for the follower is beyond `end`.
     pub(super) fn has_seen_beyond(&self, follower: NodeId, end: Offset) -> bool {
         let inner = self.0.lock();
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
@@ -303,7 +303,7 @@ impl Followers<'_> {
 
 impl Inner {
     /// Checks the sender of a report: its epochs and that it is a replica, but not its log.
-    fn check_replica(
+    fn check_report_sender(
         &self,
         follower: NodeId,
         broker_epoch: BrokerEpoch,
@@ -316,7 +316,7 @@ impl Inner {
             FetchValidation::Serve
             | FetchValidation::Diverging { .. }
             | FetchValidation::OutOfRange => Ok(()),
-            refused => Err(refusal(refused)),
+            refused => Err(refusal_error(refused)),
         }
     }
 
@@ -400,7 +400,7 @@ impl Inner {
             FetchValidation::OutOfRange => {
                 return Err(ReplicaError::OffsetOutOfRange { start: log.start, end: log.end });
             }
-            refused => return Err(refusal(refused)),
+            refused => return Err(refusal_error(refused)),
         }
         self.partition_response(fetch, from)
     }
@@ -413,7 +413,7 @@ impl Inner {
         let log = self.log.as_ref().ok_or(ReplicaError::NotLeader)?;
         let end = log.log_end_offset();
         let records = match from.filter(|from| *from != end) {
-            Some(from) => read(log, from, fetch)?,
+            Some(from) => read_for_follower(log, from, fetch)?,
             None => ResponseRecords::Ready(SmallVec::new()),
         };
         let leader = self.replica.leader();
@@ -428,7 +428,7 @@ impl Inner {
 }
 
 /// The error for a fetch that failed its validation.
-fn refusal(validation: FetchValidation) -> ReplicaError {
+fn refusal_error(validation: FetchValidation) -> ReplicaError {
     match validation {
         FetchValidation::FencedEpoch => ReplicaError::FencedLeaderEpoch,
         FetchValidation::UnknownEpoch => ReplicaError::UnknownLeaderEpoch,
@@ -438,7 +438,7 @@ fn refusal(validation: FetchValidation) -> ReplicaError {
     }
 }
 
-fn read(
+fn read_for_follower(
     log: &purlin_storage::Log,
     from: Offset,
     fetch: &ReplicaFetch,

@@ -151,7 +151,7 @@ pub(super) fn on_response(
     }
 }
 
-/// Adopts the truncated log, which the leader must match again.
+/// Updates the state after the log was truncated. The follower is then no longer matched.
 pub(super) fn truncated(state: &mut State, log: LogView, effects: &mut Vec<Effect>) {
     state.log = log;
     // `markers` is the range of the log that may hold uncommitted transaction markers.

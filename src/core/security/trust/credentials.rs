@@ -75,7 +75,8 @@ impl Credentials {
         self.verifier.verify_client_cert(leaf, chain, UnixTime::now()).map(drop)
     }
 
-    /// The identity of a peer whose chain the handshake verified.
+    /// Reads the peer's identity from the chain that the handshake has verified. Fails if the peer
+    /// belongs to another cluster.
     pub fn peer(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Subject, Error> {
         let certificate = chain.and_then(<[_]>::first);
         let peer = Subject::of(certificate.ok_or(rustls::Error::NoCertificatesPresented)?)?;

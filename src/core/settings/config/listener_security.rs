@@ -19,7 +19,8 @@ pub(super) fn per_listener() -> impl Iterator<Item = &'static str> + Clone {
     BROKER.iter().filter(|setting| setting.is_per_listener).map(Setting::name)
 }
 
-/// The listener and the plain key of `listener.name.<name>.<key>`.
+/// Splits `listener.name.<name>.<key>` into the listener's name and the key. Returns `None` for any
+/// other form, or for a key that cannot differ between listeners.
 pub fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
     let (name, rest) = key.strip_prefix(PREFIX)?.split_once('.')?;
     // Kafka allows a SASL mechanism's name after the listener's. It is dropped, because the
@@ -109,13 +110,13 @@ impl ListenerSecurity {
     ) -> Result<Self, InvalidSetting> {
         let scope = Scope::new(&config.broker, name);
         Ok(Self {
-            tls: protocol.has_tls().then(|| tls(config, &scope, protocol)).transpose()?,
-            sasl: protocol.has_sasl().then(|| sasl(&scope, protocol)).transpose()?,
+            tls: protocol.has_tls().then(|| read_tls_settings(config, &scope, protocol)).transpose()?,
+            sasl: protocol.has_sasl().then(|| read_sasl_settings(&scope, protocol)).transpose()?,
         })
     }
 }
 
-fn tls(
+fn read_tls_settings(
     config: &NodeConfig,
     scope: &Scope<'_>,
     protocol: Protocol,
@@ -158,7 +159,7 @@ fn tls(
     })
 }
 
-fn sasl(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, InvalidSetting> {
+fn read_sasl_settings(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, InvalidSetting> {
     let allows_plain = protocol.has_tls() || PLAIN_WITHOUT_TLS.get(scope);
     let jwks = JWKS_URL.get(scope).as_deref().map(Location::parse).transpose();
     let jwks = jwks.map_err(|reason| scope.invalid(JWKS_URL.name, reason))?;

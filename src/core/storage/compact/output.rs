@@ -27,7 +27,7 @@ const COMPACT_SEGMENTS_MERGED_MAX: usize = 32;
 
 /// The most bytes, and the most offsets, that a segment may span. Kafka's indexes store both as
 /// signed 32-bit numbers.
-pub(super) const SPAN_MAX: u64 = i32::MAX as u64;
+pub(super) const SEGMENT_SPAN_MAX: u64 = i32::MAX as u64;
 
 /// Where the files of a segment are written before they are renamed to their final names.
 pub(super) fn cleaned_path(dir: &Path, base: Offset, kind: FileKind) -> PathBuf {
@@ -47,20 +47,21 @@ pub(super) struct SegmentWriter<'a> {
     /// The number of bytes written to `file`.
     written: u64,
     /// The number of bytes written since the last sync.
-    unsynced: u64,
-    /// Writes the gap index. A batch's checksum does not cover its base offset, and next to removed
-    /// offsets that offset cannot be derived from the neighbouring batch, so this index protects
-    /// it.
+    unsynced_bytes: u64,
+    /// Writes the gap index, which protects the base offsets of batches next to removed offsets. A
+    /// batch's checksum does not cover its base offset, and at a gap the neighbouring batch cannot
+    /// confirm it.
     gaps: Option<gap_index::Writer>,
     /// The entries of the new segment's offset and time indexes.
     indexed: IndexEntries,
     /// The old segments whose batches have all been added.
     sources: Vec<SourceSegment>,
-    /// The header of the most recent batch, if that was dropped, with its bytes if it was empty
-    /// already. `finish` turns it into an empty batch that preserves the segment's end offset.
-    dropped: Option<(BatchHeader, Vec<u8>)>,
+    /// The header of the most recent batch, if that batch was dropped. The bytes are the batch
+    /// itself if it was already empty, and otherwise there are none. `finish` writes an empty batch
+    /// in its place, which preserves the segment's end offset.
+    dropped_last_batch: Option<(BatchHeader, Vec<u8>)>,
     /// The number of batches that were changed or dropped.
-    changes: u64,
+    changed_batch_count: u64,
 }
 
 /// A segment that is written and synced, under temporary names.
@@ -88,7 +89,7 @@ impl<'a> SegmentWriter<'a> {
             file,
             buffer: Vec::new(),
             written: 0,
-            unsynced: 0,
+            unsynced_bytes: 0,
             // A log with the full layout has Purlin's additional files besides Kafka's.
             gaps: plan.shared.has_full_layout().then(|| {
                 let path = cleaned_path(&plan.dir, base, FileKind::GapIndex);
@@ -96,8 +97,8 @@ impl<'a> SegmentWriter<'a> {
             }),
             indexed: IndexEntries::default(),
             sources: Vec::new(),
-            dropped: None,
-            changes: 0,
+            dropped_last_batch: None,
+            changed_batch_count: 0,
         })
     }
 
@@ -108,7 +109,7 @@ impl<'a> SegmentWriter<'a> {
     /// By how many bytes a batch may grow, if `remaining_bytes` bytes of its source segment have
     /// yet to be added.
     pub(super) fn growth_max(&self, remaining_bytes: u64) -> usize {
-        usize::try_from(SPAN_MAX.saturating_sub(self.size() + remaining_bytes))
+        usize::try_from(SEGMENT_SPAN_MAX.saturating_sub(self.size() + remaining_bytes))
             .unwrap_or(usize::MAX)
     }
 
@@ -116,8 +117,8 @@ impl<'a> SegmentWriter<'a> {
     pub(super) fn has_capacity_for(&self, source: &SourceSegment) -> bool {
         let span = source.end.since(self.base);
         self.sources.len() < COMPACT_SEGMENTS_MERGED_MAX
-            && self.size() + source.size <= self.plan.segment_bytes.min(SPAN_MAX)
-            && u64::try_from(span).is_ok_and(|span| span <= SPAN_MAX)
+            && self.size() + source.size <= self.plan.segment_bytes.min(SEGMENT_SPAN_MAX)
+            && u64::try_from(span).is_ok_and(|span| span <= SEGMENT_SPAN_MAX)
 // The disk must have room too, because the old segments are freed only once the new one is
 // complete.
 && self.plan.shared.usable_bytes().is_none_or(|usable| usable >= source.size)
@@ -138,16 +139,16 @@ impl<'a> SegmentWriter<'a> {
         match filtered.action {
             BatchAction::Keep => self.push(header, batch, filtered.timestamp),
             BatchAction::Change(bytes) => {
-                self.changes += 1;
+                self.changed_batch_count += 1;
                 // The batch was packed just now, so its header parses.
                 let changed = BatchHeader::parse(&bytes).unwrap_or_else(|_| header.clone());
                 self.push(&changed, &bytes, filtered.timestamp)
             }
             BatchAction::Drop => {
-                self.changes += 1;
+                self.changed_batch_count += 1;
                 let is_empty_batch = batch.len() <= BatchHeader::SIZE;
                 let empty_batch_bytes = if is_empty_batch { batch.to_vec() } else { Vec::new() };
-                self.dropped = Some((header.clone(), empty_batch_bytes));
+                self.dropped_last_batch = Some((header.clone(), empty_batch_bytes));
                 Ok(())
             }
         }
@@ -159,7 +160,7 @@ impl<'a> SegmentWriter<'a> {
         bytes: &[u8],
         timestamp: TimestampMs,
     ) -> Result<(), Error> {
-        self.dropped = None;
+        self.dropped_last_batch = None;
         let position = self.size();
         self.indexed.add(position, header, timestamp, self.plan.index_interval_bytes);
         if let Some(gaps) = &mut self.gaps {
@@ -168,48 +169,49 @@ impl<'a> SegmentWriter<'a> {
         let at = self.buffer.len();
         self.buffer.extend_from_slice(bytes);
         BatchHeader::stamp(&mut self.buffer[at..], header.base_offset, header.leader_epoch);
-        if self.buffer.len() >= COMPACT_WRITE_BYTES { self.write() } else { Ok(()) }
+        if self.buffer.len() >= COMPACT_WRITE_BYTES { self.write_buffer() } else { Ok(()) }
     }
 
-    fn write(&mut self) -> Result<(), Error> {
+    fn write_buffer(&mut self) -> Result<(), Error> {
         let path = cleaned_path(&self.plan.dir, self.base, FileKind::Log);
         if !self.plan.shared.space.admits_cleaner(self.buffer.len() as u64) {
             return Err(Error::io(&path)(io::ErrorKind::StorageFull.into()));
         }
         self.file.write_all_at(&self.buffer, self.written).map_err(Error::io(&path))?;
         self.written += self.buffer.len() as u64;
-        self.unsynced += self.buffer.len() as u64;
+        self.unsynced_bytes += self.buffer.len() as u64;
         self.buffer.clear();
-        if self.unsynced >= COMPACT_SYNC_BYTES {
+        if self.unsynced_bytes >= COMPACT_SYNC_BYTES {
             // The file is synced in steps, because one sync of a whole segment would delay those of
             // other logs.
             self.file.sync_data().map_err(Error::io(&path))?;
-            self.unsynced = 0;
+            self.unsynced_bytes = 0;
         }
         Ok(())
     }
 
-    /// Writes the rest, the indexes and the `.swap` marker that tells recovery of the replacement,
-    /// all durably. `None` when the segment would be the same as before.
+    /// Writes the buffered batches, the indexes and the `.swap` marker, all durably. The marker
+    /// tells recovery of the replacement. Returns `None` if the segment would be the same as
+    /// before.
     pub(super) fn finish(
         mut self,
         aborted: &[AbortedTransaction],
     ) -> Result<Option<CompactedSegment>, Error> {
-        if let Some((header, original)) = self.dropped.take() {
+        if let Some((header, original)) = self.dropped_last_batch.take() {
             // The last batch was dropped, so an empty batch takes its place. The segment must keep
             // its end offset, because a gap between segments means lost records.
             let FilteredBatch { action, timestamp } = placeholder(&header);
             if let BatchAction::Change(bytes) = action {
-                self.changes -= u64::from(bytes == original);
+                self.changed_batch_count -= u64::from(bytes == original);
                 self.push(&header, &bytes, timestamp)?;
             }
         }
-        if self.changes == 0 && self.sources.len() == 1 {
+        if self.changed_batch_count == 0 && self.sources.len() == 1 {
             self.discard();
             return Ok(None);
         }
         if !self.buffer.is_empty() {
-            self.write()?;
+            self.write_buffer()?;
         }
         self.file.sync_data().map_err(Error::io(&self.plan.dir))?;
         self.indexed.add_time();

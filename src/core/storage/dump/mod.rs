@@ -39,7 +39,7 @@ pub enum Kind {
     ProducerSnapshot,
     /// `leader-epoch-checkpoint`.
     LeaderEpochs,
-    /// One of the files of offsets by partition.
+    /// `*-offset-checkpoint`: one offset for each partition.
     Offsets,
     /// `partition.metadata`, `meta.properties` and the like: names and values. Also the entries of
     /// a write-ahead log file, by position.
@@ -195,7 +195,7 @@ pub struct ProducerEntry {
     pub last_sequence: Sequence,
     /// Offset of its last record, or -1.
     pub last_offset: Offset,
-    /// How many offsets its last batch spans, less one.
+    /// The last offset of its last batch, minus the first.
     pub offset_delta: i32,
     /// Time of its last batch.
     pub timestamp: TimestampMs,

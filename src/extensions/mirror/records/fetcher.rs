@@ -1,9 +1,8 @@
 //! Fetches a mirror's partitions from one broker of the source cluster, and appends the records.
 //!
-//! A round is one fetch and its appends. A slot is the state of copying one partition, and a row is
-//! one partition's entry in a request or response. A slot's follower is the state machine that
-//! decides what to fetch and append for it. A response is withheld if the source sent no records
-//! because of a quota.
+//! A round is one fetch and its appends. Each partition has a `Slot` with the state of its copy,
+//! and the slot's `Follower` decides what to fetch and append. A row is one partition's entry in a
+//! request or response.
 
 use super::fetch_session::{FetchSession, FetchTarget};
 use super::follower::{Effect, FetchedBatches, Follower};
@@ -35,7 +34,7 @@ use tokio::time::{Instant, sleep};
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
 /// The least time between small fetches, so that a trickle of records is appended in batches.
 const LINGER: Duration = Duration::from_millis(20);
-/// The most times that the size of a fetch is halved after withheld responses.
+/// The most times that the size of a fetch is halved because the source's quota withheld records.
 const SIZE_HALVINGS_MAX: u32 = 16;
 
 /// What the fetchers of a mirror share on one node.
@@ -55,8 +54,9 @@ struct Fetcher<'a> {
     session: FetchSession,
     /// How many times the size of a fetch is halved. Kafka refuses a response that exceeds what is
     /// left of a quota, so smaller ones get through sooner.
-    halvings: u32,
-    /// Until when the broker has muted the connection. An earlier request could time out.
+    size_halvings: u32,
+    /// The time until which the source broker throttles this connection. A request that is sent
+    /// before then could time out.
     muted_until: Option<Instant>,
     /// The appends from the last response, whose commit the next round waits for.
     uncommitted: Vec<(Arc<Partition>, Appended)>,
@@ -75,12 +75,12 @@ pub(crate) async fn run(shared: &FetcherContext, source: &Source, broker: NodeId
             broker,
             connection,
             session: FetchSession::default(),
-            halvings: 0,
+            size_halvings: 0,
             muted_until: None,
             uncommitted: Vec::new(),
         };
-        fetcher.confirm([].into_iter()).await?;
-        while fetcher.round().await? {}
+        fetcher.check_source_ids([].into_iter()).await?;
+        while fetcher.run_round().await? {}
         Ok(())
     };
     if let Err(error) = Box::pin(fetch).await {
@@ -95,7 +95,7 @@ pub(crate) async fn run(shared: &FetcherContext, source: &Source, broker: NodeId
 
 impl Fetcher<'_> {
     /// Checks the ids of the cluster and of these topics, with the broker that serves the records.
-    async fn confirm(&self, topics: impl Iterator<Item = &FetchTarget>) -> Result<()> {
+    async fn check_source_ids(&self, topics: impl Iterator<Item = &FetchTarget>) -> Result<()> {
         let ids: BTreeMap<_, _> = topics
             .map(|partition| (Some(partition.topic.clone()), partition.topic_id))
             .collect_tree();
@@ -114,7 +114,7 @@ impl Fetcher<'_> {
     }
 
     /// Fetches and appends once. Returns whether partitions are still routed to this broker.
-    async fn round(&mut self) -> Result<bool> {
+    async fn run_round(&mut self) -> Result<bool> {
         let FetcherContext { task, slots, fetch_bytes } = self.shared;
         if let Some(until) = self.muted_until.take() {
             tokio::time::sleep_until(until).await;
@@ -145,12 +145,12 @@ impl Fetcher<'_> {
             return fail("the mirror is paused");
         }
         let now = task.now();
-        let starts = self.starts(&rows).await?;
+        let starts = self.look_up_log_starts(&rows).await?;
         let earlier = std::mem::take(&mut self.uncommitted);
         for (partition_id, wanted) in self.session.sent() {
             let row = rows.remove(partition_id);
             let last = match &row {
-                Some(_) => self.last_batch(partition_id, wanted).await,
+                Some(_) => self.local_batch_to_compare(partition_id, wanted).await,
                 None => Ok(Bytes::new()),
             };
             let mut slots = slots.borrow_mut();
@@ -201,7 +201,7 @@ impl Fetcher<'_> {
         max_wait_ms: i32,
     ) -> Result<Option<BTreeMap<PartitionId, PartitionData>>> {
         let naming = TopicNaming::for_topics(wanted.values().map(|partition| partition.topic_id));
-        let bytes_max = (self.shared.fetch_bytes.get() >> self.halvings).max(1);
+        let bytes_max = (self.shared.fetch_bytes.get() >> self.size_halvings).max(1);
         let request = self.session.request(wanted, max_wait_ms, bytes_max);
         let cluster = &self.source.cluster;
         let timeout = Duration::from_millis(cluster.options().request_timeout_ms);
@@ -222,7 +222,7 @@ impl Fetcher<'_> {
         }));
         let rows: BTreeMap<_, _> = rows.into_iter().collect_tree();
         if is_by_name && !rows.is_empty() {
-            self.confirm(rows.keys().map(|partition_id| &sent[partition_id])).await?;
+            self.check_source_ids(rows.keys().map(|partition_id| &sent[partition_id])).await?;
         }
         Ok(Some(rows))
     }
@@ -230,9 +230,9 @@ impl Fetcher<'_> {
     /// Adapts the size of the next fetch to the source's quota, and notes the delay that it
     /// demands.
     fn note_quota(&mut self, delay: Duration, is_withheld: bool) {
-        self.halvings = match is_withheld {
-            true => (self.halvings + 2).min(SIZE_HALVINGS_MAX),
-            false => self.halvings.saturating_sub(1),
+        self.size_halvings = match is_withheld {
+            true => (self.size_halvings + 2).min(SIZE_HALVINGS_MAX),
+            false => self.size_halvings.saturating_sub(1),
         };
         if !delay.is_zero() {
             let delay = delay.min(THROTTLED_MAX);
@@ -243,7 +243,7 @@ impl Fetcher<'_> {
 
     /// Looks up the source's log start for each partition that got OFFSET_OUT_OF_RANGE, because
     /// Kafka's fetch response does not include it then.
-    async fn starts(&self, rows: &BTreeMap<PartitionId, PartitionData>) -> Result<Offsets> {
+    async fn look_up_log_starts(&self, rows: &BTreeMap<PartitionId, PartitionData>) -> Result<Offsets> {
         let requested: Vec<_> = rows
             .iter()
             .filter(|(_, row)| PartitionStatus::of(row) == PartitionStatus::OutOfRange)
@@ -256,12 +256,12 @@ impl Fetcher<'_> {
             requested.iter().map(|partition| (&*partition.topic, partition.row.partition.0)),
         );
         let starts = self.source.session().retry_offsets(&partitions, Bound::Start).await?;
-        self.confirm(requested.into_iter()).await.map(|()| starts)
+        self.check_source_ids(requested.into_iter()).await.map(|()| starts)
     }
 
     /// The local batch at the fetch offset, if it has to be compared with the source's. Otherwise
     /// empty.
-    async fn last_batch(&self, partition_id: &PartitionId, wanted: &FetchTarget) -> Result<Bytes> {
+    async fn local_batch_to_compare(&self, partition_id: &PartitionId, wanted: &FetchTarget) -> Result<Bytes> {
         let partition = self
             .shared
             .slots
@@ -279,9 +279,9 @@ impl Fetcher<'_> {
     }
 }
 
-/// Whether the row has batches of HTTP writes with idempotency keys, while the topic has fewer
-/// partitions here than at the source. They must not be copied yet: after a failover, a client's
-/// retry would be divided among fewer partitions, miss its first attempt, and be stored twice.
+/// Whether the row has idempotency keys of HTTP writes, while the topic has fewer partitions here
+/// than at the source. Such batches must not be copied yet. After a failover, a client's retry
+/// would be divided among fewer partitions, miss its first attempt, and be stored twice.
 fn has_keys_for_missing_partitions(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
     let lacks = |count| {
         task.node.image().topic_by_id(topic).is_some_and(|topic| topic.partition_count() < count)
@@ -293,7 +293,7 @@ fn has_keys_for_missing_partitions(task: &Task, topic: TopicId, row: &PartitionD
 }
 
 /// Gives a partition's row to its follower, and returns what to do to the local log. `last` is the
-/// result of `last_batch`, and `start` gives the source's log start.
+/// result of `local_batch_to_compare`, and `start` gives the source's log start.
 fn apply_response(
     follower: &mut Follower,
     row: Option<PartitionData>,

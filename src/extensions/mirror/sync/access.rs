@@ -25,7 +25,7 @@ use purlin_security::access::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why an ACL of the source is not copied, if it is not.
-fn exclusion(acl: &Acl) -> Option<&'static str> {
+fn exclusion_reason(acl: &Acl) -> Option<&'static str> {
     use Operation::{Describe, DescribeConfigs, IdempotentWrite, Write};
     match (acl.resource_type, acl.permission, acl.operation) {
         _ if acl.check().is_err() => Some("it is not valid here"),
@@ -49,7 +49,7 @@ fn exclusion(acl: &Acl) -> Option<&'static str> {
 pub(crate) async fn has_acls(source: &Source) -> Result<bool> {
     match or_empty(source.admin.acls().list(&AclFilter::default()).await) {
         Err(error) if is_denied(&error) => Ok(true),
-        acls => Ok(acls?.iter().any(|acl| acl.check().is_err() || exclusion(acl).is_none())),
+        acls => Ok(acls?.iter().any(|acl| acl.check().is_err() || exclusion_reason(acl).is_none())),
     }
 }
 
@@ -104,19 +104,19 @@ impl<'a> Plan<'a> {
         self.items.push(item);
     }
 
-    /// Plans the changes to ACLs. `selected` has the topics that the mirror copies, and `opened`
-    /// those whose mirroring has ended. The ACLs of `opened` topics are left alone, because their
-    /// owners may now remove them at the source, or deny writes there.
-    fn acls(
+    /// Plans the changes to ACLs. `selected` has the topics that the mirror copies. The ACLs of
+    /// `no_longer_mirrored` topics are left alone, because their owners may now remove them at the
+    /// source, or deny writes there.
+    fn plan_acls(
         &mut self,
         source_acls: &BTreeSet<Acl>,
         selected: &BTreeSet<&str>,
-        opened: &BTreeSet<&str>,
+        no_longer_mirrored: &BTreeSet<&str>,
     ) {
         let mirror = self.mirror;
         let local_acls = self.rules.acls();
-        let follows =
-            |acl: &&Acl| acl.resource_type != ResourceType::Topic || !names_any_topic(acl, opened);
+        let follows_source =
+            |acl: &&Acl| acl.resource_type != ResourceType::Topic || !names_any_topic(acl, no_longer_mirrored);
         let is_relevant = |acl: &&Acl| match acl.pattern_type {
             _ if acl.resource_type != ResourceType::Topic
                 || mirror.settings.patterns.is_empty() =>
@@ -128,15 +128,15 @@ impl<'a> Plan<'a> {
         };
         // Denials are added first. A long list takes several metadata entries, and between them an
         // allow must not apply without its denial.
-        let mut wanted = Vec::from_iter(source_acls.iter().filter(follows).filter(is_relevant));
+        let mut wanted = Vec::from_iter(source_acls.iter().filter(follows_source).filter(is_relevant));
         wanted.sort_dyn_by_key(|acl| acl.permission == Permission::Allow);
         for acl in wanted {
-            match exclusion(acl).filter(|_| !local_acls.contains(acl)) {
+            match exclusion_reason(acl).filter(|_| !local_acls.contains(acl)) {
                 Some(cause) if acl.check().is_err() => {
                     self.items.push(Item::left_out(name_of(acl), cause))
                 }
                 Some(cause) => self.items.push(Item::noted(name_of(acl), cause)),
-                None if exclusion(acl).is_some() => self.items.push(Item::equal(name_of(acl))),
+                None if exclusion_reason(acl).is_some() => self.items.push(Item::equal(name_of(acl))),
                 None => {
                     self.changes
                         .extend((!local_acls.contains(acl)).then(|| Change::AddAcl(acl.clone())));
@@ -145,24 +145,24 @@ impl<'a> Plan<'a> {
             }
         }
         self.changes.extend(
-            mirror.acls.difference(source_acls).filter(follows).cloned().map(Change::RemoveAcl),
+            mirror.acls.difference(source_acls).filter(follows_source).cloned().map(Change::RemoveAcl),
         );
         let kept = local_acls
             .iter()
             .map(|acl| &**acl)
             .filter(|acl| !source_acls.contains(*acl) && !mirror.acls.contains(*acl));
-        for name in kept.filter(follows).filter(is_relevant).map(name_of) {
+        for name in kept.filter(follows_source).filter(is_relevant).map(name_of) {
             let cause = "the source has removed it, but this mirror did not add it; remove it here with purlin acl remove";
             self.items.extend(self.shared.contains_key(&name).then(|| Item::left_out(name, cause)));
         }
     }
 
     /// Plans the changes to memberships. `added` has those that this mirror has added.
-    fn memberships(&mut self, source_memberships: &BTreeSet<Membership>, added: &Notes) {
+    fn plan_memberships(&mut self, source_memberships: &BTreeSet<Membership>, added: &Notes) {
         let administers = |acl: &&Acl| {
             acl.resource_type == ResourceType::Cluster
                 && acl.permission == Permission::Allow
-                && exclusion(acl).is_some()
+                && exclusion_reason(acl).is_some()
         };
         let acls = self.rules.acls().iter().map(|acl| &**acl);
         let target = memberships::Target {
@@ -183,7 +183,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Plans the changes to users. This cluster's super users are never changed.
-    fn users(
+    fn plan_users(
         &mut self,
         source_users: &BTreeMap<String, Credentials>,
         is_super: impl Fn(&str) -> bool,
@@ -197,7 +197,7 @@ impl<'a> Plan<'a> {
             let [local_users, source_users] =
                 [&local_users, source_users].map(|users| users.get(user).unwrap_or(&none));
             if !is_super(user) {
-                self.user(user, local_users, source_users);
+                self.plan_user(user, local_users, source_users);
             } else if local_users.is_empty() {
                 let cause = "it is a super user here, so it is not copied; use purlin user create";
                 self.items.push(Item::noted(format!("user:{user}"), cause));
@@ -206,7 +206,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Plans the changes to one user's credentials, and reports the user's item.
-    fn user(
+    fn plan_user(
         &mut self,
         user: &str,
         local_credentials: &Credentials,
@@ -265,7 +265,7 @@ impl<'a> Plan<'a> {
 
     /// Reports that all entries of one kind (`plural`) cannot be read at the source. `advice` is
     /// shown if the source has denied the request.
-    fn unreadable(&mut self, plural: &str, advice: &str, error: &purlin_client_core::Error) {
+    fn report_unreadable(&mut self, plural: &str, advice: &str, error: &purlin_client_core::Error) {
         self.items.push(match is_denied(error) {
             true => Item::left_out(plural, advice),
             false => Item::left_out(plural, error.to_string()).unwaivable(),
@@ -311,7 +311,7 @@ pub(crate) async fn copy(
     };
     let mut plan = Plan::new(mirror, image.state().access(), shared);
     match members {
-        Ok(Some(of_source)) => plan.memberships(&of_source, added),
+        Ok(Some(of_source)) => plan.plan_memberships(&of_source, added),
         Ok(None) => {}
         Err(error) => {
             plan.items.push(Item::left_out("memberships", error.to_string()).unwaivable())
@@ -319,19 +319,19 @@ pub(crate) async fn copy(
     }
     match acls {
         Ok(acls) => {
-            let opened = image
+            let no_longer_mirrored = image
                 .state()
                 .mirrored(&task.name)
                 .filter(|(_, link)| matches!(link.phase, Phase::Ending | Phase::Open));
-            let opened = opened.map(|(topic, _)| topic.name.as_str()).collect_tree();
-            plan.acls(
+            let no_longer_mirrored = no_longer_mirrored.map(|(topic, _)| topic.name.as_str()).collect_tree();
+            plan.plan_acls(
                 &acls.into_iter().collect_tree(),
                 &topics.keys().map(String::as_str).collect_tree(),
-                &opened,
+                &no_longer_mirrored,
             );
         }
         Err(error) if purlin_client_core::bulk::is_missing(&error) => {}
-        Err(error) => plan.unreadable(
+        Err(error) => plan.report_unreadable(
             "acls",
             "ACLs are not copied: the mirror's user needs Describe on the source cluster",
             &error,
@@ -343,9 +343,9 @@ pub(crate) async fn copy(
             for row in users {
                 of_source.entry(row.user).or_default().insert(row.mechanism, row.stored);
             }
-            plan.users(&of_source, |user| policy.is_enabled() && !policy.restricts(&Principal::user(user)));
+            plan.plan_users(&of_source, |user| policy.is_enabled() && !policy.restricts(&Principal::user(user)));
         }
-        Err(error) => plan.unreadable("users", "users are not copied: the mirror's user needs Alter on a Purlin source cluster, or Describe on Kafka", &error),
+        Err(error) => plan.report_unreadable("users", "users are not copied: the mirror's user needs Alter on a Purlin source cluster, or Describe on Kafka", &error),
     }
     if preview.is_none() {
         // The first credential needs a decoy key, from which the fake SCRAM salts of unknown users
@@ -386,7 +386,7 @@ mod tests {
         let rules = Rules::default();
         let mut plan = Plan::new(&mirror, &rules, &Notes::new());
         plan.shared.extend(was_shared.then(|| ("user:u".to_owned(), String::new())));
-        plan.user("u", own, theirs);
+        plan.plan_user("u", own, theirs);
         [plan.changes.len(), plan.items.iter().filter(|finding| finding.is_gap()).count()]
     }
 

@@ -112,6 +112,7 @@ fn split(url: &str) -> (String, &str) {
     }
 }
 
+/// Builds the error for a failed request. It is an outage, so the pipeline retries.
 fn failed(verb: &str, url: &str, error: &io::Error) -> Error {
     Error::Outage(format!("cannot {verb} {}: {error}", url.escape_debug()))
 }

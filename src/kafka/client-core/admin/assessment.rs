@@ -172,7 +172,7 @@ impl<'a> Assessor<'a> {
             }
             assessment
                 .effects
-                .extend(changes.iter().filter_map(risk_to_groups).map(|risk| risk.text.to_owned()));
+                .extend(changes.iter().filter_map(acl_groups_risk).map(|risk| risk.text.to_owned()));
             Ok(assessment)
         })
     }
@@ -246,7 +246,7 @@ impl<'a> Assessor<'a> {
 }
 
 /// The risk of a change that turns the user groups of ACLs on or off.
-fn risk_to_groups(change: &ConfigChange) -> Option<Risk> {
+fn acl_groups_risk(change: &ConfigChange) -> Option<Risk> {
     let is_on =
         matches!(change, ConfigChange::Set(_, value) if value.trim().eq_ignore_ascii_case("true"));
     (change.name() == ACL_GROUPS_CONFIG).then_some(if is_on {

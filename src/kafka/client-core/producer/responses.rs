@@ -25,7 +25,7 @@ enum BatchOutcome {
     /// Retry at once, because the response named the new leader.
     RetryAtNewLeader(String),
     /// Retry soon, because the producer's previous transaction is still completing.
-    Busy(String),
+    RetryAfterTransaction(String),
     /// The batch was not stored, because its sequence or producer epoch does not fit.
     OutOfSequence(Error),
     /// The batch is too large, and is split in two.
@@ -48,7 +48,7 @@ impl Sender {
                     self.back_off(node, until);
                 }
                 for sent in sent {
-                    let outcome = self.outcome(&sent, &response);
+                    let outcome = self.decide_and_update_metadata(&sent, &response);
                     self.apply(sent, outcome);
                 }
             }
@@ -68,7 +68,7 @@ impl Sender {
 
     /// Decides what to do with one batch. If the metadata is stale, this also records the new
     /// leader or asks for a refresh.
-    fn outcome(&mut self, sent: &InFlightBatch, response: &ProduceResponse) -> BatchOutcome {
+    fn decide_and_update_metadata(&mut self, sent: &InFlightBatch, response: &ProduceResponse) -> BatchOutcome {
         if self.accumulator.options.acks == Acks::None {
             return BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None };
         }
@@ -110,7 +110,7 @@ impl Sender {
         queue.in_flight.remove(&batch.order());
         queue.is_retry_in_flight = false;
         let backoff_ms = match outcome {
-            BatchOutcome::Busy(_) => BUSY_BACKOFF_MS,
+            BatchOutcome::RetryAfterTransaction(_) => BUSY_BACKOFF_MS,
             _ => self.cluster.options().retry_backoff_ms,
         };
         match outcome {
@@ -121,7 +121,7 @@ impl Sender {
                 accumulator.resolve(state, batch, Ok(stored));
             }
             BatchOutcome::Refused(error) => accumulator.resolve(state, batch, Err(error)),
-            BatchOutcome::Retry(cause) | BatchOutcome::Busy(cause) => {
+            BatchOutcome::Retry(cause) | BatchOutcome::RetryAfterTransaction(cause) => {
                 let wait = Backoff::new(backoff_ms).after(batch.attempts);
                 queue.paused_until = Some(Instant::now() + wait);
                 batch.last_error = Some(cause.clone());
@@ -142,7 +142,7 @@ impl Sender {
             }
             BatchOutcome::OutOfSequence(error) => {
                 batch.last_error = Some(error.to_string());
-                out_of_sequence(state, &topic, partition as usize, batch);
+                requeue_out_of_sequence(state, &topic, partition as usize, batch);
             }
             BatchOutcome::Split => match batch.split() {
                 Ok((first, second)) => {
@@ -160,14 +160,14 @@ impl Sender {
     }
 }
 
-/// Queues a batch again that the broker did not store, because its sequence does not follow the
-/// last one there.
+/// Queues a batch again. The broker did not store it, because its sequence does not follow the last
+/// one there.
 ///
 /// If an earlier batch of the partition is still waiting or in flight, that explains the gap, and
 /// this batch is resent after it. Otherwise the sequence will never fit (an earlier batch was given
 /// up, or the broker lost what it knew), so the batch is resent under a new producer id. That
 /// cannot duplicate it, because it was not stored.
-fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: Batch) {
+fn requeue_out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: Batch) {
     let old = batch.stamp.map(|stamp| stamp.identity);
     let Some(queue) = partition_queue(state, topic, partition) else { return };
     if queue.has_earlier_batch(&batch) {
@@ -208,7 +208,7 @@ fn decide(sent: &InFlightBatch, result: BatchResult<'_>) -> BatchOutcome {
                 message,
             ))
         }
-        WriteOutcome::ConcurrentTransaction => BatchOutcome::Busy(cause()),
+        WriteOutcome::ConcurrentTransaction => BatchOutcome::RetryAfterTransaction(cause()),
         WriteOutcome::TooLarge if sent.batch.count() > 1 => BatchOutcome::Split,
         WriteOutcome::StaleMetadata | WriteOutcome::QuotaExceeded | WriteOutcome::Retriable => {
             BatchOutcome::Retry(cause())

@@ -39,7 +39,7 @@ const LEADERSHIP_CHECK_MS: u64 = 500;
 
 /// How long a request waits for its shard to load before the client is told to retry. Some old
 /// clients handle that error badly, and most shards load quickly.
-const GROUP_LOAD_WAIT_MS: u64 = 2_000;
+const SHARD_LOAD_WAIT_MS: u64 = 2_000;
 
 /// The parts of the node that coordinators use.
 #[derive(Debug, Clone)]
@@ -68,7 +68,7 @@ pub trait Driver<M: Machine>: Debug + Send + Sync {
     /// An empty state machine.
     fn create(&self) -> M;
 
-    /// Learns of the records that a step appended, for logs and metrics.
+    /// Is called with the records that a step has appended, for logs and metrics.
     fn appended(&self, _records: &[EncodedRecord]) {}
 
     /// Performs an effect of the shard that leads in `epoch`, and returns the request that reports
@@ -103,7 +103,7 @@ impl<M: Machine> Runtime<M> {
 
     /// Looks at the state that holds `key`, if it is loaded here.
     pub(super) fn inspect<T>(&self, key: &str, read: impl FnOnce(&M) -> Option<T>) -> Option<T> {
-        self.shard(self.partition_of(key)?)?.inspect(read)?
+        self.get_or_start_shard(self.partition_of(key)?)?.inspect(read)?
     }
 
     /// The loaded shard that holds `key`.
@@ -116,8 +116,8 @@ impl<M: Machine> Runtime<M> {
         if !self.local.hold(&[Role::by_name(M::TOPIC, index)]).await {
             return Err(Error::Loading);
         }
-        let shard = self.shard(index).ok_or(Error::NotCoordinator)?;
-        let wait = Duration::from_millis(GROUP_LOAD_WAIT_MS);
+        let shard = self.get_or_start_shard(index).ok_or(Error::NotCoordinator)?;
+        let wait = Duration::from_millis(SHARD_LOAD_WAIT_MS);
         tokio::time::timeout(wait, shard.wait_until_loaded()).await.map_err(|_| Error::Loading)?;
         Ok(shard)
     }
@@ -164,7 +164,7 @@ impl<M: Machine> Runtime<M> {
         let known = self.all();
         let led_partitions = self.led_partitions();
         for index in &led_partitions {
-            let _ = self.shard(*index);
+            let _ = self.get_or_start_shard(*index);
         }
         self.retain(|index, shard| {
             led_partitions.contains(&index) || !known.iter().any(|old| Arc::ptr_eq(old, shard))
@@ -195,9 +195,9 @@ impl<M: Machine> Runtime<M> {
         self.local.partitions.get(&TopicPartition::new(name, index))
     }
 
-    /// The shard of a partition that this node leads; started if it is missing, or belongs to a
-    /// leadership that is over.
-    fn shard(&self, index: PartitionIndex) -> Option<Arc<Shard<M>>> {
+    /// Returns the shard of a partition that this node leads. A new shard is started if there is
+    /// none, if the old one belongs to an earlier leadership, or if a reload is due.
+    fn get_or_start_shard(&self, index: PartitionIndex) -> Option<Arc<Shard<M>>> {
         let partition = self.partition(index)?;
         let (epoch, _) = partition.leadership()?;
         let mut shards = self.shards.lock();

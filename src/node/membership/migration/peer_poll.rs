@@ -39,13 +39,13 @@ pub(super) struct PeerPoll {
     peers: Vec<Peer>,
     /// The highest metadata version that other nodes have shown the cluster to have reached.
     reported: Option<MetadataVersion>,
-    /// Since when nodes of the previous release have left the question for the version unanswered.
-    awaiting_since: Option<Instant>,
+    /// When this node began to wait for nodes of the previous release to report the version.
+    awaiting_version_since: Option<Instant>,
 }
 
 impl PeerPoll {
     pub(super) fn new(own: LocalIdentity, trust: Option<Arc<Trust>>) -> Self {
-        Self { own, trust, peers: Vec::new(), reported: None, awaiting_since: None }
+        Self { own, trust, peers: Vec::new(), reported: None, awaiting_version_since: None }
     }
 
     /// The nodes of other clusters that responded in the latest round.
@@ -65,7 +65,7 @@ impl PeerPoll {
     }
 
     /// The members that run release 0.1.4 or an earlier one.
-    fn older(&self) -> impl Iterator<Item = &Peer> {
+    fn older_members(&self) -> impl Iterator<Item = &Peer> {
         self.members().filter(|peer| peer.sighting.stage == Stage::Older)
     }
 
@@ -75,21 +75,21 @@ impl PeerPoll {
         addresses: &BTreeSet<String>,
         facts: VersionFacts,
     ) -> VersionFacts {
-        let peers = join_all(addresses.iter().map(|address| self.sight(address))).await;
+        let peers = join_all(addresses.iter().map(|address| self.probe_peer(address))).await;
         self.peers = peers.into_iter().flatten().collect();
         if self.members().any(|peer| peer.sighting.stage == Stage::Serving) {
             self.reported = self.reported.max(Some(MetadataVersion::PREVIOUS));
         }
         if self.reported.is_none_or(MetadataVersion::needs_migration) {
-            let responses = join_all(self.queryable().map(|peer| self.query_version(peer))).await;
+            let responses = join_all(self.previous_release_members().map(|peer| self.query_version(peer))).await;
             self.reported = self.reported.max(responses.into_iter().flatten().max());
         }
-        let is_awaiting_response = self.reported.is_none() && self.queryable().next().is_some();
-        self.awaiting_since =
-            is_awaiting_response.then(|| self.awaiting_since.unwrap_or_else(Instant::now));
-        let older = if self.awaiting_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT) {
+        let is_awaiting_response = self.reported.is_none() && self.previous_release_members().next().is_some();
+        self.awaiting_version_since =
+            is_awaiting_response.then(|| self.awaiting_version_since.unwrap_or_else(Instant::now));
+        let older = if self.awaiting_version_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT) {
             OlderNodes::BeingQueried
-        } else if self.older().next().is_some() {
+        } else if self.older_members().next().is_some() {
             OlderNodes::Running
         } else {
             OlderNodes::Absent
@@ -97,7 +97,7 @@ impl PeerPoll {
         VersionFacts { reported: self.reported, older, ..facts }
     }
 
-    /// Asks until the decision no longer depends on a response.
+    /// Repeats `round` until it is clear whether the node may start.
     ///
     /// # Errors
     /// [`Error::OlderRelease`].
@@ -118,7 +118,7 @@ impl PeerPoll {
     /// Whether nodes of the previous release are running, but none has reported the cluster's
     /// metadata version yet.
     pub(super) fn is_awaiting_response(&self) -> bool {
-        self.awaiting_since.is_some()
+        self.awaiting_version_since.is_some()
     }
 
     /// The error that names the older nodes of the latest round.
@@ -128,17 +128,18 @@ impl PeerPoll {
             let release = node.version.escape_debug();
             format!("node {} at {} runs release {release}", node.node_id, peer.address)
         };
-        let nodes: Vec<String> = self.older().map(describe).collect();
+        let nodes: Vec<String> = self.older_members().map(describe).collect();
         Error::OlderRelease { nodes: nodes.join(", ") }
     }
 
-    /// The older nodes whose cluster may be at the previous version.
-    fn queryable(&self) -> impl Iterator<Item = &Peer> {
-        self.older().filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
+    /// The older members that run at least `PREVIOUS_RELEASE`. Only their cluster can be at the
+    /// previous metadata version, so only they are asked for it.
+    fn previous_release_members(&self) -> impl Iterator<Item = &Peer> {
+        self.older_members().filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
     }
 
     /// Probes `address` for a node's identity and release. Returns `None` if no node responds.
-    async fn sight(&self, address: &str) -> Option<Peer> {
+    async fn probe_peer(&self, address: &str) -> Option<Peer> {
         let mut sighting = purlin_rpc::probe_stage(address, self.trust.as_deref()).await;
         // If the TLS probe fails, a plaintext one follows, so that a running node of an older
         // release does not count as stopped. Such a node names its release to any caller.

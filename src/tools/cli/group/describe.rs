@@ -202,8 +202,8 @@ async fn describe(
         client: member.client_id,
         host: member.host,
         instance: member.instance_id,
-        partitions: by_topic(&member.partitions),
-        target: member.target.as_deref().map(by_topic),
+        partitions: format_by_topic(&member.partitions),
+        target: member.target.as_deref().map(format_by_topic),
     };
     Ok(Description {
         group: info.group,
@@ -219,7 +219,7 @@ async fn describe(
 }
 
 /// Formats partitions as one entry per topic, such as `orders:0,3`.
-fn by_topic(partitions: &[TopicPartition]) -> Vec<String> {
+fn format_by_topic(partitions: &[TopicPartition]) -> Vec<String> {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic).or_default().push(partition.to_string());

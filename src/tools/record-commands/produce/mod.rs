@@ -352,7 +352,8 @@ async fn produce(
     tokio::join!(sending, warning).0
 }
 
-/// Checks the regular files on another thread, and gives the arguments back.
+/// Checks the records in the regular files on another thread. It returns its arguments, which that
+/// thread had to own.
 async fn check_files(
     mut inputs: Vec<Input>,
     settings: RecordSettings,

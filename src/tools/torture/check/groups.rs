@@ -22,7 +22,7 @@ type KnownCommits = BTreeMap<GroupPartition, (LogOffset, u64)>;
 pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     check_owners(ops, results);
     let known = check_commits(ops, records, results);
-    check_handled(ops, records, &known, results);
+    check_committed_were_delivered(ops, records, &known, results);
 }
 
 /// Checks that a partition belongs to one member in each epoch, and that no other member commits
@@ -32,8 +32,8 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
     // This holds the owner of each key in the highest epoch so far. It goes by epoch, because an
     // older owner's entry may come later in the history.
     let mut latest: BTreeMap<(&str, Key), (i32, Process, u64)> = BTreeMap::new();
-    // For each process with a commit in flight, this holds a key in that commit that another
-    // process owns, and the entry that shows the owner.
+    // A process is listed here while it commits a key that another process owns. The value is that
+    // key, and the entry that shows its owner.
     let mut committing: BTreeMap<Process, (Key, u64)> = BTreeMap::new();
     for op in ops {
         match (&op.action, op.kind) {
@@ -103,7 +103,7 @@ fn partition_offsets(of: &Offsets) -> impl Iterator<Item = (GroupPartition, LogO
 
 impl Commits {
     /// Raises the known commits to the offsets in `of`, which the entry `op` proves.
-    fn raise(&mut self, of: &Offsets, op: u64) {
+    fn raise_known(&mut self, of: &Offsets, op: u64) {
         for (group_partition, offset) in partition_offsets(of) {
             let latest_known = self.known.entry(group_partition).or_insert((offset, op));
             if latest_known.0 < offset {
@@ -139,7 +139,7 @@ impl Commits {
     }
 
     /// The highest offset that was committed before `epoch`, and its entry.
-    fn before_epoch(
+    fn highest_before_epoch(
         &self,
         group_partition: &GroupPartition,
         epoch: i32,
@@ -149,7 +149,7 @@ impl Commits {
 
     /// Whether a commit of `offset`, still open or of unknown outcome, may have taken effect after
     /// a higher one. Seeing that offset is then no regression.
-    fn may_be_late(&self, group_partition: &GroupPartition, offset: LogOffset) -> bool {
+    fn may_have_applied_late(&self, group_partition: &GroupPartition, offset: LogOffset) -> bool {
         let key = (group_partition.clone(), offset);
         let is_unknown =
             self.unknown.contains(&key) || self.open.values().any(|open| open.contains(&key));
@@ -164,10 +164,10 @@ impl Commits {
 /// A member's last assignment, and the commits that were known at that time.
 type LastAssignment<'a> = (Option<&'a Ownership>, KnownCommits);
 
-/// Checks that an offset fetch returns at least the offset that was acknowledged or fetched before
-/// it began. Also checks that a key's new owner starts neither before the known commits, including
-/// those of earlier owners, nor beyond the highest attempted commit. Returns the commits that are
-/// known at the end.
+/// Checks that committed offsets do not regress. An offset fetch must return at least what was
+/// acknowledged or fetched before it began. A key's new owner must not start before the known
+/// commits, including those of earlier owners. Nor may it start beyond the highest attempted
+/// commit. Returns the commits that are known at the end.
 fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> KnownCommits {
     let mut commits = Commits::default();
     let mut requested: BTreeMap<Process, KnownCommits> = BTreeMap::new();
@@ -179,7 +179,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
             (Action::Commit(of), kind) => {
                 commits.record_attempt(of, op);
                 if kind == Kind::Ok {
-                    commits.raise(of, op.index);
+                    commits.raise_known(of, op.index);
                     if let Some((Some(ownership), _)) = members.get(&op.process)
                         && ownership.group == of.group
                     {
@@ -198,7 +198,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
                 {
                     let observed = of.offsets.get(&group_partition.1).copied();
                     let is_regression = |observed: LogOffset| {
-                        observed < *lower_bound && !commits.may_be_late(group_partition, observed)
+                        observed < *lower_bound && !commits.may_have_applied_late(group_partition, observed)
                     };
                     if observed.is_none_or(is_regression)
                         && reported.insert((group_partition.clone(), *evidence_entry))
@@ -213,7 +213,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
                 for (group_partition, offset) in partition_offsets(of) {
                     commits.observed.entry((group_partition, offset)).or_insert(op.index);
                 }
-                commits.raise(of, op.index);
+                commits.raise_known(of, op.index);
             }
             (Action::Subscribe(_), Kind::Invoke) => {
                 members.insert(op.process, (None, commits.known.clone()));
@@ -223,15 +223,15 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
                 let is_new = |key: &Key| last.is_none_or(|last| !last.from.contains_key(key));
                 for (key, from) in ownership.from.iter().filter(|(key, _)| is_new(key)) {
                     let group_partition = (ownership.group.clone(), *key);
-                    check_start(op, ownership, (*key, *from), &commits, records, results);
-                    let earlier = commits.before_epoch(&group_partition, ownership.epoch);
+                    check_owner_skips_nothing(op, ownership, (*key, *from), &commits, records, results);
+                    let earlier = commits.highest_before_epoch(&group_partition, ownership.epoch);
                     let known = before.get(&group_partition).copied().max(earlier);
                     let Some((lower_bound, evidence_entry)) =
                         known.filter(|(lower_bound, _)| from < lower_bound)
                     else {
                         continue;
                     };
-                    if !commits.may_be_late(&group_partition, *from) {
+                    if !commits.may_have_applied_late(&group_partition, *from) {
                         results.add_finding(Anomaly::CommitRegress, &[evidence_entry, op.index], || {
                             format!(
                                 "group {} had committed {lower_bound} for key {key}, and a member that got it \
@@ -250,7 +250,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
 }
 
 /// Checks that a key's new owner skips no record after the highest attempted commit.
-fn check_start(
+fn check_owner_skips_nothing(
     op: &Op,
     ownership: &Ownership,
     (key, from): (Key, LogOffset),
@@ -277,7 +277,7 @@ fn check_start(
 }
 
 /// Checks that every record before a committed offset was delivered to a member of the group.
-fn check_handled(ops: &[Op], records: &Records, known: &KnownCommits, results: &mut CheckResults) {
+fn check_committed_were_delivered(ops: &[Op], records: &Records, known: &KnownCommits, results: &mut CheckResults) {
     let mut members: BTreeMap<&str, BTreeSet<Process>> = BTreeMap::new();
     for op in ops {
         if let Action::Ownership(ownership) = &op.action {

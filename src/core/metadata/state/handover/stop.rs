@@ -21,15 +21,15 @@ use std::collections::BTreeMap;
 /// records, without waiting for the other followers.
 pub const TRANSFER_AFTER_MS: u64 = 250;
 /// How long the controller may take to move leaders, or to show that the node has left.
-const COMMIT_MS: u64 = 2_000;
+const CONTROLLER_WAIT_MS: u64 = 2_000;
 /// How long the node stays in its ISRs for the last upload, once its leaderships have moved. It is
 /// below the 10 s after which `docker stop` kills the process.
-const SAVE_MS: u64 = 8_000;
+const LAST_UPLOAD_WAIT_MS: u64 = 8_000;
 /// How long the node waits for followers once the metadata quorum is lost. It is short, because the
 /// ISRs can then list followers that have already stopped.
-const WITHOUT_QUORUM_MS: u64 = 1_000;
+const DRAIN_WITHOUT_QUORUM_MS: u64 = 1_000;
 /// Without a quorum, followers that made progress this recently are still awaited.
-const PROGRESS_MS: u64 = 5_000;
+const RECENT_PROGRESS_MS: u64 = 5_000;
 
 /// How far the followers lag in one partition that the node has sealed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -38,20 +38,20 @@ pub struct Backlog {
     pub topic_id: TopicId,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// The leader epoch that was sealed, and how many offsets each in-sync follower lacks below the
-    /// *seal*, the log end at which appends stopped. It is `None` while the replica is busy.
+    /// The sealed leader epoch, and how many offsets each in-sync follower lacks. They are counted
+    /// up to the log end at which appends stopped. It is `None` while the replica is busy.
     pub missing: Option<(LeaderEpoch, Vec<(NodeId, i64)>)>,
 }
 
 impl Backlog {
-    /// Whether every in-sync follower has reached the seal, so that each could lead without a loss.
+    /// Whether every in-sync follower has all records, so that each could lead without a loss.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.missing.as_ref().is_some_and(|(_, all)| all.iter().all(|(_, count)| *count == 0))
     }
 
     /// The number of offsets that the followers lack, summed over all of them.
-    fn offsets(&self) -> i64 {
+    fn total_missing_offsets(&self) -> i64 {
         self.missing.iter().flat_map(|(_, all)| all).map(|(_, count)| count).sum()
     }
 
@@ -100,9 +100,9 @@ pub enum StopStep {
     Collect(Collection),
 }
 
-/// The last step of a stop: fetching the newest records from leaders that can no longer hand over
-/// once this node has stopped. The node may be elected in their absence when the cluster starts
-/// again.
+/// The last step of a stop, in which the node fetches the newest records from other leaders. Once
+/// it has stopped, those leaders can no longer hand over. The node may be elected in their absence
+/// when the cluster starts again.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Collection {
     /// The partitions to fetch, as transfers to this node. Their logs are drained to it, but no
@@ -118,9 +118,8 @@ pub struct Collection {
 enum Stage {
     /// The followers catch up.
     Draining,
-    /// The leaderships move to other nodes. The node stays in the ISRs until after the upload,
-    /// because the restore point (the state from which the cluster can be restored) that it saves
-    /// in the bucket needs full ISRs.
+    /// The leaderships move to other nodes. The node stays in the ISRs until after its upload,
+    /// because the upload saves a restore point of the cluster, which needs full ISRs.
     Moving,
     /// The node makes its last upload to the bucket.
     Saving,
@@ -137,16 +136,16 @@ pub struct StopSequence {
     /// When the node stops waiting for followers.
     deadline_ms: u64,
     /// How long the node waits for the controller's permission to stop.
-    request_ms_max: u64,
+    permission_wait_ms_max: u64,
     stage: Stage,
     /// When the stage began.
     since_ms: u64,
     /// Since when the node has been without a metadata quorum.
-    without_quorum_ms: Option<u64>,
+    quorum_lost_at_ms: Option<u64>,
     /// How many offsets the followers lacked in total at the last step.
     missing: i64,
     /// When `missing` last fell.
-    progress_ms: Option<u64>,
+    last_progress_at_ms: Option<u64>,
     /// The leader epoch in which each partition was first passed on. A partition that comes back
     /// from another stopping node is not passed on again before the deadline, or the two nodes
     /// would pass it back and forth.
@@ -154,20 +153,20 @@ pub struct StopSequence {
 }
 
 impl StopSequence {
-    /// Gives followers `drain_ms_max` from now, and then the controller `request_ms_max`.
+    /// Gives followers `drain_ms_max` from now, and then the controller `permission_wait_ms_max`.
     #[must_use]
-    pub fn new(node: NodeId, now_ms: u64, drain_ms_max: u64, request_ms_max: u64) -> Self {
+    pub fn new(node: NodeId, now_ms: u64, drain_ms_max: u64, permission_wait_ms_max: u64) -> Self {
         // A `Mutant` is a deliberate bug that tests turn on, to prove that they would detect it.
         let is_cut_short = Mutant::StopCutShort.is_active();
         Self {
             node,
             deadline_ms: now_ms + if is_cut_short { TRANSFER_AFTER_MS } else { drain_ms_max },
-            request_ms_max,
+            permission_wait_ms_max,
             stage: Stage::Draining,
             since_ms: now_ms,
-            without_quorum_ms: None,
+            quorum_lost_at_ms: None,
             missing: 0,
-            progress_ms: None,
+            last_progress_at_ms: None,
             transferred_in_epoch: BTreeMap::new(),
         }
     }
@@ -177,20 +176,20 @@ impl StopSequence {
         let waited_ms = now_ms.saturating_sub(self.since_ms);
         let may_wait = |ms_max: u64| facts.has_quorum && waited_ms < ms_max;
         match self.stage {
-            Stage::Draining => self.drain(now_ms, facts).unwrap_or_else(|| {
+            Stage::Draining => self.next_drain_step(now_ms, facts).unwrap_or_else(|| {
                 if facts.has_saved {
                     return self.enter(Stage::RequestingStop, now_ms, StopStep::RequestStop);
                 }
                 self.enter(Stage::Moving, now_ms, StopStep::Wait)
             }),
-            Stage::Moving => match self.transfers(facts, false) {
-                transfers if !transfers.is_empty() && may_wait(COMMIT_MS) => {
+            Stage::Moving => match self.take_due_transfers(facts, false) {
+                transfers if !transfers.is_empty() && may_wait(CONTROLLER_WAIT_MS) => {
                     StopStep::PassOn(transfers)
                 }
                 _ => self.enter(Stage::Saving, now_ms, StopStep::Save),
             },
             Stage::Saving
-                if !facts.has_saved && facts.state.can_hand_over() && may_wait(SAVE_MS) =>
+                if !facts.has_saved && facts.state.can_hand_over() && may_wait(LAST_UPLOAD_WAIT_MS) =>
             {
                 StopStep::Wait
             }
@@ -198,12 +197,12 @@ impl StopSequence {
             Stage::RequestingStop if facts.may_stop => {
                 self.enter(Stage::Leaving, now_ms, StopStep::Wait)
             }
-            Stage::RequestingStop if may_wait(self.request_ms_max) => StopStep::Wait,
-            Stage::RequestingStop => self.collect(now_ms, facts, false),
-            Stage::Leaving if facts.state.is_active(self.node) && waited_ms < COMMIT_MS => {
+            Stage::RequestingStop if may_wait(self.permission_wait_ms_max) => StopStep::Wait,
+            Stage::RequestingStop => self.plan_collection(now_ms, facts, false),
+            Stage::Leaving if facts.state.is_active(self.node) && waited_ms < CONTROLLER_WAIT_MS => {
                 StopStep::Wait
             }
-            Stage::Leaving => self.collect(now_ms, facts, !facts.state.is_active(self.node)),
+            Stage::Leaving => self.plan_collection(now_ms, facts, !facts.state.is_active(self.node)),
         }
     }
 
@@ -215,27 +214,27 @@ impl StopSequence {
 
     /// Decides the next step of the stage `Draining`. Returns `None` once there is nothing more to
     /// wait for.
-    fn drain(&mut self, now_ms: u64, facts: &StopFacts<'_>) -> Option<StopStep> {
+    fn next_drain_step(&mut self, now_ms: u64, facts: &StopFacts<'_>) -> Option<StopStep> {
         let pending = || self.led_partitions(facts).filter(|(backlog, _)| !backlog.is_drained());
         pending().next()?;
-        let missing: i64 = pending().map(|(backlog, _)| backlog.offsets()).sum();
+        let missing: i64 = pending().map(|(backlog, _)| backlog.total_missing_offsets()).sum();
         if missing < std::mem::replace(&mut self.missing, missing) {
-            self.progress_ms = Some(now_ms);
+            self.last_progress_at_ms = Some(now_ms);
         }
-        self.without_quorum_ms =
-            (!facts.has_quorum).then(|| self.without_quorum_ms.unwrap_or(now_ms));
+        self.quorum_lost_at_ms =
+            (!facts.has_quorum).then(|| self.quorum_lost_at_ms.unwrap_or(now_ms));
         let has_elapsed = |since_ms: u64, span_ms: u64| now_ms >= since_ms + span_ms;
         let is_abandoned =
-            self.without_quorum_ms.is_some_and(|at| has_elapsed(at, WITHOUT_QUORUM_MS))
-                && self.progress_ms.is_none_or(|at| has_elapsed(at, PROGRESS_MS));
-        if is_abandoned || has_elapsed(self.deadline_ms, COMMIT_MS) {
+            self.quorum_lost_at_ms.is_some_and(|at| has_elapsed(at, DRAIN_WITHOUT_QUORUM_MS))
+                && self.last_progress_at_ms.is_none_or(|at| has_elapsed(at, RECENT_PROGRESS_MS));
+        if is_abandoned || has_elapsed(self.deadline_ms, CONTROLLER_WAIT_MS) {
             return None;
         }
         if !has_elapsed(self.since_ms, TRANSFER_AFTER_MS) {
             return Some(StopStep::Wait);
         }
         let is_late = now_ms >= self.deadline_ms;
-        match self.transfers(facts, is_late) {
+        match self.take_due_transfers(facts, is_late) {
             transfers if transfers.is_empty() => (!is_late).then_some(StopStep::Wait),
             transfers => Some(StopStep::PassOn(transfers)),
         }
@@ -256,7 +255,7 @@ impl StopSequence {
 
     /// The transfers whose successors have all records. Once the deadline has passed (`is_late`),
     /// each partition goes to its furthest follower, even if that one lacks records.
-    fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
+    fn take_due_transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
         // `can_hand_over` means that the cluster has another broker that leaders can drain to.
         let can_transfer = facts.has_quorum && facts.state.can_hand_over();
         if !can_transfer || Mutant::StopIgnoresFurthest.is_active() {
@@ -277,11 +276,11 @@ impl StopSequence {
         due.map(|(transfer, _)| transfer).take(BATCH_PARTITIONS_MAX).collect()
     }
 
-    /// Chooses the partitions whose leaders drain to this node before it stops. All that it could
-    /// inherit are chosen if the metadata quorum ends with this stop, or if the metadata does not
-    /// show the stop (`has_left` is false). Otherwise only those are chosen whose remaining ISR is
-    /// a minority of the replicas.
-    fn collect(&self, now_ms: u64, facts: &StopFacts<'_>, has_left: bool) -> StopStep {
+    /// Chooses the partitions whose newest records this node fetches before it stops. If the quorum
+    /// ends with this stop, or the metadata does not show the stop (`has_left` is false), it
+    /// chooses all that it could inherit. Otherwise it chooses only partitions whose remaining ISR
+    /// is a minority of the replicas.
+    fn plan_collection(&self, now_ms: u64, facts: &StopFacts<'_>, has_left: bool) -> StopStep {
         let StopFacts { state, voters, .. } = *facts;
         let staying = voters.iter().filter(|id| **id != self.node && state.is_active(**id));
         let keeps_quorum = has_left && 2 * staying.count() > voters.len();

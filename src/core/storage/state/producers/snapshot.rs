@@ -33,7 +33,7 @@ pub(crate) struct Row {
     pub(crate) last: Option<BatchMetadata>,
 }
 
-/// The file's bytes.
+/// Encodes the producers as a snapshot file, with the last batch of each.
 pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
     encode_rows(producers.rows().map(|(id, producer)| Row {
         id,
@@ -46,7 +46,7 @@ pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
 }
 
 impl Producers {
-    /// The producers that a snapshot remembers.
+    /// Rebuilds the producers from the rows of a snapshot.
     pub(crate) fn restored(rows: Vec<Row>, now: TimestampMs) -> Self {
         let mut producers = Self::default();
         rows.into_iter().for_each(|row| producers.restore(row, now));

@@ -84,13 +84,15 @@ pub(super) struct Change<'a> {
     /// Whether the row that the record changes must exist. If it does not, the record is bad, which
     /// means that the sink cannot apply it.
     pub(super) needs_row: bool,
-    /// Whether it removes rows that later events bring back: with a new key, or in a new snapshot.
+    /// Whether later events bring back the rows that this change removes, under a new key or in a
+    /// new snapshot.
     pub(super) is_followed_by_rows: bool,
-    /// Whether a tombstone under its record's key would not delete its row.
+    /// Whether the record's Kafka key differs from the row's primary key. A tombstone with that
+    /// Kafka key would then not delete the row.
     pub(super) has_other_key: bool,
-    /// Whether the stored key must have the same text as this change's key. Equal keys with
-    /// different text, such as 1.0 and 1.00, go to different partitions, so a row with the other
-    /// text may come from a later change that has overtaken this one.
+    /// Whether the stored key must have the same text as this change's key. Keys such as 1.0 and
+    /// 1.00 are equal, but go to different partitions. A row with the other text may therefore come
+    /// from a later change that has overtaken this one.
     pub(super) needs_spelling: bool,
     /// How many decimal places the key's numbers have. A column may store 1.0 and 1.00 alike, so
     /// the stored text cannot show that a later change has overtaken this one. These counts show it
@@ -98,7 +100,7 @@ pub(super) struct Change<'a> {
     pub(super) scales: Scales,
 }
 
-/// Turns the deletion and the insertion that make up a change of key into an update, where a
+/// A change of key arrives as a deletion and an insertion. This joins them into an update if the
 /// deletion would lose values or trigger a foreign key's action. Both must come from one partition,
 /// in order.
 pub(super) fn join_key_changes(
@@ -233,9 +235,9 @@ impl Decoder {
             check_key(table, record.key.as_deref())?;
         }
         let is_deletion = action == Action::Delete;
-        // `documents` tells how the values of JSON columns are written. A stand-in is the
-        // placeholder that an update has instead of a large value that it left unchanged.
-        let (row, documents, stand_ins) = match &event {
+        // A stand-in is the placeholder that an update has instead of a large value that it left
+        // unchanged.
+        let (row, json_column_form, stand_ins) = match &event {
             Some(event) => (Some(&event.row), JsonColumnForm::Quoted, &event.stand_ins),
             None if flattened.is_some() => {
                 (value.as_ref(), JsonColumnForm::Either, &StandIns::of_flattened(record))
@@ -268,7 +270,7 @@ impl Decoder {
             }
         }
         let key_only = is_deletion && keyless_event.is_none();
-        fill(table, fields.into_iter(), documents, producer, key_only, &mut change.cells)?;
+        fill_cells(table, fields.into_iter(), json_column_form, producer, key_only, &mut change.cells)?;
         // A change that omits values needs an existing row to keep them from. The exception is the
         // insert with which Purlin's source completes a change of key: it omits values only if a
         // later event removes the row.
@@ -286,10 +288,10 @@ impl Decoder {
                 let before =
                     event.before.and_then(|json| Object::parse(json.get().as_bytes()).ok());
                 change.before = vec![Cell::Absent; table.columns.len()];
-                fill(
+                fill_cells(
                     table,
                     before.unwrap_or_default().0.iter(),
-                    documents,
+                    json_column_form,
                     producer,
                     false,
                     &mut change.before,
@@ -301,7 +303,7 @@ impl Decoder {
                 return Err("the event has neither a key nor a `before` row".to_owned());
             }
         } else if has_key && lacking(&change.cells).is_some() {
-            fill_from_key(table, record.key.as_deref(), producer, &mut change.cells)?;
+            fill_cells_from_key(table, record.key.as_deref(), producer, &mut change.cells)?;
             match lacking(&change.cells).map(|column| &table.columns[column]) {
                 None => {}
                 // The server generates the key, as for a serial column.
@@ -343,7 +345,7 @@ impl Decoder {
     ) -> Option<Vec<Cell<'a>>> {
         let key = record.topic_key()?;
         let mut cells = vec![Cell::Absent; table.columns.len()];
-        fill_from_key(table, Some(key), self.producer(record, true), &mut cells).ok()?;
+        fill_cells_from_key(table, Some(key), self.producer(record, true), &mut cells).ok()?;
         table.key.iter().all(|column| cells[*column].text().is_some()).then_some(cells)
     }
 
@@ -370,8 +372,9 @@ impl Decoder {
         sources[target].as_ref().is_none_or(|source| name.is(source)).then(|| &self.tables[target])
     }
 
-    /// Picks a record's target table: the only one, or the one that the record names, or, unless
-    /// the record is an event, the one that the topic's name ends with.
+    /// Picks a record's target table. If there are several, it takes the one that the record names.
+    /// Otherwise it goes by the end of the topic's name, except for an event that names an unknown
+    /// table.
     fn route(
         &self,
         record: &Record,
@@ -418,12 +421,12 @@ fn check_key(table: &Table, key: Option<&[u8]>) -> Result<(), String> {
     ))
 }
 
-/// Converts JSON fields into the `cells` of their columns. `documents` tells how the values of JSON
-/// columns are written. With `key_only`, fields outside the key are ignored.
-fn fill<'a, 'b>(
+/// Converts JSON fields into the `cells` of their columns. With `key_only`, fields outside the key
+/// are ignored.
+fn fill_cells<'a, 'b>(
     table: &Table,
     fields: impl Iterator<Item = &'b (Cow<'a, str>, &'a RawValue)>,
-    documents: JsonColumnForm,
+    json_column_form: JsonColumnForm,
     producer: Producer,
     key_only: bool,
     cells: &mut [Cell<'a>],
@@ -449,9 +452,9 @@ where
         if !column.is_generated {
             let text = producer.convert(column, json, 0).and_then(|converted| match converted {
                 Some(json) => {
-                    Ok(column.format.text(&json, documents)?.map(|text| text.into_owned().into()))
+                    Ok(column.format.text(&json, json_column_form)?.map(|text| text.into_owned().into()))
                 }
-                None => column.format.text(json, documents),
+                None => column.format.text(json, json_column_form),
             });
             let text = text.map_err(|cause| format!("column {name}: {cause}"))?;
             cells[index] = text.map_or(Cell::Null, Cell::Text);
@@ -461,7 +464,7 @@ where
 }
 
 /// Takes missing key columns from the record's key: a JSON object, or the text of a single column.
-fn fill_from_key<'a>(
+fn fill_cells_from_key<'a>(
     table: &Table,
     key: Option<&'a [u8]>,
     producer: Producer,
@@ -470,7 +473,7 @@ fn fill_from_key<'a>(
     let Some(key) = key.map(Key::parse) else { return Ok(()) };
     if let Key::Columns(object) = &key {
         let mut matched = vec![Cell::Absent; cells.len()];
-        fill(table, object.0.iter(), JsonColumnForm::Quoted, producer, true, &mut matched)?;
+        fill_cells(table, object.0.iter(), JsonColumnForm::Quoted, producer, true, &mut matched)?;
         for (cell, matched) in cells.iter_mut().zip(matched) {
             if cell.text().is_none() && matched.text().is_some() {
                 *cell = matched;

@@ -97,8 +97,8 @@ pub(super) struct Connector {
     /// What to do after `ALTER TABLE`: copy the table again, stop, or ignore it.
     on_alter: Option<OnAlter>,
     /// Whether the sinks' tables keep the rows of a detached partition. With `None`, a detachment
-    /// stops the source, because only the user knows whether those tables mirror the source or
-    /// archive its old partitions.
+    /// stops the source. Only the user knows whether those tables mirror the source or archive its
+    /// old partitions.
     keeps_detached_rows: Option<bool>,
     /// The data that the user accepts to be missing from events, such as generated columns.
     omissions: Omissions,
@@ -179,7 +179,7 @@ impl Connector {
     }
 
     /// Runs `purlin connect check`, and returns its lines.
-    async fn findings(&self, context: &Context) -> Result<Vec<String>, Error> {
+    async fn run_check(&self, context: &Context) -> Result<Vec<String>, Error> {
         let Inspection { connection, free_slots, tables, published, .. } =
             self.inspect(context).await?;
         let mut findings = vec![self.database.describe(&connection).await?];
@@ -215,7 +215,7 @@ impl Connector {
     }
 
     /// Opens the source, and brings its stored position in line with the tables as they are now.
-    async fn reader(
+    async fn open_reader(
         &self,
         context: &Context,
         committed: watch::Receiver<Positions>,
@@ -288,8 +288,8 @@ impl Connector {
                 continue;
             }
             let is_renamed = known.is_none_or(|known| known.table != table.oid);
-            // A gap is a change to the publication since the table's rows were published, through
-            // which changes of the table may have been missed.
+            // `gap` is set if the publication has changed since the table's rows were published.
+            // Changes of the table may then have been missed.
             let mut gap = known.filter(|_| !is_renamed).and_then(|known| member.gap_since(known));
             if gap == Some(PublicationGap::Options)
                 && !self.snapshot
@@ -378,8 +378,8 @@ impl Connector {
             captures,
             requests,
             next_request: None,
-            restart: None,
-            returned: None,
+            restart_cause: None,
+            returned_position: None,
             returned_at: Instant::now(),
             is_prepared: false,
             snapshot: None,
@@ -426,7 +426,7 @@ impl SourceConnector for Connector {
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
-        Box::pin(self.findings(context))
+        Box::pin(self.run_check(context))
     }
 
     fn open<'a>(
@@ -434,7 +434,7 @@ impl SourceConnector for Connector {
         context: &'a Context,
         committed: watch::Receiver<Positions>,
     ) -> Reply<'a, Box<dyn Source>> {
-        Box::pin(async move { Ok(Box::new(self.reader(context, committed).await?) as _) })
+        Box::pin(async move { Ok(Box::new(self.open_reader(context, committed).await?) as _) })
     }
 
     fn external_state(&self, context: &Context) -> Option<String> {
@@ -463,8 +463,8 @@ struct Reader {
     position: Position,
     /// Encrypts the row key at which a copy resumes, before it is stored with the position.
     cipher: KeyCipher,
-    /// What the position says of each table's alterations, such as whether it is stale, as the
-    /// runner has stored it or is about to.
+    /// The alterations in the last position that the runner has stored or is about to store. They
+    /// say, for example, which tables are stale.
     stored_alterations: Alterations,
     /// The cluster's record of which pipelines have sent which tables to a topic, and of requests
     /// for new copies.
@@ -475,9 +475,9 @@ struct Reader {
     next_request: Option<(Task, oneshot::Receiver<Result<String, Error>>)>,
     /// Why the attempt ends after the last batch. The next one takes a snapshot of the stale
     /// tables.
-    restart: Option<String>,
+    restart_cause: Option<String>,
     /// The last position that was handed to the runner, and when.
-    returned: Option<Position>,
+    returned_position: Option<Position>,
     returned_at: Instant,
     /// Whether `prepare` has set up the publication and the slot.
     is_prepared: bool,
@@ -503,20 +503,20 @@ impl Source for Reader {
 
 impl Reader {
     async fn next_batch(&mut self) -> Result<Batch, Error> {
-        if let Some(cause) = self.restart.take() {
+        if let Some(cause) = self.restart_cause.take() {
             return Err(Error::Outage(cause));
         }
         if !self.is_prepared {
             // The position, which names the slot and the tables, is returned for committing first.
             // Only then does `prepare` create or change them on the server.
-            if self.returned.as_ref() != Some(&self.position) {
-                return Ok(self.batch(Vec::new()));
+            if self.returned_position.as_ref() != Some(&self.position) {
+                return Ok(self.hand_over_batch(Vec::new()));
             }
             self.prepare().await?;
-            self.watch_requests();
+            self.spawn_recopy_watcher();
             self.is_prepared = true;
-            self.record_started();
-            return Ok(self.batch(Vec::new()));
+            self.note_started_tables();
+            return Ok(self.hand_over_batch(Vec::new()));
         }
         loop {
             let mut events = Events::new(SystemClock.now().0);
@@ -526,22 +526,22 @@ impl Reader {
                 self.stream = None;
                 snapshot.read(&self.source_context, &mut self.position, &mut events).await?;
                 self.snapshot.take_if(|snapshot| snapshot.is_complete());
-                self.record_started();
-                return Ok(self.batch(events.into_records()));
+                self.note_started_tables();
+                return Ok(self.hand_over_batch(events.into_records()));
             }
             if self.snapshot.is_none()
                 && let Some((_, request)) = &mut self.next_request
                 && let Ok(result) = request.try_recv()
             {
-                self.restart = Some(result?);
-                return Ok(self.batch(Vec::new()));
+                self.restart_cause = Some(result?);
+                return Ok(self.hand_over_batch(Vec::new()));
             }
             if self.verified_at.elapsed() >= limits::MONITOR_INTERVAL {
                 self.verify_tables().await?;
                 let causes = self.source_context.compare_with_catalog(&mut self.position).await?;
                 if !causes.is_empty() {
-                    self.restart = Some(causes.join("; "));
-                    return Ok(self.batch(Vec::new()));
+                    self.restart_cause = Some(causes.join("; "));
+                    return Ok(self.hand_over_batch(Vec::new()));
                 }
             }
             if self.stream.is_none() {
@@ -549,14 +549,14 @@ impl Reader {
             }
             let stream = self.stream.as_mut().expect("invariant: started above");
             stream.read(&self.source_context, &mut self.position, &mut events).await?;
-            self.restart = stream.take_alteration();
-            if self.restart.is_none() && self.snapshot.is_none() {
+            self.restart_cause = stream.take_alteration();
+            if self.restart_cause.is_none() && self.snapshot.is_none() {
                 let step = self.probe.step(
                     &self.settings.database,
                     &self.source_context,
                     &mut self.position,
                 );
-                self.restart = Box::pin(step).await?;
+                self.restart_cause = Box::pin(step).await?;
             }
             let has_caught_up = stream.is_idle()
                 && self.snapshot.is_none()
@@ -565,10 +565,10 @@ impl Reader {
             let records = events.into_records();
             // Storing a position without records lets the server remove the WAL of other tables.
             let is_due = self.returned_at.elapsed() >= limits::IDLE_COMMIT_INTERVAL
-                && self.returned.as_ref() != Some(&self.position);
+                && self.returned_position.as_ref() != Some(&self.position);
             let is_altered = self.position.alterations != self.stored_alterations;
-            if is_due || is_altered || !records.is_empty() || self.restart.is_some() {
-                return Ok(self.batch(records));
+            if is_due || is_altered || !records.is_empty() || self.restart_cause.is_some() {
+                return Ok(self.hand_over_batch(records));
             }
             if has_caught_up {
                 return Ok(Batch::default());
@@ -578,7 +578,7 @@ impl Reader {
 
     /// Starts the task that waits until a new copy is requested, or a table's topic is created
     /// again.
-    fn watch_requests(&mut self) {
+    fn spawn_recopy_watcher(&mut self) {
         let captures = self.captures.clone();
         let (sender, receiver) = oneshot::channel();
         let labels = Vec::from_iter(self.source_context.tables.iter().map(Table::label));
@@ -596,9 +596,9 @@ impl Reader {
         self.next_request = Some((Task::spawn("postgres requests", work), receiver));
     }
 
-    /// Records in the position the OID and publication entry of each table that the topic has rows
-    /// of.
-    fn record_started(&mut self) {
+    /// Notes in the position the OID and publication entry of each table whose rows are already in
+    /// the topic.
+    fn note_started_tables(&mut self) {
         for (table, member) in std::iter::zip(&self.source_context.tables, &self.members) {
             if self.position.has_started(table.oid) {
                 self.position.known.insert(table.label(), *member);
@@ -620,11 +620,11 @@ impl Reader {
     }
 
     /// Builds the batch for the runner, with the records and the changes to the stored position.
-    fn batch(&mut self, records: Vec<Record>) -> Batch {
+    fn hand_over_batch(&mut self, records: Vec<Record>) -> Batch {
         if let Some(copying) = &mut self.position.copying {
             copying.sealed_key.get_or_insert_with(|| self.cipher.encrypt(&copying.key));
         }
-        self.returned = Some(self.position.clone());
+        self.returned_position = Some(self.position.clone());
         self.returned_at = Instant::now();
         let mut positions = self.position.changes();
         positions.extend(self.position.alterations.changes_since(&self.stored_alterations));

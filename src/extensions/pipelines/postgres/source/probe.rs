@@ -50,7 +50,7 @@ pub(super) struct Probe {
     /// When the next check is due, after a discrepancy or a locked partition.
     retry_at: Option<Instant>,
     /// Whether the last check timed out on a lock.
-    has_met_lock: bool,
+    has_lock_timed_out: bool,
 }
 
 /// The PostgreSQL transactions that were in progress at one moment.
@@ -64,7 +64,7 @@ struct RunningTransactions {
 impl RunningTransactions {
     /// Returns a SQL condition for the rows of transactions that had ended. It also matches rows
     /// that the running transactions wrote in savepoints, which have ids of their own.
-    fn others(&self) -> String {
+    fn ended_rows_sql(&self) -> String {
         format!("{} AND NOT {}", older_than(self.next), written_by(&self.running))
     }
 }
@@ -78,7 +78,7 @@ impl Probe {
         source_context: &SourceContext,
         position: &mut Position,
     ) -> Result<Option<String>, Error> {
-        if !self.is_due(source_context, position).await.or_cannot("read the end of the WAL")? {
+        if !self.begin_round_and_check_due(source_context, position).await.or_cannot("read the end of the WAL")? {
             return Ok(None);
         }
         let connection = database.connect().await?;
@@ -87,7 +87,7 @@ impl Probe {
         let setting = format!("SET lock_timeout = {}", limits::PROBE_LOCK_TIMEOUT.as_millis());
         connection.batch_execute(&setting).await.or_cannot("limit the wait for locks")?;
         self.end = None;
-        let had_met_lock = std::mem::take(&mut self.has_met_lock);
+        let had_lock_timed_out = std::mem::take(&mut self.has_lock_timed_out);
         for (oid, unverified) in std::mem::take(&mut self.round) {
             let table = source_context.table(oid);
             let label = table.label();
@@ -95,7 +95,7 @@ impl Probe {
             let Some(now) = now.filter(|now| !now.was_truncated_since(&unverified)) else {
                 continue;
             };
-            let rows = Rows {
+            let rows = TableCheck {
                 client: &connection,
                 source_context,
                 table,
@@ -104,10 +104,10 @@ impl Probe {
             };
             let discrepancy = match rows.discrepancy(unverified.open()).await {
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                    if !had_met_lock {
+                    if !had_lock_timed_out {
                         purlin_base::info!(table = ?label, "waiting to examine a locked partition");
                     }
-                    self.has_met_lock = true;
+                    self.has_lock_timed_out = true;
                     self.retry_at = Some(Instant::now() + limits::MONITOR_INTERVAL);
                     continue;
                 }
@@ -147,7 +147,7 @@ impl Probe {
     }
 
     /// Begins a round if there is none, and returns whether the stream has caught up with it.
-    async fn is_due(
+    async fn begin_round_and_check_due(
         &mut self,
         source_context: &SourceContext,
         position: &Position,
@@ -203,8 +203,9 @@ pub(super) async fn empty_partitions(
     Ok(client.query_one(QUERY, &[&table.oid]).await?.get(0))
 }
 
-/// The rows of one table, when the stream has delivered all transactions but the `pending` ones.
-struct Rows<'a> {
+/// Checks one table's rows against what was published. The stream must have delivered all
+/// transactions except the `pending` ones.
+struct TableCheck<'a> {
     client: &'a Client,
     source_context: &'a SourceContext,
     table: &'a Table,
@@ -229,7 +230,7 @@ struct FirstRow {
     digest: Digest,
 }
 
-impl Rows<'_> {
+impl TableCheck<'_> {
     /// Why the table's published rows are wrong after these changes, if they are.
     async fn discrepancy(
         &self,
@@ -289,7 +290,7 @@ impl Rows<'_> {
             else {
                 continue;
             };
-            let suspect = format!("{suspect} AND {}", self.pending.others());
+            let suspect = format!("{suspect} AND {}", self.pending.ended_rows_sql());
             if self.has_row(&partition, &suspect).await? {
                 return Ok(Some(format!(
                     "partition {} was attached, and has rows",
@@ -346,7 +347,7 @@ impl Rows<'_> {
             // A partition of which no row was ever published must be empty. Any other must still
             // have a row from before its file changed, or it may have been truncated.
             let is_old = match is_unwritten {
-                true => self.pending.others(),
+                true => self.pending.ended_rows_sql(),
                 false => horizon.filter(|_| !is_published).map_or("false".to_owned(), older_than),
             };
             let is_old = format!("tableoid = {oid} AND {is_old}");
@@ -368,7 +369,7 @@ impl Rows<'_> {
             let row = row.map_or("false".to_owned(), |row| {
                 self.source_context.salt.rows_sql(self.table, row)
             });
-            let sentinel = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
+            let sentinel = format!("tableoid = {oid} AND {} AND {row}", self.pending.ended_rows_sql());
             if !self.has_row(&partition, &sentinel).await? {
                 let name = partition.name;
                 return Ok(Some(format!(
@@ -385,7 +386,7 @@ impl Rows<'_> {
             "SELECT tableoid, xmin::text::oid, cmin::text::oid, {} FROM {} WHERE ctid <= '(0,16)' AND {} ORDER BY 1",
             self.source_context.salt.digest_sql(self.table),
             self.table.sql(),
-            self.pending.others()
+            self.pending.ended_rows_sql()
         );
         let rows = self.client.query(&query, &[]).await?;
         Ok(Vec::from_iter(rows.iter().map(|row| FirstRow {

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The memory of a changed key, besides its values.
-const KEY_BYTES: usize = 256;
+const KEY_OVERHEAD_BYTES: usize = 256;
 
 /// The sink's state, which is stored together with the pipeline's offsets at each commit.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -75,6 +75,7 @@ pub(super) struct Changes {
     /// The last truncation since the commit, which deletes the pipeline's committed rows.
     pub(super) truncation: Option<Origin>,
     pub(super) state: State,
+    /// The `serial` of the newest row.
     serial: u64,
     /// The estimated memory of `rows`.
     bytes: usize,
@@ -82,7 +83,7 @@ pub(super) struct Changes {
 
 /// The present row of a key.
 #[derive(Clone)]
-enum Base {
+enum CurrentRow {
     /// The row is in the table, under this hash of its key.
     Committed(u128),
     /// The row waits in memory for the next commit.
@@ -91,7 +92,7 @@ enum Base {
 
 /// The estimated memory of one changed key with its row.
 fn bytes_of(row: Option<&NewRow>) -> usize {
-    KEY_BYTES
+    KEY_OVERHEAD_BYTES
         + row.map_or(0, |row| match &row.body {
             Body::Complete(_, whole) => row.json.len() + whole.bytes(),
             Body::PartialRow(partial) => {
@@ -126,7 +127,7 @@ impl Changes {
             is_committed,
             mapper,
             format: &format,
-            deleted: None,
+            last_deletion: None,
             tombstones: Tombstones::new(format.key_columns().iter().map(|field| &*field.name)),
             last_key_mismatch: None,
         };
@@ -175,7 +176,7 @@ struct Batch<'a> {
     format: &'a Arc<Format>,
     /// The last delete event with its row. An insert at the same position in the source's log means
     /// that this row's key has changed.
-    deleted: Option<(SourcePosition<'a>, Base)>,
+    last_deletion: Option<(SourcePosition<'a>, CurrentRow)>,
     /// Checks whether a tombstone's key can be trusted to identify its row.
     tombstones: Tombstones,
     /// The last topic and partition whose record keys turned out to differ from the table's key
@@ -218,7 +219,7 @@ impl<'a> Batch<'a> {
                     &join(&message.members(record, self.format.key_columns())?),
                 )?;
                 if message.source_position.is_some() {
-                    self.deleted = message.source_position.clone().zip(self.base(hash));
+                    self.last_deletion = message.source_position.clone().zip(self.current_row(hash));
                 }
                 self.new_changes.rows.insert(hash, None);
                 if record.value.is_some() {
@@ -253,15 +254,15 @@ impl<'a> Batch<'a> {
     }
 
     /// The present row of the key with this hash, or `None` if the key has no row.
-    fn base(&self, hash: u128) -> Option<Base> {
+    fn current_row(&self, hash: u128) -> Option<CurrentRow> {
         for changes in [&self.new_changes, self.earlier] {
             match changes.rows.get(&hash) {
-                Some(row) => return row.clone().map(Base::Pending),
+                Some(row) => return row.clone().map(CurrentRow::Pending),
                 None if changes.truncation.is_some() => return None,
                 None => {}
             }
         }
-        (self.is_committed)(hash).then_some(Base::Committed(hash))
+        (self.is_committed)(hash).then_some(CurrentRow::Committed(hash))
     }
 
     fn upsert(&mut self, record: &'a Record, message: &Message<'_>) -> Result<(), String> {
@@ -277,14 +278,14 @@ impl<'a> Batch<'a> {
         let mut partial = None;
         if !message.unchanged.is_empty() {
             let hash = self.mapper.key_hash(record, &join(&members))?;
-            let moved = self.deleted.as_ref().filter(|(source_position, _)| {
+            let moved = self.last_deletion.as_ref().filter(|(source_position, _)| {
                 message.source_position.as_ref() == Some(source_position)
             });
             match moved
                 .map(|(_, base)| base.clone())
-                .or_else(|| self.base(old_hash.unwrap_or(hash)))
+                .or_else(|| self.current_row(old_hash.unwrap_or(hash)))
             {
-                Some(base) => partial = inherit(&base, &message.unchanged, record, &mut members),
+                Some(base) => partial = inherit_unchanged_values(&base, &message.unchanged, record, &mut members),
                 None if message.needs_row() => {
                     return Err(format!(
                         "it lacks an unchanged value, and the table has no row to keep that from; {REMEDY}"
@@ -299,7 +300,7 @@ impl<'a> Batch<'a> {
         if self.last_key_mismatch != record.origin.partition()
             && !message.matches_record_key(record, &members, self.format.key_columns())
         {
-            self.check_key(record, hash);
+            self.note_key_mismatch(record, hash);
         }
         let body =
             partial.map_or_else(|| Body::Complete(self.format.clone(), row), Body::PartialRow);
@@ -311,10 +312,10 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Records a mismatch if a tombstone with the record's key would not delete the row with this
-    /// hash. A key that does not fit the columns is not recorded, because its tombstone is rejected
+    /// Notes a mismatch if a tombstone with the record's key would not delete the row with this
+    /// hash. A key that does not fit the columns is not noted, because its tombstone is rejected
     /// anyway.
-    fn check_key(&mut self, record: &'a Record, hash: u128) {
+    fn note_key_mismatch(&mut self, record: &'a Record, hash: u128) {
         let tombstone = Record {
             key: record.topic_key().cloned(),
             key_history: KeyHistory::Unchanged,
@@ -337,8 +338,8 @@ impl<'a> Batch<'a> {
 
 /// Adds the unchanged values that are in memory to `members`, and returns a `PartialRow` for those
 /// that must be read from a committed row, if there are any.
-fn inherit(
-    base: &Base,
+fn inherit_unchanged_values(
+    base: &CurrentRow,
     unchanged: &[String],
     record: &Record,
     members: &mut Members<'_>,
@@ -347,8 +348,8 @@ fn inherit(
     // A value that `members` already has, because the record's key supplied it, is not inherited.
     names.retain(|name| !members.iter().any(|(member, _)| member == name));
     let base = match base {
-        Base::Committed(hash) => *hash,
-        Base::Pending(row) => {
+        CurrentRow::Committed(hash) => *hash,
+        CurrentRow::Pending(row) => {
             let old = Object::parse(&row.json).unwrap_or_default();
             for name in &names {
                 members.extend(

@@ -60,7 +60,8 @@ pub(in crate::kafka) fn delete(
     AuthDecision::then(|response: &mut OffsetDeleteResponse| response.topics.extend(refused))
 }
 
-/// A request for all of a group's offsets omits the topics that the caller may not describe.
+/// The rule for OffsetFetch. If all of a group's offsets are requested, the response omits the
+/// topics that the caller may not describe.
 pub(in crate::kafka) fn fetch(
     call: &Call,
     request: &mut OffsetFetchRequest,
@@ -76,7 +77,7 @@ pub(in crate::kafka) fn fetch(
         })
     });
     let refused_topics: Vec<_> =
-        request.groups.iter_mut().map(|group| take_topics(call, group)).collect();
+        request.groups.iter_mut().map(|group| take_denied_topics(call, group)).collect();
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut OffsetFetchResponse| {
         // The groups can be paired by position, because the handler responds in request order.
@@ -99,7 +100,7 @@ fn is_visible(access: &Access, topic: &OffsetFetchGroupTopicResult) -> bool {
 
 /// Removes the denied topics from the group's request, and returns an error entry for each. It
 /// returns `None` if all topics are requested.
-fn take_topics(
+fn take_denied_topics(
     call: &Call,
     group: &mut OffsetFetchGroup,
 ) -> Option<Vec<OffsetFetchGroupTopicResult>> {
@@ -109,7 +110,7 @@ fn take_topics(
         Some(OffsetFetchGroupTopicResult {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            partitions: failed(&topic.partition_indexes, code),
+            partitions: partition_errors(&topic.partition_indexes, code),
             ..Default::default()
         })
     }))
@@ -122,7 +123,7 @@ fn fetch_one_group(
 ) -> AuthDecision<OffsetFetchResponse> {
     let row = |topic: &OffsetFetchTopic, code| OffsetFetchTopicResult {
         name: topic.name.clone(),
-        partitions: failed(&topic.partition_indexes, code),
+        partitions: partition_errors(&topic.partition_indexes, code),
         ..Default::default()
     };
     if denies(call, Operation::Describe, &request.group_id) {
@@ -150,7 +151,7 @@ fn fetch_one_group(
 }
 
 /// Builds a result with the error for each partition.
-fn failed(indexes: &[PartitionIndex], error_code: ErrorCode) -> Vec<OffsetFetchPartitionResult> {
+fn partition_errors(indexes: &[PartitionIndex], error_code: ErrorCode) -> Vec<OffsetFetchPartitionResult> {
     let row = |index: &PartitionIndex| OffsetFetchPartitionResult {
         partition_index: *index,
         committed_offset: Offset::NONE,

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// The feature whose finalized level says which protocol versions a cluster offers.
-const FEATURE: &str = "transaction.version";
+const TRANSACTION_VERSION_FEATURE: &str = "transaction.version";
 
 /// The longest transactional id, which is the longest string that the protocol can carry.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
@@ -76,7 +76,7 @@ impl Session {
         }
         let mut features = api_versions.finalized_features.iter();
         let has_v2 =
-            features.any(|feature| &*feature.name == FEATURE && feature.max_version_level >= 2);
+            features.any(|feature| &*feature.name == TRANSACTION_VERSION_FEATURE && feature.max_version_level >= 2);
         Ok(Self {
             version: if has_v2 { options.version_max } else { TransactionVersion::V1 },
             coordinator: Coordinator::of_transaction(cluster, &options.transactional_id),
@@ -95,7 +95,8 @@ impl Session {
         if self.version == TransactionVersion::V1 { 11 } else { i16::MAX }
     }
 
-    /// The versions of EndTxn and TxnOffsetCommit: 5 selects protocol version 2.
+    /// The versions of EndTxn or TxnOffsetCommit that may be sent, from `oldest` on. Version 5 of
+    /// those requests selects protocol version 2.
     fn versions(&self, oldest: i16) -> RangeInclusive<i16> {
         if self.version == TransactionVersion::V1 { oldest..=4 } else { 5..=5 }
     }
@@ -108,7 +109,7 @@ impl Session {
         self.version == TransactionVersion::V1 && self.is_new_epoch_required.load(Ordering::Relaxed)
     }
 
-    /// Builds the error for a transaction that the client itself fails, as by aborting it.
+    /// Builds an abortable error for a failure that arises in the client rather than at a broker.
     pub(super) fn error(&self, why: &str) -> Error {
         Error::refused(self.coordinator.subject(), ErrorCode::TransactionAbortable, Some(why))
     }
@@ -280,7 +281,7 @@ impl Session {
         code: impl Fn(&R::Response) -> ErrorCode,
         is_in_doubt: &mut bool,
     ) -> Result<R::Response, Error> {
-        let mut guard = EpochGuard(Some(self));
+        let mut guard = RequireNewEpochOnDrop(Some(self));
         let response =
             coordinator.call_noting_in_doubt(what, request, versions, &code, is_in_doubt).await?;
         if !*is_in_doubt {
@@ -294,9 +295,9 @@ impl Session {
 /// When dropped with a session in it, makes the next transaction use a new epoch. A request that
 /// was retried, failed or was cancelled may still reach the broker, and must not affect that
 /// transaction.
-struct EpochGuard<'a>(Option<&'a Session>);
+struct RequireNewEpochOnDrop<'a>(Option<&'a Session>);
 
-impl Drop for EpochGuard<'_> {
+impl Drop for RequireNewEpochOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(session) = self.0 {
             session.require_new_epoch();

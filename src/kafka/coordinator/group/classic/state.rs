@@ -85,7 +85,7 @@ pub(in crate::group) struct ClassicGroup {
     members: BTreeMap<Str, Member>,
     /// The member ids of static members, by `group.instance.id`.
     instances: BTreeMap<Str, Str>,
-    /// Ids that were given out, and whose members have yet to join with them (KIP-394).
+    /// The member ids that were given to clients that have yet to join with them (KIP-394).
     pending: BTreeSet<Str>,
     /// Members of the generation that have not asked for their assignment yet.
     pub(super) pending_sync: BTreeSet<Str>,
@@ -106,7 +106,8 @@ pub(in crate::group) struct ClassicGroup {
     pub(super) members_bytes: usize,
     /// Bytes of assignments.
     pub(super) assignments_bytes: usize,
-    /// The part of `members_bytes` and `assignments_bytes` that the shard's total includes.
+    /// How many of this group's bytes the shard has already added to its memory total. They come
+    /// from `members_bytes` and `assignments_bytes`.
     pub(in crate::group) counted_bytes: usize,
     /// The group's last written record.
     #[cfg(test)]
@@ -137,6 +138,7 @@ impl ClassicGroup {
         self.state == State::Empty && self.members.is_empty() && self.pending.is_empty()
     }
 
+    /// The number of members whose JoinGroup waits for the new generation.
     pub(super) fn joining(&self) -> usize {
         self.joining
     }
@@ -189,7 +191,7 @@ impl ClassicGroup {
 
     /// Adds the member's protocols to `member_count_by_protocol` if `sign` is 1, or subtracts them
     /// if it is -1.
-    fn count_protocols(&mut self, member: &Member, sign: isize) {
+    fn adjust_protocol_counts(&mut self, member: &Member, sign: isize) {
         for protocol in &member.protocols {
             let count = self.member_count_by_protocol.entry(protocol.name.clone()).or_default();
             *count = count.saturating_add_signed(sign);
@@ -230,7 +232,7 @@ impl ClassicGroup {
         self.leader.get_or_insert_with(|| id.clone());
         self.joining += usize::from(member.join.is_some());
         self.members_bytes += member.bytes(&id);
-        self.count_protocols(&member, 1);
+        self.adjust_protocol_counts(&member, 1);
         let before = self.members.insert(id, member);
         assert!(before.is_none(), "two members with one id");
     }
@@ -241,7 +243,7 @@ impl ClassicGroup {
         let (id, member) = self.members.remove_entry(id)?;
         self.members_bytes -= member.bytes(&id);
         self.joining -= usize::from(member.join.is_some());
-        self.count_protocols(&member, -1);
+        self.adjust_protocol_counts(&member, -1);
         if let Some(instance) = &member.instance {
             self.instances.remove(instance);
         }
@@ -255,13 +257,13 @@ impl ClassicGroup {
     /// joins correct.
     pub(super) fn update(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         let Some((id, mut member)) = self.members.remove_entry(id) else { return };
-        self.count_protocols(&member, -1);
+        self.adjust_protocol_counts(&member, -1);
         self.members_bytes -= member.bytes(&id);
         self.joining -= usize::from(member.join.is_some());
         change(&mut member);
         self.joining += usize::from(member.join.is_some());
         self.members_bytes += member.bytes(&id);
-        self.count_protocols(&member, 1);
+        self.adjust_protocol_counts(&member, 1);
         self.members.insert(id, member);
     }
 
@@ -410,12 +412,12 @@ impl ClassicGroup {
 
     /// Finds out which topics the members read.
     pub(super) fn update_subscribed_topics(&mut self) {
-        self.topics = self.read_topics();
+        self.topics = self.parse_subscribed_topic_hashes();
     }
 
     /// The sorted hashes of the members' topics, or `None` if they are not consumers or a
     /// subscription cannot be parsed.
-    fn read_topics(&self) -> Option<Vec<u64>> {
+    fn parse_subscribed_topic_hashes(&self) -> Option<Vec<u64>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
         }
