@@ -325,9 +325,9 @@ impl Queue {
         })
     }
 
-    /// Reads keys and delivery times for as long as `next_scan_range` names offsets. `admit` sees each scan
-    /// and its size first, and says whether to continue. Returns whether it stopped while `next_scan_range`
-    /// may still name offsets.
+    /// Reads keys and delivery times for as long as `next_scan_range` names offsets. `admit` sees
+    /// each scan and its size first, and says whether to continue. Returns whether it stopped while
+    /// there may still be offsets to scan.
     pub(super) async fn scan(
         &self,
         acquisition: &Acquisition,
