@@ -83,9 +83,9 @@ pub(super) async fn capture(
 }
 
 /// Captures a snapshot while no redrive runs, waiting up to `REDRIVE_WAIT` for that. A redrive
-/// returns a share group's dead letters to it for another delivery. A batch that a redrive sends
-/// between the reads of the groups and of the end offsets would be sent again after a restore. Also
-/// returns whether the snapshot has every partition that exists afterwards.
+/// returns a share group's dead letters to it for another delivery. The groups are read before the
+/// end offsets. If a redrive sent a batch between those reads, it would send the batch again after
+/// a restore. Also returns whether the snapshot has every partition that exists afterwards.
 async fn capture_between_redrives(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -153,8 +153,8 @@ async fn try_capture(
             Kind::Settings => {
                 snapshot.configs = session.resource_configs().await?;
                 let broker = key_bytes::broker_configs(session).await?;
-                // `kept` lists the old defaults that an upgrade has stored. `key_bytes` says how
-                // Confluent's HTTP routes encode record keys.
+                // `kept` names the cluster configs that an upgrade has stored, and no user has set.
+                // `key_bytes` says how Confluent's HTTP routes encode record keys.
                 snapshot.kept = kept::listed(&broker);
                 snapshot.key_bytes = KeyBytes::in_force(&broker);
             }
@@ -217,7 +217,7 @@ async fn read_bounds(
     let mut topics = Vec::new();
     for info in infos.into_iter().filter(exists) {
         if let Some(configs) = configs.get(&info.name) {
-            topics.push(topic(info, configs, (&starts, &ends), now)?);
+            topics.push(build_topic_entry(info, configs, (&starts, &ends), now)?);
         }
     }
     let saved: BTreeMap<_, _> =
@@ -233,7 +233,7 @@ async fn read_bounds(
 }
 
 /// Builds a topic's entry of the snapshot, without records.
-fn topic(
+fn build_topic_entry(
     info: &TopicInfo,
     configs: &TopicConfigs,
     (starts, ends): (&Offsets, &Offsets),

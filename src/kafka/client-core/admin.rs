@@ -497,8 +497,8 @@ impl Admin {
         Deletions::new(&self.cluster)
     }
 
-    /// Reads and sets a share group's start offsets, and the ranges of later offsets that the group
-    /// has finished with and never receives again.
+    /// Reads and sets a share group's progress. That consists of its start offsets, and of the
+    /// later offset ranges that it has already finished.
     pub fn share_state(&self) -> ShareState<'_> {
         ShareState::new(&self.cluster)
     }
@@ -535,8 +535,8 @@ impl Admin {
         refused.map_or(Ok(()), |row| check(what, row.error_code, row.error_message.as_deref()))
     }
 
-    /// As [`Self::offsets`], but after `ALL_OFFSETS_WAIT` it leaves out the partitions whose
-    /// leaders cannot report their offsets, such as a new leader without enough in-sync replicas.
+    /// As [`Self::offsets`], but after `ALL_OFFSETS_WAIT` it returns only the partitions whose
+    /// leaders can report their offsets. A new leader without enough in-sync replicas cannot.
     pub async fn known_offsets(
         &self,
         name: &str,

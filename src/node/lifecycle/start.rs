@@ -54,7 +54,7 @@ fn start_unless_signalled(
     config: NodeConfig,
     security: secure::Options,
     seed_policy: SeedPolicy,
-    launched: impl FnOnce(&Parts),
+    on_launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
     let options = Options { security, ..Default::default() };
     let Some(mut node) = launch(config, options, seed_policy, Host::Process)? else {
@@ -64,7 +64,7 @@ fn start_unless_signalled(
         Some(signals) => signals,
         None => node.startup.control.block_on(async { Signals::listen() })?,
     };
-    node.startup.control.block_on(async { launched(&node.assembled.parts) });
+    node.startup.control.block_on(async { on_launched(&node.assembled.parts) });
     let signalled = async {
         let signal = signals.next().await;
         purlin_base::info!(signal, "stopping");
@@ -128,8 +128,8 @@ impl Launched {
 
 /// Starts a node, says `ready …` on stdout once it serves, and blocks until SIGTERM or SIGINT; then
 /// stops cleanly, also while it still waits for its quorum. This is what `purlin node init` and
-/// `purlin node start` do. Calls `launched` with the node's services, within the tokio runtime
-/// `control`, before the node waits for its quorum.
+/// `purlin node start` do. Before the node waits for its quorum, `on_launched` is called with the
+/// node's services. It runs in the tokio runtime `Startup::control`.
 ///
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].
@@ -137,9 +137,9 @@ pub(crate) fn run(
     config: NodeConfig,
     security: secure::Options,
     seed_policy: SeedPolicy,
-    launched: impl FnOnce(&Parts),
+    on_launched: impl FnOnce(&Parts),
 ) -> Result<(), Error> {
-    let Some((node, signals)) = start_unless_signalled(config, security, seed_policy, launched)?
+    let Some((node, signals)) = start_unless_signalled(config, security, seed_policy, on_launched)?
     else {
         return Ok(());
     };

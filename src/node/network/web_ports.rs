@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The names and the setting of one of these ports.
+/// Describes one of the two ports.
 pub(crate) struct WebPort {
     /// Its name in sessions, logs and metrics.
     name: &'static str,
@@ -68,7 +68,8 @@ impl WebPort {
         ports::listen(&address, self.flag, ports).await.map(Some)
     }
 
-    /// What the port demands of clients. Warns if that leaves `address` exposed.
+    /// Builds the port's TLS and login requirements. If `address` is not a loopback address, it
+    /// warns when the port needs no login or has no TLS.
     pub(crate) fn guard(
         &self,
         config: &NodeConfig,
@@ -135,7 +136,7 @@ fn guard(
         None => ClientAuth::None,
     };
     let files = chosen.map(|tls| ServerFiles { client_auth, ..tls.files.clone() });
-    let files = files.or_else(|| trust.map(|_| own_files(config)));
+    let files = files.or_else(|| trust.map(|_| node_certificate_files(config)));
     let load = |files: ServerFiles| {
         let path = files.certificate.display().to_string();
         let loaded = Acceptor::load(name, files);
@@ -164,7 +165,7 @@ fn guard(
 }
 
 /// The certificate of a secure node whose Kafka listeners have no TLS.
-fn own_files(config: &NodeConfig) -> ServerFiles {
+fn node_certificate_files(config: &NodeConfig) -> ServerFiles {
     let certificate = broker::SSL_KEYSTORE_LOCATION.get(&config.broker);
     let certificate = certificate.unwrap_or_else(|| config.data_dir.join(store::NODE_FILE));
     let key = broker::SSL_KEY_LOCATION.get(&config.broker).unwrap_or_else(|| certificate.clone());

@@ -58,8 +58,8 @@ pub struct Report {
 /// The seconds between two lines of progress output.
 const PROGRESS_EVERY_S: usize = 5;
 
-/// The interval between lines of progress output while nothing is measured.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How often `wait_with_progress` reports that it is still waiting.
+const STILL_WAITING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often the run checks whether the backlog is read, which bounds the error of its duration.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -117,8 +117,8 @@ pub async fn run(
     result
 }
 
-/// The record counters, and the CPU and memory use of this client, the machine and the watched
-/// broker processes, at one moment.
+/// The measurements at one moment: how many records were written and read, and the resource usage
+/// of this client, the machine and the watched broker processes.
 #[derive(Debug, Clone)]
 struct Snapshot {
     at: Instant,
@@ -318,9 +318,9 @@ async fn wait_with_progress<T>(
     let mut work = pin!(work);
     let mut waited = Duration::ZERO;
     loop {
-        match tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
+        match tokio::time::timeout(STILL_WAITING_INTERVAL, &mut work).await {
             Ok(done) => return done,
-            Err(_) => waited += PROGRESS_INTERVAL,
+            Err(_) => waited += STILL_WAITING_INTERVAL,
         }
         progress(&format!("{:>4} s  still waiting for {what}", waited.as_secs()));
     }

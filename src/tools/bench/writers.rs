@@ -39,7 +39,7 @@ pub(super) struct Writers {
     producers: Vec<Arc<Producer>>,
     threads: Vec<JoinHandle<()>>,
     /// The tasks that time deliveries, each until its writer's last response.
-    timers: Vec<Task<Option<()>>>,
+    timing_tasks: Vec<Task<Option<()>>>,
     /// Tells the writers to stop.
     trigger: Arc<Trigger>,
     /// The first error with which a producer refused to queue a record.
@@ -75,7 +75,7 @@ impl Writers {
             producers.push(Arc::new(Producer::start(cluster, options.producer.clone()).await?));
         }
         let mut threads = Vec::new();
-        let mut timers = Vec::new();
+        let mut timing_tasks = Vec::new();
         // No record is due before all producers are connected.
         let first_ns = meter.now_ns();
         for (index, producer) in (0_u32..).zip(&producers) {
@@ -87,8 +87,8 @@ impl Writers {
                     step_ns,
                 }
             });
-            let (timed, deliveries) = mpsc::channel(TIMED_DELIVERIES_MAX);
-            timers.push(spawn::spawn(
+            let (timing_queue, deliveries) = mpsc::channel(TIMED_DELIVERIES_MAX);
+            timing_tasks.push(spawn::spawn(
                 "bench acknowledgements",
                 time_deliveries(deliveries, meter.clone()),
             ));
@@ -100,14 +100,14 @@ impl Writers {
                 generator: generator.clone(),
                 schedule,
                 records_max: limits.records_max.map_or(u64::MAX, |records| records.div_ceil(count)),
-                timed,
+                timing_queue,
                 shutdown: shutdown.clone(),
                 refusal: refusal.clone(),
                 runtime: Handle::current(),
             };
             threads.push(spawn::thread("bench-writer", move || writer.write())?);
         }
-        Ok(Self { producers, threads, timers, trigger, refusal })
+        Ok(Self { producers, threads, timing_tasks, trigger, refusal })
     }
 
     /// The first error with which a producer refused to queue a record, if any.
@@ -140,7 +140,7 @@ impl Writers {
         for producer in &self.producers {
             producer.flush().await;
         }
-        for timer in self.timers {
+        for timer in self.timing_tasks {
             // A timing task's failure is ignored, because it only means that fewer records were
             // timed.
             let _ = timer.await;
@@ -184,8 +184,8 @@ struct Writer {
     /// When its records are due, or `None` to write as fast as possible.
     schedule: Option<Schedule>,
     records_max: u64,
-    /// Passes the due time and the delivery of each sampled record to the task that times it.
-    timed: mpsc::Sender<(u64, Delivery)>,
+    /// Sends each sampled record's due time and pending delivery to `time_deliveries`.
+    timing_queue: mpsc::Sender<(u64, Delivery)>,
     shutdown: Shutdown,
     refusal: Arc<OnceLock<ClientError>>,
     runtime: Handle,
@@ -232,7 +232,7 @@ impl Writer {
                 }
             };
             now_ns = self.meter.now_ns();
-            if self.meter.is_timed(number) && self.timed.blocking_send((due_ns, delivery)).is_err()
+            if self.meter.is_timed(number) && self.timing_queue.blocking_send((due_ns, delivery)).is_err()
             {
                 return;
             }

@@ -131,7 +131,8 @@ impl View {
         voters.into_iter().filter(|voter| self.rack(**voter) == self.rack(id)).count()
     }
 
-    /// A voter, and a learner whose rack has at least two votes fewer. The leader is never chosen,
+    /// Finds a voter that should pass its vote to a learner, because the learner's rack has at
+    /// least two votes fewer. Returns the voter and the learner. The leader is never chosen,
     /// because a rack with at least two votes always has another voter to give one up.
     fn uneven_pair(&self, voters: &BTreeSet<u64>) -> Option<(u64, u64)> {
         let votes = |id: &u64| (self.votes_in_rack(voters, *id), *id);
@@ -189,9 +190,9 @@ pub(crate) fn next_change(view: &View) -> Option<Change> {
     (!leaving.is_empty()).then_some(Change::Remove(leaving))
 }
 
-/// Ranks the live voters first, then learners from the racks with the fewest votes, then the dead
-/// voters, and keeps an odd number up to the target. Among racks with equally many votes, the rack
-/// of a dead voter is preferred.
+/// Chooses the members that should vote: an odd number, up to the target. It ranks the live voters
+/// first, then learners from the racks with the fewest votes, and then the dead voters. Among racks
+/// with equally many votes, the rack of a dead voter is preferred.
 fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let staying = voters.iter().copied().filter(|id| !view.is_removed(*id));
     let is_dead =
@@ -224,7 +225,7 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
 
 /// The voters that take over from a node that is about to be removed, or `None` while too few of
 /// them are up to form a quorum.
-fn successors(mut view: View, leaving: u64) -> Option<BTreeSet<u64>> {
+fn voters_after_removal(mut view: View, leaving: u64) -> Option<BTreeSet<u64>> {
     view.nodes.get_mut(&leaving)?.removed = true;
     let last = view.voters.last()?;
     if view.voters.len() > 1 {
@@ -355,7 +356,7 @@ pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<M
             if !view.voters.iter().any(|voters| voters.contains(&raft_id(node))) {
                 return membership_guard;
             }
-            match successors(view, raft_id(node)) {
+            match voters_after_removal(view, raft_id(node)) {
                 Some(voters) => {
                     commit_change(proposer, Change::Voters(voters)).await;
                 }
@@ -503,7 +504,7 @@ mod tests {
     fn a_leaving_voter_is_succeeded_only_by_a_quorum_that_is_up() {
         let after = |mut view: View, down: &[u64], leaving| {
             view.nodes.iter_mut().for_each(|(id, node)| node.alive = !down.contains(id));
-            successors(view, leaving).map(Vec::from_iter)
+            voters_after_removal(view, leaving).map(Vec::from_iter)
         };
         assert_eq!(after(view(2, &[1], 1), &[], 1), Some(vec![2]));
         assert_eq!(after(view(2, &[1], 1), &[2], 1), None);

@@ -161,7 +161,7 @@ pub(super) fn read_named(
     }
 }
 
-/// The metadata and payload in a snapshot's file.
+/// Reads the metadata and payload from a snapshot's file, without checking the file's name.
 pub(super) fn read_at(
     disk: &dyn Disk,
     dir: &Path,
@@ -196,7 +196,7 @@ fn file_name(meta: &SnapshotMeta) -> String {
     format!("{index:020}-{term:010}{SUFFIX}")
 }
 
-/// The payload for a state.
+/// Encodes a state as a snapshot's payload.
 pub(super) fn encode(cluster_id: ClusterId, state: &State) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     bytes.extend_from_slice(&cluster_id.0);
@@ -217,7 +217,7 @@ pub(super) fn encode(cluster_id: ClusterId, state: &State) -> Vec<u8> {
     bytes
 }
 
-/// The state in a payload.
+/// Decodes a snapshot's payload, which must belong to the cluster `cluster_id`.
 pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<State, String> {
     let truncated = || "it is truncated".to_owned();
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or_else(truncated)?;
@@ -235,8 +235,8 @@ pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<State, Strin
     let (count, mut rest) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
     let mut loader = Loader::default();
     for _ in 0..u64::from_le_bytes(*count) {
-        let key = take(&mut rest).ok_or_else(truncated)?;
-        let value = take(&mut rest).ok_or_else(truncated)?;
+        let key = take_length_prefixed(&mut rest).ok_or_else(truncated)?;
+        let value = take_length_prefixed(&mut rest).ok_or_else(truncated)?;
         loader.add(key, value).map_err(|error| error.to_string())?;
     }
     if !rest.is_empty() {
@@ -246,7 +246,7 @@ pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<State, Strin
 }
 
 /// Splits off the next length-prefixed part.
-fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn take_length_prefixed<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, remainder) = rest.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
     let (part, remainder) = remainder.split_at_checked(length)?;

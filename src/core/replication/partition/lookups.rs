@@ -86,8 +86,9 @@ impl Lookups<'_> {
         Ok(inner.replica_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
     }
 
-    /// As [`Self::list_offset`] in any role. If later records could change the result, it fails
-    /// with [`Error::OffsetNotAvailable`].
+    /// As [`Self::list_offset`], on a leader or a follower, for a node that cannot reach the
+    /// metadata quorum. If later records could change the result, it fails with
+    /// [`Error::OffsetNotAvailable`].
     pub async fn list_known_offset(
         self,
         spec: OffsetSpec,
@@ -136,8 +137,8 @@ impl Lookups<'_> {
         spawn::blocking("offset of a replica", look_up).await.unwrap_or(Err(Error::NotLeader))
     }
 
-    /// As [`Self::epoch_end_offset`] in any role; `None` unless a committed record of a later epoch
-    /// proves where `epoch` ended.
+    /// As [`Self::epoch_end_offset`], on a leader or a follower. Returns `None` unless a committed
+    /// record of a later epoch proves where `epoch` ended.
     pub fn known_epoch_end(
         &self,
         epoch: LeaderEpoch,

@@ -20,8 +20,8 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use std::collections::BTreeMap;
 
-/// A successor is close if it needs no more than this time to reach the log end that the leader
-/// noted when it began to check.
+/// The leader notes its log end when it begins to check a successor. The successor is close if it
+/// reaches that offset within this time.
 pub const CLOSE_MS: i64 = 1_000;
 /// How long a sealed leader refuses writes.
 pub const PAUSE_MS: i64 = 1_000;
@@ -54,7 +54,8 @@ pub enum Drain {
     Behind,
 }
 
-/// A leader epoch, and the end of its records that were acknowledged before their commit.
+/// A leader epoch and an end offset. In that epoch, records below the offset were acknowledged
+/// without waiting for their commit.
 pub type Acknowledged = (LeaderEpoch, Offset);
 
 /// The planned changes of leader that one replica knows of.
@@ -68,8 +69,8 @@ pub struct HandoverState {
     write_block: Option<WriteBlock>,
     /// The end of the records that were acknowledged without waiting for their commit.
     acknowledged: Option<Acknowledged>,
-    /// The records that were acknowledged when a planned change began. Truncating any of them loses
-    /// acknowledged writes.
+    /// The value of `acknowledged` when a planned change began, which that change must preserve.
+    /// Truncating the log below it loses acknowledged writes.
     promised: Option<Acknowledged>,
     /// The offset that the most advanced in-sync follower had reached at the last call of `stop`.
     handed_over: Option<Offset>,
@@ -139,7 +140,7 @@ impl HandoverState {
         now_ms: i64,
     ) -> Drain {
         with_leader(state, epoch, |leader| {
-            let lacks = |end| missing(state, leader, successor, end) > 0;
+            let lacks = |end| missing_offset_count(state, leader, successor, end) > 0;
             if !lacks(state.log.end) {
                 return Drain::Done;
             }
@@ -168,12 +169,12 @@ impl HandoverState {
     ) -> Drain {
         with_leader(state, epoch, |leader| {
             let end = self.seal(state, now_ms);
-            reaches(state, leader, successor, end)
+            drain_status(state, leader, successor, end)
         })
     }
 
-    /// As [`Self::drain_to`], for a replica, given with its broker epoch, that copies the
-    /// last records before it stops.
+    /// Seals the log so that a follower that is shutting down can copy the last records, and checks
+    /// whether it has them. The follower is given with its broker epoch.
     pub fn collect(
         &mut self,
         state: &State,
@@ -202,19 +203,20 @@ impl HandoverState {
             *stopped = registration.max(*stopped);
             self.shutdown_seal = Some(ShutdownSeal { seal, stopping_replicas });
             self.promised = self.promised.max(self.acknowledged);
-            reaches(state, leader, node, seal.end)
+            drain_status(state, leader, node, seal.end)
         })
     }
 
-    /// Seals until the process ends. Returns how many offsets each follower that may lead next
-    /// lacks below the seal, or `None` unless this replica is a leader with followers.
+    /// Seals the log until the process ends. Returns the followers that may lead next, each with
+    /// the number of offsets that it lacks below the seal. Returns `None` unless this replica is a
+    /// leader with followers.
     pub fn stop(&mut self, state: &State, now_ms: i64) -> Option<Vec<(NodeId, i64)>> {
         let lacking = state.leader().filter(|leader| leader.replica_count() > 1).map(|leader| {
             let end = self.seal(state, now_ms);
             let followers = leader.followers().map(|(node, _)| node);
             let in_sync = followers.filter(|node| leader.waits_for(*node));
             let mut lacking: Vec<_> =
-                in_sync.map(|node| (node, missing(state, leader, node, end))).collect();
+                in_sync.map(|node| (node, missing_offset_count(state, leader, node, end))).collect();
             self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
             // The eligible leader replicas (the ELR) may be waited for too, because one may lead
             // next. If their shutdowns left this leader in the minority, they may still be copying
@@ -228,7 +230,7 @@ impl HandoverState {
             });
             // If no follower is in sync (`must_rejoin`), an eligible replica is reported as lacking
             // at least one offset, because it can take over only once it is in the ISR again.
-            let lacks = |node| missing(state, leader, node, end).max(i64::from(must_rejoin));
+            let lacks = |node| missing_offset_count(state, leader, node, end).max(i64::from(must_rejoin));
             lacking.extend(eligible.map(|(node, _)| (node, lacks(node))));
             // The previous leader may have acknowledged records that are still not committed.
             self.promised = self.promised.max(Some((leader.epoch, leader.epoch_start)));
@@ -322,13 +324,13 @@ fn with_leader(state: &State, epoch: LeaderEpoch, inspect: impl FnOnce(&Leader) 
 }
 
 /// Returns `Done` if the follower `node` has every record below `end`, and otherwise `Pending`.
-fn reaches(state: &State, leader: &Leader, node: NodeId, end: Offset) -> Drain {
-    let is_behind = missing(state, leader, node, end) > 0;
+fn drain_status(state: &State, leader: &Leader, node: NodeId, end: Offset) -> Drain {
+    let is_behind = missing_offset_count(state, leader, node, end) > 0;
     if is_behind && !Mutant::SealNotAwaited.is_active() { Drain::Pending } else { Drain::Done }
 }
 
 /// How many offsets below `end` a follower may lack.
-fn missing(state: &State, leader: &Leader, node: NodeId, end: Offset) -> i64 {
+fn missing_offset_count(state: &State, leader: &Leader, node: NodeId, end: Offset) -> i64 {
     let fetched = leader.progress(node).and_then(|progress| progress.end);
     // An idle follower may not have fetched in this epoch yet.
     let committed = leader.waits_for(node).then_some(state.high_watermark);

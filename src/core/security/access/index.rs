@@ -159,14 +159,14 @@ impl Acls {
         let exact = [resource.name, WILDCARD].map(|name| literal?.get(name));
         let prefixed = self.patterns.get(&(resource.kind, PatternType::Prefixed));
         let mut rest = resource.name;
-        let prefixes = std::iter::from_fn(move || longest_prefix(prefixed?, &mut rest));
+        let prefixes = std::iter::from_fn(move || next_prefix_match(prefixed?, &mut rest));
         exact.into_iter().flatten().chain(prefixes)
     }
 }
 
 /// The pattern whose name is the longest prefix of `rest`. Shortens `rest`, so that the next call
 /// finds the next shorter prefix.
-fn longest_prefix<'a>(names: &'a Map<Arc<str>, Pattern>, rest: &mut &str) -> Option<&'a Pattern> {
+fn next_prefix_match<'a>(names: &'a Map<Arc<str>, Pattern>, rest: &mut &str) -> Option<&'a Pattern> {
     while !rest.is_empty() {
         // This finds the last stored name that does not sort after `rest`. Every stored prefix of
         // `rest` is also a prefix of that name, so on a mismatch `rest` shrinks to the part that

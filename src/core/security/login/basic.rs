@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 /// The longest `Authorization` header that is accepted.
 const ADMIN_AUTHORIZATION_BYTES_MAX: usize = 8 * 1024;
 /// The most password checks that run at once on one HTTP port.
-const ADMIN_LOGINS_MAX: usize = 2;
+const CONCURRENT_PASSWORD_CHECKS_MAX: usize = 2;
 /// How long the result of a password check is cached.
 const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
 /// The most login attempts in each of the two caches, of verified and of refused attempts.
@@ -48,20 +48,20 @@ pub struct BasicLogins {
 }
 
 /// A keyed hash of a name, a password and the user's stored keys.
-type Attempt = [u8; 32];
+type AttemptHash = [u8; 32];
 
 /// Recent attempts with their times, oldest first.
 #[derive(Default)]
-struct RecentAttempts(Mutex<VecDeque<(Attempt, Instant)>>);
+struct RecentAttempts(Mutex<VecDeque<(AttemptHash, Instant)>>);
 
 impl RecentAttempts {
-    fn contains(&self, attempt: &Attempt) -> bool {
+    fn contains(&self, attempt: &AttemptHash) -> bool {
         let mut attempts = self.0.lock();
         attempts.retain(|(_, at)| at.elapsed() < Duration::from_millis(ADMIN_LOGIN_CACHE_MS));
         attempts.iter().any(|(known, _)| known == attempt)
     }
 
-    fn insert(&self, attempt: Attempt) {
+    fn insert(&self, attempt: AttemptHash) {
         let mut attempts = self.0.lock();
         if attempts.len() >= ADMIN_LOGINS_CACHED_MAX {
             attempts.pop_front();
@@ -92,7 +92,7 @@ impl BasicLogins {
         Self {
             listener,
             guesses: GuessLimiter::new(0),
-            check_permits: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
+            check_permits: Arc::new(Semaphore::new(CONCURRENT_PASSWORD_CHECKS_MAX)),
             cache_key: LazyLock::new(random),
             verified: RecentAttempts::default(),
             refused: RecentAttempts::default(),
@@ -108,15 +108,15 @@ impl BasicLogins {
     ) -> Result<AdminLogin, BasicRefusal> {
         let login = Some(value).filter(|value| value.len() <= ADMIN_AUTHORIZATION_BYTES_MAX);
         let Some(login) = login.and_then(AdminLogin::parse) else {
-            self.admit(ip, "")?;
-            return Err(self.fail(ip, None, "malformed"));
+            self.check_throttle(ip, "")?;
+            return Err(self.count_guess_and_refuse(ip, None, "malformed"));
         };
-        let attempt = self.attempt(rules, &login);
+        let attempt = self.hash_attempt(rules, &login);
         if self.refused.contains(&attempt) {
             return Err(self.refuse(ip, Some(&login.user), "bad_credentials"));
         }
         // The throttle comes before the cache, which would otherwise confirm guesses at any rate.
-        self.admit(ip, &login.user)?;
+        self.check_throttle(ip, &login.user)?;
         if !self.verified.contains(&attempt) {
             self.verify(ip, rules, &login, attempt).await?;
         }
@@ -125,7 +125,7 @@ impl BasicLogins {
     }
 
     /// Refuses the login if the throttle allows no further attempt now.
-    fn admit(&self, ip: IpAddr, user: &str) -> Result<(), BasicRefusal> {
+    fn check_throttle(&self, ip: IpAddr, user: &str) -> Result<(), BasicRefusal> {
         if self.guesses.admit(ip, user) {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl BasicLogins {
     }
 
     /// Counts a failed guess towards the throttle, and then does what `refuse` does.
-    fn fail(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
+    fn count_guess_and_refuse(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
         self.guesses.failed(ip, user.unwrap_or_default());
         self.refuse(ip, user, reason)
     }
@@ -148,7 +148,7 @@ impl BasicLogins {
 
     /// Hashes a login together with the user's stored keys. The hash changes when the password is
     /// changed or the user is deleted, so the cached results then no longer match.
-    fn attempt(&self, rules: &Rules, login: &AdminLogin) -> Attempt {
+    fn hash_attempt(&self, rules: &Rules, login: &AdminLogin) -> AttemptHash {
         let stored = ScramMechanism::ALL.map(|mechanism| rules.credential(&login.user, mechanism));
         let mut parts = vec![login.user.as_bytes(), login.password.expose().as_bytes()];
         parts.extend(stored.iter().flatten().map(|credential| &credential.stored_key[..]));
@@ -161,14 +161,14 @@ impl BasicLogins {
         ip: IpAddr,
         rules: &Rules,
         login: &AdminLogin,
-        attempt: Attempt,
+        attempt: AttemptHash,
     ) -> Result<(), BasicRefusal> {
         let wait = Duration::from_millis(ADMIN_LOGIN_WAIT_MS_MAX);
         let permit = timeout(wait, Arc::clone(&self.check_permits).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or(BasicRefusal::Busy)?;
         // The throttle is checked again, because other logins from this address may have failed
         // during the wait.
-        self.admit(ip, &login.user)?;
+        self.check_throttle(ip, &login.user)?;
         let rules = rules.clone();
         let AdminLogin { user, password } = login.clone();
         let verification = spawn::blocking("HTTP login", move || {
@@ -177,7 +177,7 @@ impl BasicLogins {
         });
         if verification.await != Some(true) {
             self.refused.insert(attempt);
-            return Err(self.fail(ip, Some(&login.user), "bad_credentials"));
+            return Err(self.count_guess_and_refuse(ip, Some(&login.user), "bad_credentials"));
         }
         self.verified.insert(attempt);
         Ok(())

@@ -42,8 +42,8 @@ pub(super) struct Plan {
     pub(super) sources: Vec<SourceSegment>,
     /// Before this offset the log is compacted.
     pub(super) first_dirty: Offset,
-    /// Whether `first_dirty` comes from a checkpoint file that may be wrong, because no round has
-    /// finished since the process started.
+    /// Whether `first_dirty` is only a hint, which may be wrong. It comes from a checkpoint file
+    /// until a round has finished in this process.
     pub(super) is_hint: bool,
     /// Whether the round skips the log's first segments. It then removes no tombstone or marker,
     /// and does not advance the compacted offset.
@@ -51,8 +51,8 @@ pub(super) struct Plan {
     pub(super) segment_bytes: u64,
     pub(super) index_interval_bytes: u64,
     pub(super) delete_retention_ms: i64,
-    /// The time against which expiry is checked. It is earlier than the clock's if that may be
-    /// ahead.
+    /// The time against which expiry is checked. If the node's clock may be ahead, this time is
+    /// earlier than the clock's.
     pub(super) now: TimestampMs,
     /// The log's producer state when the round was planned.
     pub(super) producers: Producers,

@@ -36,8 +36,8 @@ pub enum Reason {
     Torn,
     /// Records from before a restart that the elected leader does not have.
     Divergent,
-    /// Invalid bytes that either a power loss or corruption could explain, and whatever was
-    /// truncated with it.
+    /// Invalid bytes, and whatever was truncated with them. The cause may be a power loss or
+    /// corruption.
     Suspect,
     /// Corrupt bytes, and whatever was truncated with them.
     Corrupt,
@@ -137,8 +137,9 @@ pub fn list_quarantine(
     quarantine.refresh().map(|()| quarantine.files())
 }
 
-/// The segments of the replicas that a node has set aside by renaming their directories to
-/// `.stray`. They are described as quarantined files, so that the same tools can read them.
+/// Lists the segments of stray replicas. A node sets such a replica aside by renaming its directory
+/// to end in `.stray`. The segments are described as quarantined files, so that the same tools can
+/// read them.
 pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<QuarantinedFile>> {
     let mut files = Vec::new();
     for dir in disk.list(logs_dir)? {
@@ -197,7 +198,7 @@ pub(crate) struct Quarantine {
     pub(crate) bytes_max: u64,
     /// Serialises changes to the directory, and is held during their I/O. Its value is true once
     /// the directory has been listed.
-    writer: Mutex<bool>,
+    change_lock: Mutex<bool>,
     /// The files that are known to be in the quarantine. This lock is never held during I/O, so
     /// that health can be assessed while the disk hangs.
     listing: Mutex<Vec<QuarantinedFile>>,
@@ -210,7 +211,7 @@ impl Quarantine {
             data_dir: data_dir.to_owned(),
             dir: data_dir.join("quarantine"),
             bytes_max: QUARANTINE_BYTES_MAX,
-            writer: Mutex::default(),
+            change_lock: Mutex::default(),
             listing: Mutex::default(),
         }
     }
@@ -220,23 +221,23 @@ impl Quarantine {
     }
 
     /// Replaces the list that `files` returns.
-    fn publish(&self, files: Vec<QuarantinedFile>) {
+    fn set_listing(&self, files: Vec<QuarantinedFile>) {
         *self.listing.lock() = files;
     }
 
     /// Lists the directory once, and afterwards forgets the files that an operator has removed.
     pub(crate) fn refresh(&self) -> Result<(), Error> {
-        let mut is_listed = self.writer.lock();
+        let mut is_listed = self.change_lock.lock();
         let mut files = self.load_files(&mut is_listed).map_err(Error::io(&self.dir))?;
         files.retain(|file| self.disk.exists(&file.path).unwrap_or(true));
-        self.publish(files);
+        self.set_listing(files);
         Ok(())
     }
 
     /// Records that an operator has acknowledged a loss, by renaming its file to the reason
     /// `Divergent`, which the health report does not show.
     pub(crate) fn acknowledge(&self, file: &QuarantinedFile) -> io::Result<()> {
-        let _writer = self.writer.lock();
+        let _change_lock = self.change_lock.lock();
         let mut files = self.files();
         let Some(listed_file) = files.iter_mut().find(|listed| listed.path == file.path) else {
             return Ok(());
@@ -244,7 +245,7 @@ impl Quarantine {
         listed_file.reason = Reason::Divergent;
         listed_file.path.set_extension(listed_file.reason.name());
         self.disk.rename(&file.path, &listed_file.path)?;
-        self.publish(files);
+        self.set_listing(files);
         self.disk.sync_dir(&self.dir.join(&file.log))
     }
 
@@ -260,7 +261,7 @@ impl Quarantine {
                     }
                 }
             }
-            self.publish(files);
+            self.set_listing(files);
         }
         *is_listed = true;
         Ok(self.files())
@@ -271,12 +272,12 @@ impl Quarantine {
         let reason = Reason::ALL.into_iter().find(|reason| reason.name() == extension)?;
         let mut numbers = numbers.splitn(3, '-').map(|number| number.parse().ok());
         let offsets = Offset(numbers.next()??)..Offset(numbers.next()??);
-        let file = self.entry(log, &offsets, TimestampMs(numbers.next()??), reason);
+        let file = self.describe_file(log, &offsets, TimestampMs(numbers.next()??), reason);
         file.path.ends_with(name).then_some(file)
     }
 
     /// Describes a file and builds its path, without touching the disk. Its size is left at 0.
-    fn entry(
+    fn describe_file(
         &self,
         log: &str,
         offsets: &Range<Offset>,
@@ -316,11 +317,11 @@ impl Quarantine {
         (now, reason): (TimestampMs, Reason),
         pieces: &[(&impl CopySource, Range<u64>)],
     ) -> io::Result<()> {
-        let mut is_listed = self.writer.lock();
+        let mut is_listed = self.change_lock.lock();
         let mut files = self.load_files(&mut is_listed)?;
         // Each file gets a later time than all others, so that names are distinct.
         let time = files.iter().map(|file| TimestampMs(file.time.0 + 1)).fold(now, Ord::max);
-        let mut entry = self.entry(log, offsets, time, reason);
+        let mut entry = self.describe_file(log, offsets, time, reason);
         let wanted = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
         let written = self.evict(&mut files, reason, wanted).and_then(|allowed| {
             let Some(allowed) = allowed else { return Ok(()) };
@@ -338,7 +339,7 @@ impl Quarantine {
         // After a failure the directory is listed again at the next use, because a partial file may
         // remain and has to count against the limit.
         *is_listed = written.is_ok();
-        self.publish(files);
+        self.set_listing(files);
         written
     }
 

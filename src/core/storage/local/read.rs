@@ -63,7 +63,8 @@ enum Source {
     },
 }
 
-/// Keeps a read from loading a batch that its reader has no memory for.
+/// Limits the size of a batch that a read may load, so that the batch fits the reader's memory. It
+/// also remembers what it has refused.
 #[derive(Debug, Default)]
 pub struct BatchLimit {
     /// The size in bytes of the largest batch that may be read.
@@ -120,7 +121,7 @@ pub struct ReadPlan {
 /// further than this from its index entry.
 const HEADER_SEARCH_BYTES: usize = 8 * 1024;
 
-/// From this size on, `read_fitting` checks that a batch fits before it reads it. For a smaller
+/// From this size on, `read_fitting_batches` checks that a batch fits before it reads it. For a smaller
 /// batch, the extra reads would cost more than copying a part of it in vain.
 const LARGE_BATCH_BYTES: usize = 256 * 1024;
 
@@ -395,8 +396,8 @@ impl ReadPlan {
             buffer.resize(wanted_bytes, 0);
         }
         // The read overwrites the buffer's earlier contents, and any rest is truncated.
-        let read = read_fitting(file, &mut buffer[..wanted_bytes], at, needed_bytes)?;
-        let Some(verified_bytes) = self.whole_batches(&mut buffer[..read], at, first, view) else {
+        let read = read_fitting_batches(file, &mut buffer[..wanted_bytes], at, needed_bytes)?;
+        let Some(verified_bytes) = self.verify_and_repair_batches(&mut buffer[..read], at, first, view) else {
             return Ok(None);
         };
         view.files.note_access(at..at + verified_bytes as u64, Access::Read, &self.readers);
@@ -418,9 +419,9 @@ impl ReadPlan {
         }
     }
 
-    /// Returns the size of the verified batches that end before `upto`. `None` if the first is
-    /// corrupt.
-    fn whole_batches(
+    /// Verifies the batches that end before `upto`, and corrects their leader epochs in place.
+    /// Returns their total size, or `None` if the first is corrupt.
+    fn verify_and_repair_batches(
         &self,
         bytes: &mut [u8],
         at: u64,
@@ -473,10 +474,10 @@ impl ReadPlan {
     }
 }
 
-/// As [`DiskFile::read_at`], where a batch of `first_bytes` begins. Batches that take much of the
-/// buffer are read one by one, each with the next header, so that one that does not fit is not
-/// copied in part.
-fn read_fitting(
+/// As [`DiskFile::read_at`], where a batch of `first_bytes` begins. Large batches are read one by
+/// one, each together with the next header. That header shows whether the next batch fits, which
+/// avoids copying a part of it in vain.
+fn read_fitting_batches(
     file: &dyn DiskFile,
     buffer: &mut [u8],
     at: u64,
@@ -658,7 +659,7 @@ mod tests {
         let file = MemoryDisk::new().open(Path::new("/l"), OpenMode::CreateNew).expect("open");
         file.write_all_at(&stored, 7).expect("write");
         let mut buffer = vec![0; 1024 * KIB];
-        let read = read_fitting(&*file, &mut buffer, 7, batches_kib[0] * KIB).expect("read");
+        let read = read_fitting_batches(&*file, &mut buffer, 7, batches_kib[0] * KIB).expect("read");
         assert!(stored.starts_with(&buffer[..read]));
         read
     }

@@ -23,7 +23,7 @@ pub(crate) type Batches = SmallVec<Bytes, 1>;
 
 /// One cached batch, with its first and last offset.
 #[derive(Debug)]
-struct Chunk {
+struct CachedBatch {
     base: Offset,
     last: Offset,
     bytes: Bytes,
@@ -31,7 +31,7 @@ struct Chunk {
 
 /// The recent batches of one log.
 #[derive(Debug, Default)]
-pub(crate) struct Tail(Mutex<VecDeque<Chunk>>);
+pub(crate) struct Tail(Mutex<VecDeque<CachedBatch>>);
 
 impl Tail {
     /// The batches from the one that holds `from`, while they end before `upto` and fit into
@@ -89,7 +89,7 @@ impl Tail {
         }
     }
 
-    fn push(&self, chunk: Chunk) {
+    fn push(&self, chunk: CachedBatch) {
         self.0.lock().push_back(chunk);
     }
 
@@ -131,15 +131,16 @@ impl QueuedBatch {
 struct Queue {
     queued: VecDeque<QueuedBatch>,
     bytes: usize,
-    /// How many entries at the front were already queued at the last [`TailBudget::age`].
-    old: usize,
+    /// How many entries at the front were already queued at the last [`TailBudget::age`]. The next
+    /// call evicts them.
+    due_to_expire: usize,
 }
 
 impl Queue {
     fn pop(&mut self) -> Option<QueuedBatch> {
         let oldest = self.queued.pop_front()?;
         self.bytes -= oldest.bytes;
-        self.old = self.old.saturating_sub(1);
+        self.due_to_expire = self.due_to_expire.saturating_sub(1);
         Some(oldest)
     }
 }
@@ -173,7 +174,7 @@ impl TailBudget {
             log.truncate(Offset::ZERO);
             return;
         }
-        log.push(Chunk { base, last, bytes });
+        log.push(CachedBatch { base, last, bytes });
         self.enqueue(QueuedBatch { log: Arc::downgrade(log), last, bytes: cost });
     }
 
@@ -207,8 +208,8 @@ impl TailBudget {
         loop {
             // The lock is taken for one batch at a time, since every append needs it.
             let mut queue = self.queue.lock();
-            let Some(oldest) = (queue.old > 0).then(|| queue.pop()).flatten() else {
-                queue.old = queue.queued.len();
+            let Some(oldest) = (queue.due_to_expire > 0).then(|| queue.pop()).flatten() else {
+                queue.due_to_expire = queue.queued.len();
                 return shrink(&mut queue.queued);
             };
             drop(queue);

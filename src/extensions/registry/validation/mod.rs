@@ -39,7 +39,7 @@ use tokio::time::Instant;
 const VALIDATION_MS_MAX: u64 = 2_000;
 /// After a lookup has found the registry unavailable, further lookups fail at once for this long,
 /// so that a request with many partitions waits only once.
-const VALIDATION_PAUSE_MS: u64 = 250;
+const LOOKUP_PAUSE_MS: u64 = 250;
 /// How long a batch waits for a cached id to be checked again. If the registry does not respond in
 /// time, the id still counts as valid.
 const REVALIDATE_WAIT_MS: u64 = 100;
@@ -53,11 +53,11 @@ type ProducerKey = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoc
 #[derive(Debug)]
 pub(super) struct Validator {
     /// What the node's services share. Validation reads the metadata from it.
-    host: Arc<Handles>,
+    handles: Arc<Handles>,
     /// Sends lookups to the registry's leader.
     forwarder: Arc<Forwarder>,
     /// The pools in which fetched schemas are parsed.
-    work: Arc<WorkerPools>,
+    worker_pools: Arc<WorkerPools>,
     /// Counts the outcomes of batches, and notes whether the registry is unavailable.
     status: Arc<Status>,
     cache: Cache,
@@ -66,24 +66,24 @@ pub(super) struct Validator {
     /// overtake it, because a log accepts any sequence from a producer that is new to it.
     postponed: Mutex<BTreeMap<ProducerKey, i32>>,
     /// Until when lookups fail at once, and why.
-    paused: Mutex<Option<(Instant, Error)>>,
+    lookup_pause: Mutex<Option<(Instant, Error)>>,
 }
 
 impl Validator {
     pub(super) fn new(
-        host: Arc<Handles>,
+        handles: Arc<Handles>,
         forwarder: Arc<Forwarder>,
-        work: Arc<WorkerPools>,
+        worker_pools: Arc<WorkerPools>,
         status: Arc<Status>,
     ) -> Self {
         Self {
-            host,
+            handles,
             forwarder,
-            work,
+            worker_pools,
             status,
             cache: Cache::default(),
             postponed: Mutex::default(),
-            paused: Mutex::default(),
+            lookup_pause: Mutex::default(),
         }
     }
 
@@ -99,7 +99,7 @@ impl Validator {
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(()) };
         let writer = || -> ProducerKey {
             let epoch =
-                self.host.metadata.image().partition(partition).map(|state| state.leader_epoch);
+                self.handles.metadata.image().partition(partition).map(|state| state.leader_epoch);
             (header.producer_id, header.producer_epoch, partition.clone(), epoch)
         };
         let sequence = header.base_sequence.0;
@@ -179,7 +179,7 @@ impl Validator {
             let wait = Duration::from_millis(VALIDATION_MS_MAX);
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + wait);
             for missing in pass.missing {
-                match self.resolve(&missing, decoder.owner(), deadline).await {
+                match self.look_up_and_cache(&missing, decoder.owner(), deadline).await {
                     Err(error) if error.status() >= 500 => {
                         return Err(Rejection::Unavailable(error.message));
                     }
@@ -190,7 +190,7 @@ impl Validator {
     }
 
     /// Asks the leader about an id, and updates the cache.
-    async fn resolve(
+    async fn look_up_and_cache(
         &self,
         missing: &PendingLookup,
         owner: &str,
@@ -203,7 +203,7 @@ impl Validator {
         let requested =
             Lookup { wants_schema: lookup.wants_schema && stale.is_none(), ..lookup.clone() };
         let response = match (
-            self.query(requested, if stale.is_some() { soon } else { deadline }).await,
+            self.ask_leader(requested, if stale.is_some() { soon } else { deadline }).await,
             stale,
         ) {
             (Ok(response), _) => response,
@@ -213,8 +213,8 @@ impl Validator {
             }
             (Err(error), _) if error.status() >= 500 => {
                 self.status.note(Some(&error));
-                let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
-                self.paused.lock().get_or_insert((until, error.clone()));
+                let until = Instant::now() + Duration::from_millis(LOOKUP_PAUSE_MS);
+                self.lookup_pause.lock().get_or_insert((until, error.clone()));
                 return Err(error);
             }
             (Err(error), _) => {
@@ -226,7 +226,7 @@ impl Validator {
         let (schema, bytes) = match (response.bundle, stale) {
             (Some(bundle), _) => {
                 let bytes = bundle.bytes();
-                (Some(self.work.reading.run(owner, move || bundle.parse()).await?), bytes)
+                (Some(self.worker_pools.reading.run(owner, move || bundle.parse()).await?), bytes)
             }
             (None, Some(registered)) => (registered.schema.clone(), registered.text_bytes),
             (None, None) => (None, 0),
@@ -238,11 +238,11 @@ impl Validator {
     }
 
     /// Sends a lookup to the registry's leader. It fails at once while lookups are paused.
-    async fn query(&self, lookup: Lookup, deadline: Instant) -> Result<LookupResponse, Error> {
+    async fn ask_leader(&self, lookup: Lookup, deadline: Instant) -> Result<LookupResponse, Error> {
         {
-            let mut paused = self.paused.lock();
-            paused.take_if(|(until, _)| *until <= Instant::now());
-            if let Some((_, error)) = &*paused {
+            let mut lookup_pause = self.lookup_pause.lock();
+            lookup_pause.take_if(|(until, _)| *until <= Instant::now());
+            if let Some((_, error)) = &*lookup_pause {
                 return Err(error.clone());
             }
         }

@@ -24,10 +24,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 impl Protobuf {
-    /// The message type that a record's path of indexes names. Java clients may number nested
-    /// messages differently from other clients. Java's reading is used only if the payload fits it
-    /// and does not fit the usual one.
-    fn message_of(
+    /// Finds the message type that the body's path of indexes selects. Java clients may number
+    /// nested messages differently from other clients. Java's reading is used only if the payload
+    /// fits it and does not fit the usual one.
+    fn resolve_message_type(
         &self,
         body: &Body<'_>,
         budget: &WorkBudget<'_>,
@@ -42,14 +42,14 @@ impl Protobuf {
 
     /// Checks that the payload is a message with all its required fields.
     pub(crate) fn validate(&self, body: &Body<'_>, budget: &WorkBudget<'_>) -> Result<(), Error> {
-        let descriptor = self.message_of(body, budget)?;
+        let descriptor = self.resolve_message_type(body, budget)?;
         let summary = self.walk(&descriptor, body, budget)?;
         if !summary.may_be_incomplete {
             return Ok(());
         }
         budget.reserve(summary.tree_bytes)?;
         catch_panic(Error::Payload, || {
-            Ok(check_required(&read(&descriptor, body)?, &self.required)?)
+            Ok(check_required(&decode_tree(&descriptor, body)?, &self.required)?)
         })
     }
 
@@ -79,20 +79,20 @@ impl Protobuf {
         dialect: Dialect,
         budget: &WorkBudget<'_>,
     ) -> Result<Json, Error> {
-        let descriptor = self.message_of(body, budget)?;
+        let descriptor = self.resolve_message_type(body, budget)?;
         if !budget.covers(body.payload.len() * TREE_BYTES_PER_BYTE_MAX) {
             budget.reserve(self.walk(&descriptor, body, budget)?.tree_bytes)?;
         }
         catch_panic(Error::Payload, || {
             let mut json = Json::default();
-            write_message(&mut json, &read(&descriptor, body)?, 0, dialect)?;
+            write_message(&mut json, &decode_tree(&descriptor, body)?, 0, dialect)?;
             Ok(json)
         })
     }
 }
 
 /// Decodes the payload into a tree.
-fn read(descriptor: &MessageDescriptor, body: &Body<'_>) -> Result<DynamicMessage, Error> {
+fn decode_tree(descriptor: &MessageDescriptor, body: &Body<'_>) -> Result<DynamicMessage, Error> {
     DynamicMessage::decode(descriptor.clone(), body.payload).map_err(|error| {
         Error::Payload(format!("it is not a {}: {}", descriptor.full_name(), cause(&error)))
     })

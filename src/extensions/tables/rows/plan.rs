@@ -22,9 +22,10 @@ pub(super) struct Plan {
     pub(super) reserved: Vec<(ReservedColumn, Node)>,
     /// Whether the value is spread over the columns, or goes into a single one.
     pub(super) root: Root,
+    /// As `Node::label`, for the whole value.
     pub(super) label: Option<String>,
-    /// Whether another program that writes to the table has dropped the column `_rest`, which
-    /// collects the members that have no column. Such members are then left out.
+    /// The column `_rest` collects the members that have no column. This is true if another program
+    /// has dropped `_rest` from the table, and such members are then left out.
     pub(super) drops_rest: bool,
 }
 
@@ -46,8 +47,8 @@ pub(super) struct Node {
     pub(super) required: bool,
     /// The indexes of the primitive columns within this field, among all those of the table.
     pub(super) leaves: Range<usize>,
-    /// The name of the Avro union's branch under which JSON may wrap the value, if the field's
-    /// shape is [`Shape::Labelled`].
+    /// JSON may wrap the value of an Avro union in an object, whose key names the union's branch.
+    /// This is that key, if the field's shape is [`Shape::Labelled`].
     pub(super) label: Option<String>,
     pub(super) node_kind: NodeKind,
 }
@@ -108,9 +109,9 @@ impl Plan {
         let drops_rest = schema.dropped.iter().any(|name| name == ReservedColumn::Rest.name());
         for field in &schema.fields {
             match ReservedColumn::named(&field.name) {
-                None => members.push(field, member(field, record, "", &mut leaf)?),
+                None => members.push(field, plan_member(field, record, "", &mut leaf)?),
                 Some(column) if is_acceptable_type(&field.kind, &column.field().kind) => {
-                    reserved.push((column, node(field, None, "", &mut leaf)?));
+                    reserved.push((column, plan_field(field, None, "", &mut leaf)?));
                 }
                 Some(column) => {
                     return Err(IncompatibleSchema(format!(
@@ -157,7 +158,7 @@ fn label_of(shape: Option<&Shape>) -> Option<String> {
 
 /// Plans a field that a member of `record` fills. `parent` is the path of the enclosing field, and
 /// `leaf` is the index of the next primitive column, which this advances.
-fn member(
+fn plan_member(
     field: &Field,
     record: Option<&Shape>,
     parent: &str,
@@ -171,12 +172,12 @@ fn member(
             path_of(parent, &field.name)
         )));
     }
-    node(field, shape, parent, leaf)
+    plan_field(field, shape, parent, leaf)
 }
 
 /// Plans a field whose values have `shape`, if that is known. `parent` and `leaf` are as in
-/// `member`.
-fn node(
+/// `plan_member`.
+fn plan_field(
     field: &Field,
     shape: Option<&Shape>,
     parent: &str,
@@ -201,17 +202,17 @@ fn node(
         Type::Struct(fields) => {
             let mut members = Members { dropped: field.dropped().to_vec(), ..Members::default() };
             for field in fields {
-                members.push(field, member(field, bare, &path, leaf)?);
+                members.push(field, plan_member(field, bare, &path, leaf)?);
             }
             NodeKind::Struct(members)
         }
-        Type::List(element) => NodeKind::List(Box::new(node(element, inner, &path, leaf)?)),
+        Type::List(element) => NodeKind::List(Box::new(plan_field(element, inner, &path, leaf)?)),
         Type::Map(entry) => {
-            let mut key = node(&entry[0], None, &path, leaf)?;
+            let mut key = plan_field(&entry[0], None, &path, leaf)?;
             if let NodeKind::Primitive(parse_mode) = &mut key.node_kind {
                 *parse_mode = ParseMode::Key;
             }
-            NodeKind::Map(Box::new([key, node(&entry[1], inner, &path, leaf)?]))
+            NodeKind::Map(Box::new([key, plan_field(&entry[1], inner, &path, leaf)?]))
         }
         kind => {
             *leaf += 1;

@@ -133,12 +133,12 @@ impl Request {
         wanted.into_iter().flatten().chain(self.listed_partitions.keys())
     }
 
-    fn by_id(&self) -> BTreeMap<PartitionId, &Partition> {
+    fn partitions_by_id(&self) -> BTreeMap<PartitionId, &Partition> {
         self.partitions().map(|partition| (partition.id(), partition)).collect_tree()
     }
 
     /// Groups `listed_partitions` by topic. `entry` builds the wire form of each partition.
-    fn topics<T>(
+    fn listed_by_topic<T>(
         &self,
         entry: impl Fn(PartitionIndex, Vec<AcknowledgementBatch>) -> T,
     ) -> BTreeMap<TopicId, Vec<T>> {
@@ -162,7 +162,7 @@ impl Request {
         connection: &Connection,
         limits: FetchLimits,
     ) -> Result<Response, Error> {
-        let topics = self.topics(|partition_index, acknowledgement_batches| ShareFetchPartition {
+        let topics = self.listed_by_topic(|partition_index, acknowledgement_batches| ShareFetchPartition {
             partition_index,
             acknowledgement_batches,
             ..Default::default()
@@ -196,8 +196,8 @@ impl Request {
         let timeout = duration(limits.wait_ms) + Duration::from_millis(slack_ms);
         let response = connection.call_within(&request, timeout, i16::MAX).await?;
         let received = Instant::now();
-        self.check(requester, response.error_code, response.error_message.as_deref())?;
-        let requested = self.by_id();
+        self.check_session_error(requester, response.error_code, response.error_message.as_deref())?;
+        let requested = self.partitions_by_id();
         let mut partitions = BTreeMap::new();
         for topic in response.responses {
             for row in topic.partitions {
@@ -242,7 +242,7 @@ impl Request {
             return Err(Error::Unsupported { address, what: "ShareAcknowledge with renewals" });
         }
         let topics =
-            self.topics(|partition_index, acknowledgement_batches| ShareAcknowledgePartition {
+            self.listed_by_topic(|partition_index, acknowledgement_batches| ShareAcknowledgePartition {
                 partition_index,
                 acknowledgement_batches,
                 ..Default::default()
@@ -262,8 +262,8 @@ impl Request {
         };
         let response = connection.call(&request).await?;
         let received = Instant::now();
-        self.check(requester, response.error_code, response.error_message.as_deref())?;
-        let requested = self.by_id();
+        self.check_session_error(requester, response.error_code, response.error_message.as_deref())?;
+        let requested = self.partitions_by_id();
         let mut partitions = BTreeMap::new();
         for topic in &response.responses {
             for row in &topic.partitions {
@@ -288,7 +288,7 @@ impl Request {
         })
     }
 
-    fn check(
+    fn check_session_error(
         &self,
         requester: &Requester,
         code: ErrorCode,

@@ -40,9 +40,9 @@ pub(super) enum Group {
 }
 
 impl GroupTable {
-    /// Whether the group has no members here, but may have some that joined in a cluster which this
-    /// one has mirrored. If such a member arrives here, it should get UNKNOWN_MEMBER_ID, which
-    /// makes it rejoin, because it takes GROUP_ID_NOT_FOUND as fatal.
+    /// Whether the group has no members here, but may have had some in the source cluster of a
+    /// mirror. If such a member arrives here, it should get UNKNOWN_MEMBER_ID, which makes it
+    /// rejoin, because it takes GROUP_ID_NOT_FOUND as fatal.
     pub(super) fn may_have_mirrored_members(&self, topics: &dyn Topics, group: &Str) -> bool {
         self.groups
             .get(group)
@@ -56,7 +56,7 @@ impl GroupTable {
             filter.is_empty()
                 || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
         };
-        let listed = self.groups.iter().map(|(name, group)| group.list(name));
+        let listed = self.groups.iter().map(|(name, group)| group.to_listed_group(name));
         let listed = listed.filter(|group| {
             matches_filter(&request.states_filter, &group.group_state)
                 && matches_filter(&request.types_filter, &group.group_type)
@@ -93,8 +93,8 @@ impl GroupTable {
         }
     }
 
-    /// Adds a record to `step`, whose records are appended to the log together, and applies it to
-    /// the table as decoded from the written bytes, exactly as a new coordinator would.
+    /// Adds a record to `step`, whose records are appended to the log together. It also decodes the
+    /// written bytes and applies them to the table, exactly as a new coordinator would.
     ///
     /// Panics if the record does not decode, which is a bug that would also fail every later load.
     pub(super) fn write(&mut self, step: &mut Step<'_>, record: &Record) {
@@ -127,7 +127,7 @@ impl Group {
     }
 
     /// The group's entry in a ListGroups response.
-    fn list(&self, name: &Str) -> ListedGroup {
+    fn to_listed_group(&self, name: &Str) -> ListedGroup {
         let (protocol_type, group_state, group_type) = match self {
             Self::Classic(group) => {
                 let state = Str::from_static(group.state.name());

@@ -32,8 +32,8 @@ pub(super) fn join_cluster(
     seed_policy: SeedPolicy,
 ) -> Result<Option<(Ownership, Membership)>, Error> {
     let is_joining = startup.dir.joining().is_some();
-    // A candidate is a node that waits for its seeds, the configured addresses of other nodes, to
-    // let it in. Its `persist` may repeat an attempt while no seed responds.
+    // Seeds are the configured addresses of other nodes. `Candidate::persist` may retry an
+    // operation for as long as no seed responds.
     let candidate = Candidate {
         own: Newcomer { incarnation: startup.incarnation, would_create_cluster: false },
         seeds: startup.config.seeds.clone(),

@@ -57,7 +57,7 @@ impl Monitor {
         pool: Pool,
         mut shutdown: Shutdown,
     ) {
-        let mut task = Pinger { monitor: self, pool, peers: BTreeMap::new(), open: Vec::new() };
+        let mut task = Pinger { monitor: self, pool, peers: BTreeMap::new(), in_flight: Vec::new() };
         let mut pings = FuturesUnordered::new();
         let mut due = Instant::now();
         loop {
@@ -68,8 +68,8 @@ impl Monitor {
                 () = shutdown.wait() => return,
                 Some((route, pong)) = pings.next() => task.on_pong(route, pong),
                 () = sleep_until(due) => {
-                    task.follow(&metadata.image());
-                    pings.extend(task.ping());
+                    task.update_peers(&metadata.image());
+                    pings.extend(task.tick_and_ping());
                     metadata.set_links(task.monitor.routes().links());
                     let pause_ms = task.peers.len() as u64 * 1000 / PINGS_PER_S_MAX;
                     due = Instant::now() + Duration::from_millis(pause_ms.max(PING_MS_MIN));
@@ -86,7 +86,7 @@ struct Pinger {
     pool: Pool,
     peers: BTreeMap<NodeId, Peer>,
     /// The pings in flight: at most one for each route.
-    open: Vec<PingRoute>,
+    in_flight: Vec<PingRoute>,
 }
 
 /// Another node, as the metadata last described it.
@@ -100,7 +100,7 @@ struct Peer {
 
 impl Pinger {
     /// Updates the peers from the metadata, as nodes join, restart, move or are removed.
-    fn follow(&mut self, image: &Image) {
+    fn update_peers(&mut self, image: &Image) {
         let state = image.state();
         let mut routes = self.monitor.routes();
         for node in state.nodes().filter(|node| node.id != self.pool.own().node_id) {
@@ -117,22 +117,22 @@ impl Pinger {
             }
         }
         drop(routes);
-        self.reroute();
+        self.apply_routes_to_pool();
     }
 
     /// Returns a ping for each route that has none in flight: the direct route to every peer, and
     /// the relayed one if there is any.
-    fn ping(&mut self) -> Vec<BoxFuture<'static, (PingRoute, Option<Pong>)>> {
+    fn tick_and_ping(&mut self) -> Vec<BoxFuture<'static, (PingRoute, Option<Pong>)>> {
         let ping: Ping = self.monitor.routes().tick();
-        self.reroute();
+        self.apply_routes_to_pool();
         let mut pings: Vec<BoxFuture<'static, _>> = Vec::new();
         for (node, peer) in &self.peers {
             for via in [None].into_iter().chain(peer.via.map(Some)) {
                 let route = (*node, via);
-                if self.open.contains(&route) {
+                if self.in_flight.contains(&route) {
                     continue;
                 }
-                self.open.push(route);
+                self.in_flight.push(route);
                 let calls = match via {
                     None => self.pool.direct(*node, &peer.address),
                     Some(_) => self.pool.control(*node, &peer.address),
@@ -148,7 +148,7 @@ impl Pinger {
     }
 
     fn on_pong(&mut self, route: PingRoute, pong: Option<Pong>) {
-        self.open.retain(|open| *open != route);
+        self.in_flight.retain(|open| *open != route);
         let Some(pong) = pong else { return };
         let mut routes = self.monitor.routes();
         match route {
@@ -158,12 +158,12 @@ impl Pinger {
         let has_changed = self.peers.iter().any(|(node, peer)| routes.via(*node) != peer.via);
         drop(routes);
         if has_changed {
-            self.reroute();
+            self.apply_routes_to_pool();
         }
     }
 
     /// Tells the pool the current routes.
-    fn reroute(&mut self) {
+    fn apply_routes_to_pool(&mut self) {
         let routes = self.monitor.routes();
         for (node, peer) in &mut self.peers {
             let via = routes.via(*node);

@@ -1,8 +1,8 @@
 //! Decides which links are broken, and which peer relays around each. Its inputs are ticks and ping
 //! responses, and it does no I/O.
 //!
-//! A node asks its peers about the nodes that it cannot reach. A peer's response has an *offer* for
-//! each of them that it could relay traffic to. It offers only nodes that have just responded to
+//! A node asks its peers about the nodes that it cannot reach. In its response, the peer *offers*
+//! to relay traffic to those that it can reach. It offers only nodes that have just responded to
 //! it, so routes to a dead node vanish, instead of growing longer as nodes relay for each other. A
 //! *tick* is one ping interval, and a *pong* is the response to a ping. A link is the direct
 //! connection between two nodes.
@@ -14,12 +14,13 @@ use purlin_rpc::limits::RELAYS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Pings without a response after which a relay is given up although it is still offered.
+/// A relay is given up after this many pings through it without a response, even if its peer still
+/// offers it.
 const RELAY_TRIAL_PINGS: u32 = 16;
 /// How many direct responses in a row a peer must give before this node offers to relay traffic to
 /// it.
 const STEADY_PINGS: u32 = 4;
-/// Responses in a row before traffic returns to a link that was broken.
+/// Traffic returns to a link that was broken after this many direct responses in a row.
 const RETURN_PINGS: u32 = 20;
 
 /// A ping request. The order of fields is the wire format, as for [`Pong`].
@@ -54,7 +55,7 @@ struct Peer {
     silent_ticks: u32,
     /// Direct responses since the link was last silent for `SUSPECT_PINGS` ticks.
     consecutive_pongs: u32,
-    /// Ticks since the last response of either kind.
+    /// Ticks since the last response, direct or relayed.
     unreachable_ticks: u32,
     relay: Option<Relay>,
     /// The nodes that the peer reaches through a relay, according to its last response.
@@ -93,7 +94,7 @@ impl Peer {
     }
 
     /// Records a response from the peer, whether it was direct or relayed.
-    fn note(&mut self, pong: &Pong) {
+    fn record_pong(&mut self, pong: &Pong) {
         self.unreachable_ticks = 0;
         self.relayed.clone_from(&pong.relayed);
         self.unreachable_reports =
@@ -161,7 +162,7 @@ impl Routes {
     /// Takes a response that came over the link to `from`.
     pub(super) fn on_direct_pong(&mut self, from: NodeId, pong: &Pong) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        peer.note(pong);
+        peer.record_pong(pong);
         (peer.silent_ticks, peer.consecutive_pongs) = (0, peer.consecutive_pongs.saturating_add(1));
         // A relay that does not work is dropped at once, without waiting for `RETURN_PINGS`.
         peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent_ticks >= SUSPECT_PINGS);
@@ -188,7 +189,7 @@ impl Routes {
     /// Takes a response that came from `from` through `via`.
     pub(super) fn on_relayed_pong(&mut self, from: NodeId, via: NodeId, pong: &Pong) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        peer.note(pong);
+        peer.record_pong(pong);
         if let Some(relay) = peer.relay.as_mut().filter(|relay| relay.via == via) {
             (relay.silent_ticks, relay.is_confirmed) = (0, true);
         }

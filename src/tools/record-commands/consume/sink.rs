@@ -49,12 +49,12 @@ pub(super) struct Sink {
     remaining: u64,
     /// How many records of a share group the filter did not select.
     unselected: usize,
-    /// Whether the warning that the filter may give has been printed. It is printed only once.
-    has_warned: bool,
+    /// The filter's warning is printed only once.
+    has_printed_filter_warning: bool,
     on_failure: OnFailure,
     /// Whether to print a warning as soon as the filter first fails. It is set if the command has
     /// no end at which to report failures, and cleared once the warning is printed.
-    reports_failure: bool,
+    warns_at_first_failure: bool,
     /// The partition of the batch in progress.
     topic_partition: Option<AssignedPartition>,
     /// In `topic_partition`, the records before this offset have been printed or filtered out.
@@ -88,9 +88,9 @@ impl Sink {
             shares_terminal: shows_progress && is_terminal,
             remaining: args.count.unwrap_or(u64::MAX),
             unselected: 0,
-            has_warned: false,
+            has_printed_filter_warning: false,
             on_failure,
-            reports_failure: on_failure == OnFailure::Continue && !has_end,
+            warns_at_first_failure: on_failure == OnFailure::Continue && !has_end,
             topic_partition: None,
             resume_offset: Offset::ZERO,
         }
@@ -183,12 +183,12 @@ impl Sink {
         }
         self.schemas.clear();
         if let Some(warning) = self.filter.as_ref().and_then(Filter::warning)
-            && !std::mem::replace(&mut self.has_warned, true)
+            && !std::mem::replace(&mut self.has_printed_filter_warning, true)
         {
             self.progress.line.suspend(|| warn(warning));
         }
         if let Some((_, first)) = self.filter.as_ref().and_then(Filter::failures)
-            && std::mem::take(&mut self.reports_failure)
+            && std::mem::take(&mut self.warns_at_first_failure)
         {
             self.progress.line.suspend(|| warn(&format!("the filter failed on {first}")));
         }

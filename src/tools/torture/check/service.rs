@@ -15,7 +15,7 @@ use crate::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The name of the fault whose end is the end of all faults.
+/// The name of the entry that spans all faults. The cluster is healed when it ends.
 pub(crate) const ALL: &str = "all";
 
 /// Marks that a process ended by itself, or did not start or stop in time.
@@ -48,7 +48,7 @@ pub(crate) const BAD_BACKUP: &str = "bad-backup";
 /// Marks that a mirror stopped, differs from its source, or cannot be promoted.
 pub(crate) const BAD_MIRROR: &str = "bad-mirror";
 
-/// Marks that the audit that compares the replicas' logs found a difference, or did not pass after
+/// Marks that the audit found a difference between the replicas' logs, or did not pass after
 /// healing.
 pub(crate) const AUDIT_ALARM: &str = "audit-alarm";
 
@@ -56,7 +56,7 @@ pub(crate) const AUDIT_ALARM: &str = "audit-alarm";
 pub(crate) const EXPIRED: &str = "expired";
 
 /// Marks for violations that the run observed itself, and the anomaly that each stands for.
-const OBSERVED: [(&str, Anomaly); 12] = [
+const VIOLATION_MARKS: [(&str, Anomaly); 12] = [
     (EXPIRED, Anomaly::LostWrite),
     (CORRUPT_READ, Anomaly::PhantomRead),
     (BAD_BACKUP, Anomaly::Unavailable),
@@ -71,9 +71,9 @@ const OBSERVED: [(&str, Anomaly); 12] = [
     (UNFENCED, Anomaly::LostWrite),
 ];
 
-/// The anomaly that this entry stands for, if it is a mark in `OBSERVED`.
-fn observed(fault: &Fault) -> Option<Anomaly> {
-    OBSERVED.iter().find(|(name, _)| *name == fault.name).map(|(_, anomaly)| *anomaly)
+/// The anomaly that this entry stands for, if it is a mark in `VIOLATION_MARKS`.
+fn anomaly_of_mark(fault: &Fault) -> Option<Anomaly> {
+    VIOLATION_MARKS.iter().find(|(name, _)| *name == fault.name).map(|(_, anomaly)| *anomaly)
 }
 
 /// The text of a [`DOWN`] mark for a node that only missed its deadline to start.
@@ -109,7 +109,7 @@ pub(crate) const WATCHED: &str = "watched";
 
 /// Whether the entry is an action on the cluster, and not a mark.
 pub(crate) fn is_cluster_action(fault: &Fault) -> bool {
-    observed(fault).is_none()
+    anomaly_of_mark(fault).is_none()
         && ![
             UNREAD, CAVEAT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE, NOTE,
             CPU_WAIT, HTTP,
@@ -189,7 +189,7 @@ pub(super) fn check(
                 first_writes.values_mut().for_each(|first| *first = None);
             }
             Action::Fault(fault) => {
-                if let Some(anomaly) = observed(fault)
+                if let Some(anomaly) = anomaly_of_mark(fault)
                     && !(is_timeout(fault)
                         && starvation.explains(&OverdueWait::until(op), &fault.what, results))
                 {

@@ -169,7 +169,7 @@ pub(super) struct Volume {
     store: PathBuf,
     inodes: BTreeMap<Ino, Inode>,
     /// The number for the next new inode.
-    next: Ino,
+    next_ino: Ino,
     /// The number of moves between directories so far, which gives each its id.
     moves: u64,
     is_powered_off: bool,
@@ -205,7 +205,7 @@ impl Volume {
         let mut volume = Self {
             store: store.to_owned(),
             inodes: BTreeMap::new(),
-            next: ROOT,
+            next_ino: ROOT,
             moves: 0,
             is_powered_off: false,
             ignore_syncs: false,
@@ -221,8 +221,8 @@ impl Volume {
     }
 
     fn add_inode(&mut self, kind: Kind, mode: u16) -> Ino {
-        let ino = self.next;
-        self.next += 1;
+        let ino = self.next_ino;
+        self.next_ino += 1;
         let changed_ms = now_ms();
         let name = OsString::new();
         self.inodes.insert(
@@ -340,7 +340,7 @@ impl Volume {
         let kind = if is_dir {
             Kind::Dir(Dir::default())
         } else {
-            let path = self.store.join(self.next.to_string());
+            let path = self.store.join(self.next_ino.to_string());
             let mut options = OpenOptions::new();
             let file = options.read(true).write(true).create(true).truncate(true).open(path)?;
             Kind::File(Content::new(file))
@@ -452,7 +452,7 @@ impl Volume {
             Err(error) if is_reserved && error.kind() == io::ErrorKind::StorageFull => {}
             result => result?,
         }
-        self.reserve_space(ino, end)?;
+        self.check_space(ino, end)?;
         self.content(ino)?.write(position, bytes)?;
         self.inode(ino)?.changed_ms = now_ms();
         Ok(())
@@ -464,7 +464,7 @@ impl Volume {
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn set_len(&mut self, ino: Ino, length: u64) -> io::Result<()> {
         self.check_injected_fault(RequestKind::Write, ino)?;
-        self.reserve_space(ino, length)?;
+        self.check_space(ino, length)?;
         self.content(ino)?.set_len(length)?;
         self.inode(ino)?.reserved = 0;
         self.inode(ino)?.changed_ms = now_ms();
@@ -477,7 +477,7 @@ impl Volume {
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn reserve(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         self.check_injected_fault(RequestKind::Write, ino)?;
-        self.reserve_space(ino, end)?;
+        self.check_space(ino, end)?;
         let inode = self.inode(ino)?;
         inode.reserved = inode.reserved.max(end);
         Ok(())
@@ -494,7 +494,7 @@ impl Volume {
 
     /// Fails with `ENOSPC` if growing the file to `end` would exceed `bytes_max`. It changes
     /// nothing.
-    fn reserve_space(&mut self, ino: Ino, end: u64) -> io::Result<()> {
+    fn check_space(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         let Some(bytes_max) = self.bytes_max else { return Ok(()) };
         let more = end.saturating_sub(self.content(ino)?.len().max(self.inode(ino)?.reserved));
         if more > 0 && self.bytes_used() + more > bytes_max {
@@ -544,7 +544,7 @@ impl Volume {
         let changes = std::mem::take(&mut self.dir(ino)?.unsynced);
         for change in changes {
             if let Change::MoveOut { other, id, .. } | Change::MoveIn { other, id, .. } = &change {
-                self.finish_move(*other, *id);
+                self.sync_other_half_of_move(*other, *id);
             }
             self.dir(ino)?.apply(&change);
         }
@@ -553,7 +553,7 @@ impl Volume {
 
     /// When one directory of a move is synced, makes the half in the directory `other` durable too.
     /// `wanted` is the move's id.
-    fn finish_move(&mut self, other: Ino, wanted: u64) {
+    fn sync_other_half_of_move(&mut self, other: Ino, wanted: u64) {
         let Ok(dir) = self.dir(other) else { return };
         let is_other_half = |change: &Change| matches!(change, Change::MoveOut { id, .. } | Change::MoveIn { id, .. } if *id == wanted);
         if let Some(index) = dir.unsynced.iter().position(is_other_half) {

@@ -1,6 +1,6 @@
 //! The chores of a routine torture run: maintenance tasks that a simulated operator performs as the
-//! manual describes them, while client applications keep running. To deploy the applications is to
-//! restart them one by one.
+//! manual describes them, while client applications keep running. A *deployment* restarts the
+//! applications one by one.
 //!
 //! A node's *number* is its place in the test cluster, which decides its address, and its *id* is
 //! its node id. `expect_service` declares whether clients may see an outage from then on.
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How long the machine is suspended: longer than the timeouts of nodes, and shorter than those of clients.
-const SUSPEND: Duration = Duration::from_secs(15);
+const SUSPEND_DURATION: Duration = Duration::from_secs(15);
 
 /// The config changes that the chore `configs` picks from. None of them deletes a record of the
 /// run.
@@ -215,7 +215,7 @@ impl Operator<'_> {
     async fn suspend(&mut self) -> Result<(), StopReason> {
         self.expect_service(Service::None);
         self.test_cluster.nodes.iter_mut().try_for_each(Node::pause)?;
-        sleep(SUSPEND).await;
+        sleep(SUSPEND_DURATION).await;
         self.test_cluster.nodes.iter_mut().try_for_each(Node::resume)?;
         self.expect_service(Service::Full);
         self.wait_healthy().await

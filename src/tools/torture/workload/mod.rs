@@ -10,12 +10,12 @@
 //! |---|---|
 //! | `world`, `options` | what all workloads share: names, keys, connections and timeouts |
 //! | `queue` | records are sent and read, by readers that choose their partitions |
-//! | `idempotent` | batches are sent again that were stored before |
+//! | `idempotent` | batches that are already stored are sent again |
 //! | `pipelined` | several batches are in flight, with librdkafka's reactions to errors |
 //! | `http` | records are posted and read through the HTTP port of any node; a topic grows under a v2 consumer |
 //! | `applications` | the well-behaved clients of a routine run |
-//! | `pairs` | its topics with other replication factors and minimum ISRs |
-//! | `canary` | records that only a wrong clock or a changed default expires |
+//! | `pairs` | a routine run's topics with other pairs of replication factor and minimum ISR |
+//! | `canary` | records that would expire only through a wrong clock or a changed default |
 //! | `driver` | the client that `queue` uses: ours, or librdkafka |
 //! | `groups`, `zombie` | members of groups read and commit, crash and come back; some do not know that they crashed |
 //! | `txn` | transactions send, read and commit offsets |

@@ -65,10 +65,10 @@ impl From<Command> for PlannedChange {
 }
 
 impl PlannedChange {
-    /// Builds another attempt at the leader moves that earlier changes left undone because the
-    /// transfers were not approved. They concern leaders on brokers that should not lead
-    /// (`State::is_avoided`), and leaders that a reassignment removes. Each `attempt` tries another
-    /// of the possible successors.
+    /// Builds a change that retries postponed leader moves. An earlier change left them undone
+    /// because their transfers were not approved. They concern leaders on brokers that should not
+    /// lead (`State::is_avoided`), and leaders that a reassignment removes. Each `attempt` tries
+    /// another of the possible successors.
     #[must_use]
     pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
         state.can_hand_over().then_some(())?;
@@ -102,8 +102,8 @@ impl PlannedChange {
         Some(Self(Extension::MoveLeaders(moves).into()))
     }
 
-    /// The moves that a stopping leader requests. It has drained them itself, so they are all
-    /// approved.
+    /// Builds the change for the moves that a stopping leader requests. It has drained them itself,
+    /// so they are all approved.
     #[must_use]
     pub fn for_stopping_leader(state: &State, transfers: &[Transfer]) -> (Self, ApprovedTransfers) {
         let moves = transfers.iter().filter_map(|transfer| {

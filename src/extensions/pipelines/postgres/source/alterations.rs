@@ -114,9 +114,9 @@ impl Alterations {
         self.0.get(label).filter(|entry| entry.was_altered).map(|entry| &entry.history)
     }
 
-    /// Returns the former column names that rows with these `columns` lack, each with its new name
-    /// unless it was dropped. It is empty if a new copy has already told the sinks about all
-    /// alterations.
+    /// Maps each former column name to its new name, or to `None` if the column was dropped. Names
+    /// that are still in `columns` are left out. The map is empty if a new copy has already told
+    /// the sinks about all alterations.
     pub(super) fn unreported_names(
         &self,
         label: &str,
@@ -135,9 +135,9 @@ impl Alterations {
     }
 
     /// Records that a copy of the table begins, or that its changes are published from now on.
-    /// The `empty` partitions have no rows now.
+    /// `now` is the table's current definition. The `empty` partitions have no rows now.
     pub(super) fn begin(&mut self, label: &str, now: &Definition, empty: Vec<u32>) {
-        let is_altered = self.0.get(label).is_some_and(|entry| entry.alteration(now).is_some());
+        let is_altered = self.0.get(label).is_some_and(|entry| entry.why_rows_may_be_wrong(now).is_some());
         if let Some(entry) = self.entry(label) {
             entry.was_altered |= is_altered || entry.is_stale;
             entry.is_stale = false;
@@ -170,8 +170,8 @@ impl Alterations {
         }
     }
 
-    /// Sets the LSN that identifies a copy which replaces the table's earlier rows, unless an
-    /// unfinished copy has set one.
+    /// Sets the LSN that identifies a copy which replaces the table's earlier rows. If an
+    /// unfinished copy has already set an LSN, that one is kept.
     pub(super) fn name_copy(&mut self, label: &str, lsn: Lsn) {
         if let Some(entry) = self.entry(label) {
             entry.copy.get_or_insert(lsn);
@@ -259,7 +259,7 @@ impl Alterations {
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
         let known = self.0.get(label).filter(|entry| !entry.is_stale && entry.definition != *now);
-        let Some(cause) = known.map(|entry| entry.alteration(now)) else { return Ok(None) };
+        let Some(cause) = known.map(|entry| entry.why_rows_may_be_wrong(now)) else { return Ok(None) };
         let is_altered = cause.is_some();
         let cause =
             cause.map(|cause| self.apply_policy(label, &cause, policy)).transpose()?.flatten();
@@ -336,7 +336,7 @@ impl Alterations {
 
 impl Entry {
     /// Says why the published rows may be wrong under the definition `now`, if they may.
-    fn alteration(&self, now: &Definition) -> Option<String> {
+    fn why_rows_may_be_wrong(&self, now: &Definition) -> Option<String> {
         if now.table != self.definition.table {
             return Some("another table has taken its name".to_owned());
         }

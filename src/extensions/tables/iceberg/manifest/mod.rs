@@ -39,9 +39,9 @@ const CONTENT: i32 = 517;
 const HAS_NAN: i32 = 518;
 
 /// The field ids of the file count and the row count, for each entry status.
-const COUNTS: [(i32, i32); 3] = [(505, 513), (504, 512), (506, 514)];
+const COUNT_FIELD_IDS: [(i32, i32); 3] = [(505, 513), (504, 512), (506, 514)];
 
-/// A manifest list's record of one manifest.
+/// The entry that describes one manifest in a manifest list.
 #[derive(Clone)]
 pub(super) struct ManifestListEntry(Datum);
 
@@ -72,8 +72,8 @@ impl ManifestListEntry {
         }
     }
 
-    /// Passes each entry of this record's manifest, whose content is `file`, to `visit`.
-    fn entries(&self, file: Bytes, visit: &mut dyn FnMut(Entry) -> Option<()>) -> Option<()> {
+    /// Passes each entry of the manifest to `visit`. `file` is the manifest's content.
+    fn visit_entries(&self, file: Bytes, visit: &mut dyn FnMut(Entry) -> Option<()>) -> Option<()> {
         let snapshot_id = self.number(SNAPSHOT_ID);
         let sequence = self.number(SEQUENCE);
         // Avro does not notice that whole blocks are missing. So a file that is shorter than the
@@ -84,14 +84,14 @@ impl ManifestListEntry {
             entry_count += 1;
             visit(Entry::read(record, snapshot_id, sequence)?)
         })?;
-        let expected: i128 = COUNTS.iter().map(|(files, _)| i128::from(self.number(*files))).sum();
+        let expected: i128 = COUNT_FIELD_IDS.iter().map(|(files, _)| i128::from(self.number(*files))).sum();
         (!is_short || entry_count == expected).then_some(())
     }
 
     /// The URLs of the live files in the manifest `file`.
     pub(super) fn live_paths(&self, file: Bytes) -> Option<Vec<String>> {
         let mut paths = Vec::new();
-        self.entries(file, &mut |entry| {
+        self.visit_entries(file, &mut |entry| {
             if entry.status != Status::Deleted {
                 paths.push(entry.path()?.to_owned());
             }
@@ -172,7 +172,7 @@ impl Manifest {
         format: &Format,
     ) -> Option<Self> {
         let mut entry_counts = EntryCounts::default();
-        list_entry.entries(file, &mut |entry| {
+        list_entry.visit_entries(file, &mut |entry| {
             entry.describe(format).map(|file| entry_counts.add(entry.status, file))
         })?;
         entry_counts.into_manifest(list_entry)
@@ -207,7 +207,7 @@ impl EntryCounts {
     }
 
     fn into_manifest(self, mut list_entry: ManifestListEntry) -> Option<Manifest> {
-        for ((files_id, rows_id), (files, rows)) in COUNTS.into_iter().zip(self.counts) {
+        for ((files_id, rows_id), (files, rows)) in COUNT_FIELD_IDS.into_iter().zip(self.counts) {
             list_entry.0.set(files_id, count(files));
             list_entry.0.set(rows_id, count(rows));
         }
@@ -259,7 +259,7 @@ impl Writer {
         file: Bytes,
         removed: &BTreeSet<&str>,
     ) -> Option<()> {
-        list_entry.entries(file, &mut |mut entry| {
+        list_entry.visit_entries(file, &mut |mut entry| {
             if entry.status == Status::Deleted {
                 return Some(());
             }
@@ -371,7 +371,7 @@ mod tests {
                 .expect("it reads")
                 .remove(0);
             assert_eq!(
-                (list_entry.number(SEQUENCE_MIN), COUNTS.map(|(id, _)| list_entry.number(id))),
+                (list_entry.number(SEQUENCE_MIN), COUNT_FIELD_IDS.map(|(id, _)| list_entry.number(id))),
                 (3, [1, 0, 1])
             );
             assert_eq!(list_entry.0.get(PARTITIONS).items()[0].get(UPPER_BOUND).bytes(), bound);

@@ -17,7 +17,7 @@ use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
 use purlin_base::protocol::{ErrorCode, Str};
 
 /// The timer that ends a member's session.
-fn session(group: &Str, member: &Str) -> Timer {
+fn session_timer(group: &Str, member: &Str) -> Timer {
     Timer::Session { group: group.clone(), member: member.clone() }
 }
 
@@ -112,7 +112,7 @@ impl ClassicGroups<'_> {
             return;
         }
         for id in group.remove_absent() {
-            self.timers.clear(&session(name, &id));
+            self.timers.clear(&session_timer(name, &id));
         }
         self.timers.clear(&Timer::Join { group: name.clone() });
         let now_ms = step.now.monotonic_ms;
@@ -131,7 +131,7 @@ impl ClassicGroups<'_> {
             step.respond(ticket, Response::JoinGroup(group.join_response(&id)));
         }
         for (id, member) in group.members() {
-            self.timers.set(session(name, id), now_ms + i64::from(member.session_timeout_ms));
+            self.timers.set(session_timer(name, id), now_ms + i64::from(member.session_timeout_ms));
         }
         let due_ms = now_ms + group.rebalance_timeout_ms();
         self.timers.set(Timer::Sync { group: name.clone() }, due_ms);
@@ -188,7 +188,7 @@ impl ClassicGroups<'_> {
     /// Removes a member or a pending id. The caller must begin or advance the rebalance.
     pub(super) fn remove_classic_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         self.respond_to_waiting(step, name, id, ErrorCode::UnknownMemberId);
-        self.timers.clear(&session(name, id));
+        self.timers.clear(&session_timer(name, id));
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         group.remove_pending(id);
         group.remove(id);
@@ -228,6 +228,6 @@ impl ClassicGroups<'_> {
         let Some(group) = classic_group(&mut self.table.groups, &name) else { return };
         let Some((id, member)) = group.members().get_key_value(id) else { return };
         let due_ms = step.now.monotonic_ms + i64::from(member.session_timeout_ms);
-        self.timers.set(session(&name, id), due_ms);
+        self.timers.set(session_timer(&name, id), due_ms);
     }
 }
