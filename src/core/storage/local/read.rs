@@ -121,8 +121,8 @@ pub struct ReadPlan {
 /// further than this from its index entry.
 const HEADER_SEARCH_BYTES: usize = 8 * 1024;
 
-/// From this size on, `read_fitting_batches` checks that a batch fits before it reads it. For a smaller
-/// batch, the extra reads would cost more than copying a part of it in vain.
+/// From this size on, `read_fitting_batches` checks that a batch fits before it reads it. For a
+/// smaller batch, the extra reads would cost more than copying a part of it in vain.
 const LARGE_BATCH_BYTES: usize = 256 * 1024;
 
 impl Log {
