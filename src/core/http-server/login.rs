@@ -32,7 +32,7 @@ pub enum LoginError {
 }
 
 impl LoginError {
-    /// The `WWW-Authenticate` of a 401.
+    /// The value of the `WWW-Authenticate` header in a response with status 401.
     pub const CHALLENGE: &str = "Basic realm=\"purlin\", charset=\"UTF-8\"";
 }
 
@@ -158,7 +158,7 @@ impl Guard {
         header: Option<&[u8]>,
     ) -> Result<Login, LoginError> {
         let header_login = match header {
-            Some(header) => Box::pin(self.log_in(rules, peer.ip(), header)).await?,
+            Some(header) => Box::pin(self.log_in_with_header(rules, peer.ip(), header)).await?,
             None => None,
         };
         let certificate_login = || {
@@ -166,12 +166,12 @@ impl Guard {
             let end_ms = peer.not_after?.saturating_mul(1000);
             // A connection can outlast the certificate that it began with.
             (SystemClock.now().0 <= end_ms)
-                .then(|| self.login(Principal::user(&user), peer.ip(), Validity::Until(end_ms)))
+                .then(|| self.new_login(Principal::user(&user), peer.ip(), Validity::Until(end_ms)))
         };
         match header_login.or_else(certificate_login) {
             Some(login) => Ok(login),
             None if self.needs_login => Err(unauthenticated(&self.login_hint())),
-            None => Ok(self.login(Principal::anonymous(), peer.ip(), Validity::Unlimited)),
+            None => Ok(self.new_login(Principal::anonymous(), peer.ip(), Validity::Unlimited)),
         }
     }
 
@@ -191,12 +191,12 @@ impl Guard {
             },
             None => end_ms.map_or(Validity::Unlimited, Validity::Until),
         };
-        let mut login = self.login(Principal::user(&user), address, validity);
+        let mut login = self.new_login(Principal::user(&user), address, validity);
         login.session.groups = groups;
         login.check(rules).map(|()| login)
     }
 
-    fn login(&self, principal: Principal, address: IpAddr, validity: Validity) -> Login {
+    fn new_login(&self, principal: Principal, address: IpAddr, validity: Validity) -> Login {
         Login { session: Session::new(principal, address, self.name.into()), validity }
     }
 
@@ -213,7 +213,7 @@ impl Guard {
     /// Verifies the bearer token or the password in an `Authorization` header. Returns `None` if
     /// this port does not offer that kind of login. That is no error, because clients that were set
     /// up for another server send credentials, and must still work on a cluster without logins.
-    async fn log_in(
+    async fn log_in_with_header(
         &self,
         rules: CurrentRules<'_>,
         address: IpAddr,
@@ -237,7 +237,7 @@ impl Guard {
         let Some(passwords) = &self.passwords else { return Ok(None) };
         let rules = rules().ok_or(LoginError::Starting)?;
         match passwords.check(address, &rules, header).await {
-            Ok(login) => Ok(Some(self.login(
+            Ok(login) => Ok(Some(self.new_login(
                 Principal::user(&login.user),
                 address,
                 Validity::Password(rules),
@@ -267,7 +267,7 @@ impl Guard {
         let verified = tokens.validate(&token, now_ms)?;
         let end_ms = now_ms.saturating_add_unsigned(verified.valid_ms.unwrap_or(u64::MAX));
         let mut login =
-            self.login(Principal::user(&verified.user), address, Validity::Until(end_ms));
+            self.new_login(Principal::user(&verified.user), address, Validity::Until(end_ms));
         login.session.groups = verified.groups;
         Ok(login)
     }

@@ -35,8 +35,8 @@ pub const WAIT_MAX: Duration = Duration::from_secs(25);
 /// slow reader's kernel accepts bytes in steps, which can be several seconds apart.
 pub const STALL: Duration = Duration::from_secs(10);
 
-/// Smaller responses are not charged, because a connection has one at a time, and a port bounds
-/// its connections.
+/// Responses up to this size are not charged. A connection has only one at a time, and a port
+/// limits its connections.
 const UNCHARGED_BYTES_MAX: usize = 32 * 1024;
 
 /// How long a request holds its permit. Work that takes longer is probably waiting for a failed
@@ -54,7 +54,7 @@ const WAITING_RESPONSES_MAX: usize = 16;
 
 /// The admin port, the registry and the HTTP port each have a part of the pool, so that the clients
 /// of one cannot starve another.
-const PORTS: usize = 3;
+const PORTS_SHARING_POOL: usize = 3;
 
 /// A request has waited too long for a permit, or for memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +67,7 @@ pub struct Responses {
     pool: Budget,
     /// Lets one request at a time wait for the pool, chosen fairly among owners, so that one
     /// owner's backlog delays the others little.
-    queue_head: FairSemaphore,
+    turn_to_wait: FairSemaphore,
     /// Bounds the responses that are kept while they wait for memory.
     waiting_responses: Semaphore,
 }
@@ -87,10 +87,10 @@ impl Responses {
     pub fn new(budget: MemoryBudget) -> Self {
         // The size is rounded up to a multiple of 2 KiB, because `Budget` counts whole KiB, and two
         // responses that are each charged half of the pool must fit together.
-        let bytes = (budget.share(Pool::LISTINGS) / PORTS).next_multiple_of(2048);
+        let bytes = (budget.share(Pool::LISTINGS) / PORTS_SHARING_POOL).next_multiple_of(2048);
         Self {
             pool: Budget::new(bytes),
-            queue_head: FairSemaphore::new(1, 1),
+            turn_to_wait: FairSemaphore::new(1, 1),
             waiting_responses: Semaphore::new(WAITING_RESPONSES_MAX),
         }
     }
@@ -128,8 +128,8 @@ impl Responses {
         }
     }
 
-    /// Reserves memory for the response to a request that must not run twice. After an error the
-    /// request has had its effect, and its response is lost.
+    /// Reserves memory for the response to a request that must not run twice. If this fails, the
+    /// request has still had its effect, but its response is lost.
     pub async fn charge(
         &self,
         owner: &str,
@@ -165,7 +165,7 @@ impl Responses {
         deadline: Instant,
     ) -> Result<Lease, ResponsePoolBusy> {
         let wait = async {
-            let _first = self.queue_head.take(owner).await;
+            let _first = self.turn_to_wait.take(owner).await;
             self.pool.take(bytes.min(self.charged_bytes_max())).await
         };
         timeout_at(deadline, wait).await.map_err(|_| ResponsePoolBusy)

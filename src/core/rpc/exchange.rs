@@ -1,4 +1,4 @@
-//! The two exchanges between nodes that carry the private key of the cluster's built-in certificate
+//! Two exchanges between nodes carry the private key of the cluster's built-in certificate
 //! authority (CA). In a join, a new node shows a token or the cluster secret and gets the
 //! *keyring*, which holds the CAs. During a CA rotation, a member offers its keyring to another.
 //!
@@ -67,7 +67,7 @@ async fn receive<T: DeserializeOwned>(
 
 /// A value that is unique to this TLS session. In a join, the proofs of knowing the token or the
 /// secret include this value, so that they cannot be replayed on another connection.
-fn binding<Side>(session: &ConnectionCommon<Side>) -> io::Result<[u8; 32]> {
+fn channel_binding<Side>(session: &ConnectionCommon<Side>) -> io::Result<[u8; 32]> {
     session.export_keying_material([0; 32], BINDING_LABEL, None).map_err(io::Error::other)
 }
 
@@ -88,13 +88,13 @@ pub async fn enrol(seed: &str, pass: &JoinCredential) -> Result<Keyring, Error> 
         let socket = dial::connect(seed, until).await.map_err(broken)?;
         let mut stream = match tls::connect(socket, config).await {
             Ok(stream) => stream,
-            Err(error) => return Err(diagnose(seed, &error).await),
+            Err(error) => return Err(diagnose_handshake(seed, &error).await),
         };
         if stream.get_ref().1.alpn_protocol() != Some(JOIN_PROTOCOL) {
             let reason = "another TLS server listens there, such as a Kafka listener".to_owned();
             return Err(Error::NotANode { address: address(), reason });
         }
-        let binding = binding(stream.get_ref().1).map_err(broken)?;
+        let binding = channel_binding(stream.get_ref().1).map_err(broken)?;
         send(&mut stream, &pass.request(&binding)).await.map_err(broken)?;
         match receive(&mut stream, KEYRING_BYTES_MAX).await.map_err(broken)? {
             JoinResponse::Granted(grant) => {
@@ -108,7 +108,7 @@ pub async fn enrol(seed: &str, pass: &JoinCredential) -> Result<Keyring, Error> 
 }
 
 /// Why the handshake of a join failed.
-async fn diagnose(seed: &str, error: &io::Error) -> Error {
+async fn diagnose_handshake(seed: &str, error: &io::Error) -> Error {
     let address = seed.to_owned();
     let reason = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
@@ -148,7 +148,7 @@ pub(super) async fn serve_join(
     let ip = from.ip().to_canonical();
     let request: Request = receive(&mut stream, JOIN_REQUEST_BYTES_MAX).await?;
     let keyring = trust.keyring().ok_or(io::ErrorKind::Unsupported)?;
-    let binding = binding(stream.get_ref().1)?;
+    let binding = channel_binding(stream.get_ref().1)?;
     let mechanism = request.mechanism();
     if !throttle.admit(ip) {
         metrics::authentication_failed(mechanism, "throttled");

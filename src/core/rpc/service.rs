@@ -42,13 +42,13 @@ const WITHDRAWN: u8 = 2;
 impl Ticket {
     /// Moves the state from `WAITING` to `to`. Returns false if the call was already sent or
     /// withdrawn.
-    fn change(&self, to: u8) -> bool {
+    fn try_leave_waiting(&self, to: u8) -> bool {
         self.0.compare_exchange(WAITING, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
     /// Takes the call back. True when it was not handed over, and never will be.
     pub(super) fn withdraw(&self) -> bool {
-        self.change(WITHDRAWN)
+        self.try_leave_waiting(WITHDRAWN)
     }
 }
 
@@ -135,7 +135,7 @@ pub(super) trait WireResponse: Sized + Send + 'static {
 }
 
 /// Implements `WireRequest` and `WireResponse` for a service, from the wire number of each call.
-macro_rules! numbered {
+macro_rules! impl_wire_numbers {
     ($request:ident, $response:ident, { $($number:literal => $call:ident,)* }) => {
         impl WireRequest for $request {
             const NUMBERS: &[u8] = &[$($number),*];
@@ -157,13 +157,13 @@ macro_rules! numbered {
     };
 }
 
-numbered!(ClusterRequest, ClusterResponse, {
+impl_wire_numbers!(ClusterRequest, ClusterResponse, {
     10 => Registry, 11 => Bucket, 12 => Mirror, 13 => Login, 14 => Lag,
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
     7 => Ping, 8 => Ticket, 9 => Delivery,
 });
-numbered!(RaftRequest, RaftResponse, { 1 => AppendEntries, 2 => Vote, 3 => InstallSnapshot, });
-numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadRange, });
+impl_wire_numbers!(RaftRequest, RaftResponse, { 1 => AppendEntries, 2 => Vote, 3 => InstallSnapshot, });
+impl_wire_numbers!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadRange, });
 
 /// What a connection writes.
 pub(super) trait Outgoing {
@@ -186,7 +186,7 @@ impl<R: WireRequest> Outgoing for ClientMessage<R> {
         match self {
             Self::Request(Request { context, id, message }) => {
                 let (call, Call { payload, ticket }) = message.into_parts();
-                if !ticket.change(SENT) {
+                if !ticket.try_leave_waiting(SENT) {
                     return None;
                 }
                 let left = context.deadline.saturating_duration_since(Instant::now());

@@ -34,19 +34,19 @@ const LOADING_CONFIGS: [(&str, &str); 4] = [
     (topic::WRITE_CACHING.name, "false"),
 ];
 
-/// Further configs for loading a tiered topic whose uploads are disabled: its local retention must
-/// follow the total retention, which is suspended.
-const LOADING_WITHOUT_UPLOADS: [(&str, &str); 2] =
+/// Further configs for loading a tiered topic whose uploads are disabled. The value -2 makes its
+/// local retention equal to the total retention, which is unlimited while it is loaded.
+const LOADING_CONFIGS_WITHOUT_UPLOADS: [(&str, &str); 2] =
     [(topic::LOCAL_RETENTION_BYTES.name, "-2"), (topic::LOCAL_RETENTION_MS.name, "-2")];
 
 /// Keeps the source's objects while a topic is loaded. A failed restore may need its topics
 /// deleted, and then needs those objects again.
-const LOADING_ATTACHED: (&str, &str) = (topic::REMOTE_DELETE_ATTACHED.name, "false");
+const LOADING_CONFIG_IF_ATTACHED: (&str, &str) = (topic::REMOTE_DELETE_ATTACHED.name, "false");
 
 /// The advice in the error for a target that has no object store.
 pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purlin.remote.url=URL";
 
-/// The prefix of the marker of a topic that is copied from a tier.
+/// A topic's marker begins with this if its records are copied from a tier.
 pub(super) const COPY_MARKER: &str = "copy:";
 
 /// The target's brokers.
@@ -103,9 +103,9 @@ pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic
     flag.get(&SingleLayer(Some(configs)))
 }
 
-/// A topic's *marker*: the value of `purlin.restore`, which says which restore is loading it. An
-/// attached topic's marker has its id, because the source cluster may still be running, and may
-/// give the name to another topic before the restore is resumed.
+/// Returns the topic's value of `purlin.restore`, which says which restore is loading it. For an
+/// attached topic it includes the topic's id. The source cluster may still be running, and may give
+/// the name to another topic before the restore is resumed.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
     let content_hash =
         topic.content_hash.map(|content_hash| format!(":{content_hash:08x}")).unwrap_or_default();
@@ -121,9 +121,9 @@ fn loading_configs(topic_configs: &Configs) -> Configs {
         && has_flag(topic_configs, topic::REMOTE_LOG_COPY_DISABLE);
     let overrides = LOADING_CONFIGS
         .iter()
-        .chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| has_uploads_disabled));
+        .chain(LOADING_CONFIGS_WITHOUT_UPLOADS.iter().filter(|_| has_uploads_disabled));
     let overrides = overrides
-        .chain(has_flag(topic_configs, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_ATTACHED));
+        .chain(has_flag(topic_configs, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_CONFIG_IF_ATTACHED));
     overrides.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
 }
 
@@ -380,7 +380,8 @@ impl<'a> RestoreJob<'a> {
         Ok(changes)
     }
 
-    /// Whether the topic keeps fewer replicas than it had, although nobody asked for that.
+    /// Whether the topic gets fewer replicas than it had, because the target has too few brokers
+    /// and cannot add replicas later.
     pub(super) fn has_unrequested_fewer_replicas(&self, topic: &Topic, brokers: Brokers) -> bool {
         self.is_replication_reduced(topic, brokers) && !brokers.can_raise_replication
     }
@@ -422,8 +423,8 @@ impl<'a> RestoreJob<'a> {
         self.new_topic(topic, brokers, configs)
     }
 
-    /// The change that gives a loaded topic its own configs and the `added` ones, and opens it to
-    /// producers.
+    /// Returns the config change that releases a loaded topic to producers. It removes the marker
+    /// and the loading configs, and sets the topic's final configs and the `added` ones.
     pub(super) fn release(&self, topic: &Topic, added: Configs) -> Change {
         let mut configs = self.final_configs(topic);
         configs.extend(added);

@@ -24,13 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// ISR changes and storage failures that go to the controller in one command.
+/// The most ISR changes or failed replicas that one command to the controller may carry.
 const ISR_CHANGES_PER_COMMAND_MAX: usize = 10_000;
 
 /// How long one batch may take before its outcome counts as unknown.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed batch is proposed again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The proposals that wait for the next batch.
 #[derive(Debug, Default)]
@@ -42,7 +42,8 @@ pub(crate) struct ControllerRequests {
     reported: watch::Sender<()>,
     /// The node's counters for metrics, such as those of ISR changes.
     pub(crate) counts: Counts,
-    /// The reports on this node's logs of leaderless partitions, for the controller's elections.
+    /// This node's reports on its logs of partitions that have no leader. The controller elects
+    /// leaders by them.
     pub(crate) evidence: Arc<Evidence>,
     /// The advances of high watermarks that the metadata has yet to record.
     pub(crate) commits: super::commits::PendingCommits,
@@ -55,12 +56,12 @@ struct QueuedRequests {
     /// The latest proposal of each partition's leader.
     isr: BTreeMap<PartitionId, IsrProposal>,
     /// Replicas whose storage has failed.
-    failed: BTreeSet<PartitionId>,
+    failures_to_report: BTreeSet<PartitionId>,
     /// Replicas that lack records which they once had on disk.
-    lost: BTreeSet<PartitionId>,
-    /// Replicas that failed and were not opened again. They are not reported as merely lacking
-    /// records.
-    offline: BTreeSet<PartitionId>,
+    losses_to_report: BTreeSet<PartitionId>,
+    /// Replicas that failed and have not been opened again. No loss is queued for them, because a
+    /// report of a loss tells the controller that the replica is usable.
+    failed_until_reopened: BTreeSet<PartitionId>,
     /// The replicas that are being reported. The request is repeated until it gets a response.
     reporting: BTreeSet<PartitionId>,
 }
@@ -68,8 +69,8 @@ struct QueuedRequests {
 impl QueuedRequests {
     /// Queues a report that a replica lacks records, unless it has failed altogether.
     fn queue_loss(&mut self, partition_id: PartitionId) {
-        if !self.offline.contains(&partition_id) {
-            self.lost.insert(partition_id);
+        if !self.failed_until_reopened.contains(&partition_id) {
+            self.losses_to_report.insert(partition_id);
         }
     }
 }
@@ -103,7 +104,7 @@ impl Request {
                 let requester = (node_id, broker_epoch);
                 let changes = proposals
                     .iter()
-                    .map(|(partition_id, proposal)| change(requester, *partition_id, proposal))
+                    .map(|(partition_id, proposal)| to_isr_change(requester, *partition_id, proposal))
                     .collect();
                 Command::AlterPartitions(AlterPartitions { node_id, broker_epoch, changes })
             }
@@ -131,9 +132,9 @@ impl ControllerRequests {
     /// Queues a report that a replica's storage has failed.
     pub(crate) fn failed(&self, partition_id: PartitionId) {
         let mut waiting = self.waiting.lock();
-        waiting.failed.insert(partition_id);
-        waiting.lost.remove(&partition_id);
-        waiting.offline.insert(partition_id);
+        waiting.failures_to_report.insert(partition_id);
+        waiting.losses_to_report.remove(&partition_id);
+        waiting.failed_until_reopened.insert(partition_id);
         drop(waiting);
         self.wake.notify_one();
     }
@@ -148,14 +149,14 @@ impl ControllerRequests {
     /// Notes that a replica was opened. If it had failed, it is now reported as only lacking
     /// records, so that it can rejoin the ISR.
     pub(crate) fn opened(&self, partition_id: PartitionId) {
-        if self.waiting.lock().offline.remove(&partition_id) {
+        if self.waiting.lock().failed_until_reopened.remove(&partition_id) {
             self.lost(partition_id);
         }
     }
 
     /// Forgets the failed replicas of a deleted topic.
     pub(crate) fn forget(&self, topic: TopicId) {
-        self.waiting.lock().offline.retain(|id| id.topic_id != topic);
+        self.waiting.lock().failed_until_reopened.retain(|id| id.topic_id != topic);
     }
 
     fn take(&self) -> Batch {
@@ -166,8 +167,8 @@ impl ControllerRequests {
         {
             isr.push(first);
         }
-        let failed = take_batch_of(&mut waiting.failed);
-        let lost = take_batch_of(&mut waiting.lost);
+        let failed = take_batch_of(&mut waiting.failures_to_report);
+        let lost = take_batch_of(&mut waiting.losses_to_report);
         waiting.reporting.extend(failed.iter().chain(&lost));
         Batch { isr, failed, lost }
     }
@@ -199,10 +200,10 @@ impl ControllerRequests {
             Request::Failures { partition_ids, usable } => {
                 let again = to_report_again(&partition_ids, outcome);
                 let done = again.is_empty();
-                self.reported(&partition_ids, usable, again);
+                self.finish_report(&partition_ids, usable, again);
                 done
             }
-            Request::Isrs(proposals) => isrs_completed(self, proposals, outcome, table, before),
+            Request::Isrs(proposals) => handle_isr_outcome(self, proposals, outcome, table, before),
         }
     }
 
@@ -216,11 +217,11 @@ impl ControllerRequests {
 
     fn is_empty(&self) -> bool {
         let waiting = self.waiting.lock();
-        waiting.isr.is_empty() && waiting.failed.is_empty() && waiting.lost.is_empty()
+        waiting.isr.is_empty() && waiting.failures_to_report.is_empty() && waiting.losses_to_report.is_empty()
     }
 
     /// Ends the report of `partition_ids`, and queues those in `again` once more.
-    fn reported(&self, partition_ids: &[PartitionId], usable: bool, again: Vec<PartitionId>) {
+    fn finish_report(&self, partition_ids: &[PartitionId], usable: bool, again: Vec<PartitionId>) {
         {
             let mut waiting = self.waiting.lock();
             for partition_id in partition_ids {
@@ -230,7 +231,7 @@ impl ControllerRequests {
                 if usable {
                     waiting.queue_loss(partition_id);
                 } else {
-                    waiting.failed.insert(partition_id);
+                    waiting.failures_to_report.insert(partition_id);
                 }
             }
         }
@@ -247,7 +248,7 @@ impl ControllerRequests {
 
     pub(crate) fn is_all_reported(&self) -> bool {
         let waiting = self.waiting.lock();
-        waiting.failed.is_empty() && waiting.lost.is_empty() && waiting.reporting.is_empty()
+        waiting.failures_to_report.is_empty() && waiting.losses_to_report.is_empty() && waiting.reporting.is_empty()
     }
 }
 
@@ -261,7 +262,8 @@ fn take_batch_of(partition_ids: &mut BTreeSet<PartitionId>) -> Vec<PartitionId> 
     first
 }
 
-/// Proposes what waits, batch by batch, and reports leaderless logs, until the shutdown.
+/// Sends the queued requests to the controller in batches, until the shutdown. It also sends the
+/// `evidence` for elections and the pending `commits`.
 pub(crate) async fn send_proposals(
     controller_requests: Arc<ControllerRequests>,
     broker: Arc<Broker>,
@@ -300,14 +302,14 @@ async fn propose_batches(
             let outcome = propose(&broker.metadata, command).await;
             again |= !controller_requests.completed(request, outcome, table, &before);
         }
-        if again && !crate::tasks::sleep(PAUSE, &mut shutdown).await {
+        if again && !crate::tasks::sleep(RETRY_PAUSE, &mut shutdown).await {
             return;
         }
     }
 }
 
 /// Handles the outcome of ISR proposals. Returns false if they were queued again.
-fn isrs_completed(
+fn handle_isr_outcome(
     controller_requests: &ControllerRequests,
     proposals: Vec<(PartitionId, IsrProposal)>,
     outcome: ProposalOutcome<Response>,
@@ -324,7 +326,7 @@ fn isrs_completed(
             for ((partition_id, proposal), result) in proposals.iter().zip(results) {
                 match result {
                     // The partition learns its new ISR from the metadata.
-                    Ok(_) => count(controller_requests, before, *partition_id, proposal),
+                    Ok(_) => count_isr_change(controller_requests, before, *partition_id, proposal),
                     Err(refusal) => {
                         purlin_base::debug!(topic = %partition_id.topic_id, partition = %partition_id.partition, %refusal, "no other ISR");
                         controller_requests.counts.isr_refused.add_one();
@@ -350,7 +352,7 @@ fn isrs_completed(
 }
 
 /// Counts what a change did to the size of an ISR.
-fn count(
+fn count_isr_change(
     controller_requests: &ControllerRequests,
     before: &Image,
     id: PartitionId,
@@ -365,7 +367,7 @@ fn count(
 }
 
 /// Converts a leader's proposal to its entry in the AlterPartitions command.
-fn change(
+fn to_isr_change(
     (node_id, own_epoch): (NodeId, BrokerEpoch),
     PartitionId { topic_id, partition }: PartitionId,
     proposal: &IsrProposal,
@@ -465,12 +467,12 @@ mod tests {
             let batch = controller_requests.take();
             assert_eq!(batch.lost, [PARTITION_ID], "it is told again");
             assert!(!is_all_reported(&controller_requests), "no answer yet");
-            controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, outcome));
+            controller_requests.finish_report(&batch.lost, true, to_report_again(&batch.lost, outcome));
         }
         assert!(!is_all_reported(&controller_requests));
         let batch = controller_requests.take();
         let outcome = ProposalOutcome::Responded(Response::ReplicasFailed(vec![Ok(())]));
-        controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, outcome));
+        controller_requests.finish_report(&batch.lost, true, to_report_again(&batch.lost, outcome));
         assert!(is_all_reported(&controller_requests) && controller_requests.is_empty());
     }
 
@@ -486,7 +488,7 @@ mod tests {
             (vec![PARTITION_ID], vec![]),
             "without storage it is out"
         );
-        controller_requests.reported(&[PARTITION_ID], true, vec![PARTITION_ID]);
+        controller_requests.finish_report(&[PARTITION_ID], true, vec![PARTITION_ID]);
         assert!(controller_requests.is_empty(), "an older word is not repeated");
         controller_requests.opened(PARTITION_ID);
         assert_eq!(controller_requests.take().lost, [PARTITION_ID], "it may come back");

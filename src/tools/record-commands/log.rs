@@ -112,14 +112,14 @@ fn dump_all(args: &DumpArgs, out: &mut impl Write) -> Result<u64, Failure> {
             }
             problems += u64::from(matches!(entry, Entry::Problem { .. }));
             match args.output.format {
-                Format::Table => writeln!(out, "{}", line(&entry, args.metadata))?,
-                Format::Jsonl => writeln!(out, "{}", json(&entry, args.metadata)?)?,
+                Format::Table => writeln!(out, "{}", entry_line(&entry, args.metadata))?,
+                Format::Jsonl => writeln!(out, "{}", entry_json(&entry, args.metadata)?)?,
                 Format::Json => {
                     write!(
                         out,
                         "{}{}",
                         if first { "\n" } else { ",\n" },
-                        json(&entry, args.metadata)?
+                        entry_json(&entry, args.metadata)?
                     )?;
                 }
             }
@@ -152,17 +152,17 @@ fn entries_of(file: &Path, deep: bool) -> Result<Entries, Failure> {
 }
 
 /// Describes a record's value as an entry of the metadata log.
-fn metadata_entry(record: &RecordEntry) -> String {
+fn describe_as_metadata(record: &RecordEntry) -> String {
     let described = describe_entry(record.value.as_deref().unwrap_or_default());
     described.unwrap_or_else(|why| format!("no metadata entry: {why}"))
 }
 
 /// Formats an entry as JSON. With `metadata`, a record is also decoded as a metadata log entry.
-fn json(entry: &Entry, metadata: bool) -> Result<Value, Failure> {
+fn entry_json(entry: &Entry, metadata: bool) -> Result<Value, Failure> {
     let mut value = serde_json::to_value(entry).map_err(io::Error::from)?;
     if let (Entry::Record(record), Value::Object(object)) = (entry, &mut value) {
         if metadata {
-            object.insert("metadata".to_owned(), Value::String(metadata_entry(record)));
+            object.insert("metadata".to_owned(), Value::String(describe_as_metadata(record)));
         }
         put_bytes(object, "key", record.key.as_ref());
         put_bytes(object, "value", record.value.as_ref());
@@ -192,11 +192,11 @@ fn put_bytes(object: &mut Map<String, Value>, field: &str, bytes: Option<&Bytes>
 
 /// Formats an entry as a human-readable line. With `metadata`, a record is shown as a metadata log
 /// entry.
-fn line(entry: &Entry, metadata: bool) -> String {
+fn entry_line(entry: &Entry, metadata: bool) -> String {
     match entry {
         Entry::Batch(batch) => batch_line(batch),
         Entry::Record(record) if metadata => {
-            format!("  entry {} {}", record.offset, metadata_entry(record))
+            format!("  entry {} {}", record.offset, describe_as_metadata(record))
         }
         Entry::Record(record) => record_line(record),
         // "Room" is the preallocated zeros after the last batch.

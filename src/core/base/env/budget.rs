@@ -42,7 +42,7 @@ impl Drop for WaiterGuard<'_> {
 #[derive(Debug)]
 pub struct Lease {
     units: OwnedSemaphorePermit,
-    /// The lease of a second budget, which also had to allow these bytes.
+    /// A lease of a second budget, if the bytes count against two. It is released with this one.
     joined: Option<OwnedSemaphorePermit>,
 }
 
@@ -105,7 +105,7 @@ impl Budget {
         self.waits.current.load(Relaxed) > 0
     }
 
-    /// Resolves once there are waiters, and none has been served for a `period`.
+    /// Returns once callers have waited for a whole `period` in which none of them got a lease.
     pub async fn wait_for_stall(&self, period: Duration) {
         let served_count = || self.has_waiters().then(|| self.waits.served.load(Relaxed));
         loop {

@@ -168,8 +168,8 @@ fn check_eligible(
 }
 
 /// Takes failed replicas out of the ISR and the ELR, and elects other leaders where it can
-/// (KIP-858). If the command has `usable` set, the replicas are no longer marked offline, but still
-/// leave the ELR.
+/// (KIP-858). With `usable` set, the replicas work but lack records. They then lose their offline
+/// mark, but still leave the ELR.
 pub(super) fn replicas_failed(
     state: &mut State,
     command: &ReplicasFailed,
@@ -181,13 +181,13 @@ pub(super) fn replicas_failed(
     }
     let statuses = BrokerStatuses::of(state);
     let fail = |partition_id: &PartitionId| {
-        fail_one(state, &statuses, (id, command.usable), *partition_id, delta)
+        apply_replica_failure(state, &statuses, (id, command.usable), *partition_id, delta)
     };
     command.partitions.iter().map(fail).collect()
 }
 
 /// Applies `replicas_failed` to one partition.
-fn fail_one(
+fn apply_replica_failure(
     state: &mut State,
     statuses: &BrokerStatuses,
     (id, usable): (NodeId, bool),

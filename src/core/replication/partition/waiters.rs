@@ -122,7 +122,7 @@ struct Waiting {
 }
 
 impl Waiters {
-    /// Finishes the row once the high watermark is `needed`.
+    /// Queues the write `row` of `waiter` until the high watermark reaches `needed`.
     pub(super) fn add(&mut self, needed: Offset, waiter: &Arc<Waiter>, row: usize) {
         if self.0.len() >= COMMIT_WAITERS_PER_PARTITION_MAX {
             // The queue is full, so the write fails at once. The error is a timeout, which tells
@@ -187,7 +187,8 @@ pub(super) struct Listeners<T>(Mutex<Slab<T>>);
 /// The tasks that `Partition::watch` wakes.
 pub(super) type Watchers = Listeners<Arc<Notify>>;
 
-/// The followers' fetch sessions that have this partition, with its index in each.
+/// The followers' fetch sessions that include this partition. Each entry is a session's queue of
+/// changed partitions, and this partition's index in that session.
 pub(super) type Sessions = Listeners<(Arc<ReadyQueue>, Index)>;
 
 impl<T> Listeners<T> {
@@ -224,8 +225,9 @@ impl Watchers {
 }
 
 impl Sessions {
-    /// Notifies every session of a change. The follower is told `at_once`, or along with later
-    /// changes. Without an `update`, the sessions have to read the change from the partition.
+    /// Notifies every session of a change. With `at_once`, its follower is told immediately, and
+    /// otherwise along with later changes. Without an `update`, the sessions have to read the
+    /// change from the partition.
     pub(super) fn notify(&self, at_once: bool, update: Option<&Update>, clock: &dyn Clock) {
         for (_, (ready, index)) in &*self.0.lock() {
             ready.push(*index, at_once, update, || clock.monotonic_ms());

@@ -26,7 +26,7 @@ pub struct TokenSettings {
     pub refresh_ms: u64,
     /// The issuer that a token must name, if any is required.
     pub issuer: Option<String>,
-    /// A token must name one of these; without any, it must name no audience.
+    /// A token must name one of these audiences. If the list is empty, the token must name none.
     pub audiences: Vec<String>,
     /// The claim that holds the user name.
     pub user_claim: String,
@@ -128,9 +128,9 @@ struct UnverifiedToken<'a> {
     signature: Vec<u8>,
 }
 
-/// Decodes a token's header or claims. A field that Java's JSON parser accepts and ours does not,
-/// such as a display name that was cut inside a surrogate pair, becomes `false`. Such a field thus
-/// fails the login only if a check needs its value.
+/// Decodes a token's header or claims. Java's JSON parser accepts some values that ours does not,
+/// such as a display name that was cut inside a surrogate pair. Such a value is replaced with
+/// `false`, so it fails the login only if a check needs it.
 fn decode_object(text: &str) -> Option<Value> {
     let json = decode_base64(text)?;
     let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).ok()?;

@@ -1,5 +1,5 @@
-//! A layer is the settings of one source, such as the flags or a file. This module has that type,
-//! and the problems found while reading them.
+//! A `Layer` holds the settings of one source, such as the flags or a file. `Problems` collects the
+//! errors and warnings that are found while settings are read.
 
 use super::Error;
 use std::collections::BTreeMap;
@@ -113,8 +113,8 @@ pub(super) fn nearest<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> Op
         .map(|(_, name)| name)
 }
 
-/// The known name that `key` is a misspelling of. Stricter than [`nearest`]: this decides between
-/// an error and a warning.
+/// Returns the known name that is at most one or two edits away from `key`. The test is stricter
+/// than that of [`nearest`], because callers use it to choose between an error and a warning.
 pub(super) fn misspelled<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let normalise = |name: &str| name.to_lowercase().replace(['_', '-'], ".");
     let key = normalise(&excerpt(key));

@@ -13,9 +13,10 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Where a key can be set, and therefore which sources can read it.
+/// Says where a key can be set. The key can be read only from a `Source` of the same scope.
 pub trait Scope {
-    /// When a setting of this scope can change.
+    /// Whether a setting of this scope can change while the node runs, and whether for one broker
+    /// or for all.
     const DYNAMIC: UpdateMode = UpdateMode::ClusterWide;
 }
 
@@ -71,7 +72,8 @@ impl<S> Source<S> for SingleLayer<'_> {
     }
 }
 
-/// A row with the type of its value, which is an `Option` if it has no default. Displays as its name.
+/// Reads one setting of scope `S` as a value of type `T`. `T` is an `Option` if the setting has no
+/// default. A key displays as the setting's name.
 #[derive(Debug, Clone, Copy)]
 pub struct Key<T, S> {
     pub name: &'static str,
@@ -96,7 +98,8 @@ impl<T: Value, S> Key<T, S> {
         self.given(source).or_else(default).expect("invariant: each default has its key's type")
     }
 
-    /// The value, unless it is set nowhere. One that does not fit the type counts as not set.
+    /// Returns the value that was set explicitly, without falling back to the default. A value that
+    /// does not fit the type counts as not set.
     pub fn given(&self, source: &dyn Source<S>) -> Option<T> {
         T::read(source.lookup(self.row)?.trim())
     }

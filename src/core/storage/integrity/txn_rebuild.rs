@@ -27,8 +27,8 @@ pub struct TxnIndexJob {
     target: (Arc<SegmentFiles>, Extent),
     /// Detects whether the log was rewritten after the job began, which invalidates its result.
     rewrites: RewriteWatch,
-    /// The log start offset. Corrupt ranges below it are ignored, because no reader can see them.
-    start: Offset,
+    /// Corrupt ranges below this offset are ignored, because no reader can see them.
+    log_start: Offset,
     now: TimestampMs,
     /// The job's own producer state, as of the last replayed batch.
     producers: Producers,
@@ -55,8 +55,9 @@ impl TxnIndexJob {
         Ok(())
     }
 
-    /// Replays one segment's batches from `cursor`, a file position and its offset, to the end of
-    /// `extent`, the segment's bounds. Returns the cursor after them.
+    /// Replays one segment's batches from `cursor` to the end of `extent`, and returns the cursor
+    /// after them. A cursor is a position in the file with its offset. `extent` gives the segment's
+    /// bounds.
     fn replay(
         &mut self,
         files: &SegmentFiles,
@@ -69,8 +70,8 @@ impl TxnIndexJob {
         while let Some(item) = walker.step().map_err(Error::io(&path))? {
             match item {
                 // A hole is a corrupt range of the segment.
-                Item::Hole(hole) if hole.offsets.end > hole.offsets.start.max(self.start) => {
-                    let offset = hole.offsets.start.max(self.start);
+                Item::Hole(hole) if hole.offsets.end > hole.offsets.start.max(self.log_start) => {
+                    let offset = hole.offsets.start.max(self.log_start);
                     return Err(Error::Corrupt { offset, path, what: hole.describe() });
                 }
                 Item::Batch { position, header } => {
@@ -116,7 +117,7 @@ impl Repairer<'_> {
             earlier: (first..segment_index).map(view).collect(),
             target: view(segment_index),
             rewrites: self.rewrites.watch(),
-            start: self.segments.start(),
+            log_start: self.segments.start(),
             now,
             producers,
             cursor: (0, self.segments[segment_index].base()),

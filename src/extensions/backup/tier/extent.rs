@@ -33,7 +33,7 @@ pub(super) struct Extent {
     /// The end of the offsets that the target serves from the source's objects.
     pub(super) attached: Offset,
     pub(super) end: Offset,
-    /// The manifest to attach in place of that of the newest head.
+    /// The manifest of a retired head, if the target must attach it instead of the newest one.
     pub(super) retired: Option<Pointer>,
     /// The blocks from `attached` on, which are copied, in order. They may overlap.
     pub(super) copied: Vec<Blocks>,
@@ -58,7 +58,8 @@ pub(super) struct Blocks {
     index: PartitionIndex,
     /// The manifest entries of the blocks.
     pub(super) entries: Vec<Entry>,
-    /// The decided transactions whose markers are missing, for a gap that follows these blocks.
+    /// If a gap follows these blocks, these are the committed or aborted transactions whose markers
+    /// are missing.
     pub(super) markers: Vec<(UnfinishedTransaction, TimestampMs)>,
 }
 
@@ -206,8 +207,8 @@ impl Source<'_> {
         Ok(extent)
     }
 
-    /// The extent of a tiered partition at a restore point. `saved` is what the point records of
-    /// the partition. `unprocessed` is the lowest offset that a restored group has yet to read.
+    /// The extent of a tiered partition at a restore point. `saved` is the partition's state in
+    /// that point. `unprocessed` is the lowest offset that a restored group has yet to read.
     /// `later` says which records from after the point to take.
     pub(super) async fn at_point(
         &self,
@@ -243,7 +244,7 @@ impl Source<'_> {
         }
         extent.start = extent.start.max(cut.start).min(extent.end);
         let deleted = unprocessed.unwrap_or(extent.start)..extent.start;
-        let earlier = self.before_deletions(deleted.clone()).await?;
+        let earlier = self.retired_heads_covering(deleted.clone()).await?;
         if let Some(UploadedPartition { head, .. }) = earlier.first() {
             (extent.start, extent.retired) = (head.start, Some(head.pointer));
             extent.attached = extent.attached.min(head.pointer.end);
@@ -272,9 +273,9 @@ impl Source<'_> {
         Ok(extent)
     }
 
-    /// Returns the fewest retired heads that cover those of the deleted `offsets` that the bucket
-    /// still has, in offset order.
-    async fn before_deletions(
+    /// Finds the retired heads from which the deleted `offsets` can be restored, as far as the
+    /// bucket still has them. Returns as few heads as possible, in offset order.
+    async fn retired_heads_covering(
         &self,
         mut offsets: Range<Offset>,
     ) -> Result<Vec<UploadedPartition>, purlin_remote::Error> {

@@ -68,7 +68,8 @@ pub(super) struct PointTopic {
     /// no later than this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) raised_ms: Option<TimestampMs>,
-    /// The `cut_ms` of the latest point whose upload of this topic had gaps from compaction.
+    /// When this topic was last uploaded with gaps that compaction had left. The time is the
+    /// `cut_ms` of the point that made the upload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) gaps_ms: Option<TimestampMs>,
 }
@@ -116,7 +117,7 @@ impl Point {
 
     /// Sets the groups, with only their positions in saved topics.
     pub(super) fn set_groups(&mut self, mut groups: Vec<Group>, mut share_groups: Vec<ShareGroup>) {
-        let names = by_name(&self.topics);
+        let names = saved_partitions_by_name(&self.topics);
         groups.retain_mut(|group| {
             group.offsets.retain(|commit| names.contains_key(&*commit.topic));
             !group.offsets.is_empty()
@@ -162,10 +163,11 @@ impl Point {
             .then(|| partitions.get(index.0 as usize).copied().unwrap_or_default())
     }
 
-    /// Whether a later point can hold the topic back at its state in this point. Either this point
-    /// has the topic's cut, or the topic did not exist yet. In that case this point must have saved
-    /// another topic, because only then does it have the `transaction_ends` from which later
-    /// commits are read.
+    /// Whether a later point can hold the topic back at its state in this point. It can if this
+    /// point has the topic's cut.
+    ///
+    /// It also can if the topic did not exist yet, provided that this point has saved another
+    /// topic. Only such a point has `transaction_ends`, from which later commits are read.
     pub fn can_hold_back(&self, topic: TopicId) -> bool {
         match self.topics.get(&topic.to_string()) {
             Some(topic) => !topic.partitions.is_empty(),
@@ -225,9 +227,9 @@ impl Point {
             && self.topics.values().zip(other.topics.values()).all(is_same)
     }
 
-    /// Whether this point should be stored without waiting for the interval. That is so if it is
-    /// the first to save a topic that was restored, or that `last` has left out or held back, or if
-    /// the configs of a topic with snapshots have changed.
+    /// Whether this point should be stored without waiting for the interval. It should if it is the
+    /// first to save a restored topic, or if it saves a topic that the previous point `last` left
+    /// out or held back. It also should if the configs of a topic with snapshots have changed.
     pub fn is_urgent(&self, last: &Self, catalog: &Catalog) -> bool {
         let is_restored = |id| {
             catalog
@@ -252,7 +254,7 @@ impl Point {
     /// The number of group positions that lie below their partition's saved start, so that their
     /// next record is not saved.
     pub fn overtaken_groups(&self) -> usize {
-        let topics = by_name(&self.topics);
+        let topics = saved_partitions_by_name(&self.topics);
         let start = |topic, index| {
             topics
                 .get(topic)?
@@ -264,7 +266,8 @@ impl Point {
             .count()
     }
 
-    /// For each partition, the lowest offset at which [`Self::rewind`] puts a group of `catalog`.
+    /// Returns, for each partition, the first offset that some group of `catalog` would have to
+    /// read after a restore. That is the lowest position that [`Self::rewind`] would set.
     pub(super) fn unprocessed(&self, catalog: &Catalog) -> BTreeMap<PartitionId, Offset> {
         let at_point: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect_tree();
         let ids = catalog.topic_ids();
@@ -300,8 +303,9 @@ impl Point {
     }
 
     /// Sets the groups in `snapshot` back to their positions at this point. A group that had no
-    /// position in a partition begins at the log start, because what it has produced from those
-    /// records since is not restored either. Returns those groups and partitions.
+    /// position in a partition begins at the log start. It must process those records again,
+    /// because its later output is not restored. Returns the groups and partitions that begin at
+    /// the log start for this reason.
     pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> ReplayingGroups {
         let mut rewind = Rewind::new(self, snapshot);
         let offsets: BTreeMap<_, _> = self
@@ -317,7 +321,7 @@ impl Point {
         for group in &mut snapshot.groups {
             for row in &mut group.offsets {
                 let Some((start, at_point)) =
-                    rewind.find(&offsets, (&group.name, &row.topic, row.partition))
+                    rewind.find_or_note_missing(&offsets, (&group.name, &row.topic, row.partition))
                 else {
                     continue;
                 };
@@ -339,7 +343,7 @@ impl Point {
         for group in &mut snapshot.share_groups {
             for row in &mut group.partitions {
                 let Some((start, at_point)) =
-                    rewind.find(&shares, (&group.name, &row.topic, row.partition))
+                    rewind.find_or_note_missing(&shares, (&group.name, &row.topic, row.partition))
                 else {
                     continue;
                 };
@@ -357,8 +361,8 @@ type GroupPartition<'a> = (&'a str, &'a str, i32);
 
 /// Looks up the positions of a point, and notes those that it lacks.
 struct Rewind {
-    /// By name, the restored offsets of each partition, and whether the point knows this topic's
-    /// id.
+    /// The saved topics, by name. Each has the restored offsets of its partitions, and a flag that
+    /// says whether the topic already existed at the point.
     topics: BTreeMap<String, (Vec<Range<Offset>>, bool)>,
     /// By group and topic, the partitions in which the point has no position for the group.
     replaying: ReplayingGroups,
@@ -380,7 +384,7 @@ impl Rewind {
 
     /// Returns the log start, and the group's position at the point if it had one.
     /// Returns `None` if the topic is not saved.
-    fn find<'a, Row: Copy>(
+    fn find_or_note_missing<'a, Row: Copy>(
         &mut self,
         rows: &BTreeMap<GroupPartition<'a>, Row>,
         group_partition: GroupPartition<'a>,
@@ -398,7 +402,7 @@ impl Rewind {
 }
 
 /// The partitions of the saved topics, by topic name.
-fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
+fn saved_partitions_by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
     topics
         .values()
         .filter(|topic| !topic.partitions.is_empty())

@@ -1,9 +1,12 @@
 //! Copies the positions of consumer groups and share groups from a mirror's source cluster. A
 //! position is never set beyond its partition's limit, which is the end of the copied records.
 //!
-//! Each group's result is reported as an item, and a gap is an item that is left out or behind. A
-//! cut-over ends a topic's mirroring, and a promotion is a planned cut-over. A queue is a share
-//! group, and its redrive is a share group that sends its dead letters back to it.
+//! The result for each group is reported as an `Item`. A *gap* is an item for something that was
+//! not copied, or is behind.
+//!
+//! A *cut-over* ends a topic's mirroring, and a *promotion* is a planned cut-over. A *queue* is a
+//! share group. Its *redrive* is a second share group, which sends the queue's dead letters back to
+//! it.
 
 use super::group_configs;
 use super::group_configs::TopicsByGroup;
@@ -56,16 +59,16 @@ pub(crate) struct SourceGroups {
     /// The listed groups that cannot be read, each with the cause.
     unreadable: BTreeMap<String, String>,
     /// A gap, if the source's list of groups may be incomplete.
-    unlisted: Option<Item>,
+    incomplete_listing_gap: Option<Item>,
 }
 
 impl SourceGroups {
     pub(crate) async fn read(source: &Source) -> Result<Self> {
         let session = source.session();
-        let (listed, unlisted) =
+        let (listed, incomplete_listing_gap) =
             futures::join!(Box::pin(session.list_groups()), Box::pin(visibility::groups(source)));
         let listed = listed?;
-        let mut all = Self { unlisted: unlisted?, ..Self::default() };
+        let mut all = Self { incomplete_listing_gap: incomplete_listing_gap?, ..Self::default() };
         let (groups, shares) = futures::try_join!(
             Box::pin(session.read_each_group(&listed)),
             Box::pin(session.read_each_share_group(&listed))
@@ -114,7 +117,7 @@ impl SourceGroups {
         let gap = |(group, cause): (&String, _)| {
             Item::left_out(group_items::name(group), format!("its offsets are not copied: {cause}"))
         };
-        self.unreadable.iter().map(gap).chain(self.unlisted.clone()).collect()
+        self.unreadable.iter().map(gap).chain(self.incomplete_listing_gap.clone()).collect()
     }
 
     /// The topics in which each consumer group has committed offsets.
@@ -225,12 +228,12 @@ type PositionLimits = BTreeMap<String, Vec<Option<(PartitionId, Offset)>>>;
 /// Why groups were not stored, by name.
 type Failures = BTreeMap<String, String>;
 
-/// Finds the limits of the mirrored partitions. If `required` is not empty, it covers only those
-/// topics and the ones that their `redrives` need.
+/// Finds the limits of the mirrored partitions. If `promoted_topics` is not empty, the result
+/// covers only those topics and the ones that their `redrives` need.
 async fn limits(
     task: &Task,
     source: &Source,
-    required: &[TopicId],
+    promoted_topics: &[TopicId],
     redrives: &Redrives,
 ) -> Result<PositionLimits> {
     let source_topics = source.topics(None).await?;
@@ -240,8 +243,8 @@ async fn limits(
         // for a while after a promotion.
         let is_followed = |(topic, link): &(&Topic, &Link)| {
             (link.phase.copies() || link.is_promoted)
-                && (required.is_empty()
-                    || required.contains(&topic.id)
+                && (promoted_topics.is_empty()
+                    || promoted_topics.contains(&topic.id)
                     || redrives.needs(topic.name.as_str()))
                 && same_topic(&source_topics, topic.name.as_str(), link.source_id).is_ok()
         };
@@ -255,7 +258,7 @@ async fn limits(
     let requested = followed();
     let ends = calls::ends(task, &requested, false).await;
     let mirror_progress = crate::status::gather(task).await;
-    if !required.is_empty()
+    if !promoted_topics.is_empty()
         && ends.values().filter(|end| end.is_settled).count()
             < requested.iter().map(Topic::partition_count).sum()
     {
@@ -266,7 +269,7 @@ async fn limits(
     let limit = |partition_id: PartitionId| {
         // A partition gets no limit until the source's log is known not to have diverged from the
         // copy, because the source's offsets could otherwise refer to other records.
-        let is_current = !required.is_empty()
+        let is_current = !promoted_topics.is_empty()
             || mirror_progress
                 .partitions
                 .get(&partition_id)
@@ -292,9 +295,9 @@ async fn limits(
 }
 
 /// Copies the groups' positions and configs, and returns items for the groups of the topics that
-/// are not cut over. A promotion passes its topics as `required`. This then copies only the
-/// positions in those, and fails unless all of their leaders respond.
-pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
+/// are not cut over. `promoted_topics` is empty except during a promotion. This then copies only
+/// the positions in those topics, and fails unless all of their leaders respond.
+pub(crate) async fn copy(task: &Task, source: &Source, promoted_topics: &[TopicId]) -> Result<Vec<Item>> {
     let source_groups = SourceGroups::read(source).await?;
     let image = task.node.image();
     let copying = image.state().mirrored(&task.name).filter(|(_, link)| link.phase.copies());
@@ -303,11 +306,11 @@ pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> 
     let mut items =
         [source_groups.gaps(), readiness::failure_as_gap(source, "group-configs", configs).await?]
             .concat();
-    let mut redrives = Redrives::among(&source_groups.queues(), &image, required);
+    let mut redrives = Redrives::among(&source_groups.queues(), &image, promoted_topics);
     Box::pin(redrives.watch(task, source)).await?;
-    let mut limits = limits(task, source, required, &redrives).await?;
+    let mut limits = limits(task, source, promoted_topics, &redrives).await?;
     let failed =
-        Box::pin(write(task, &source_groups, &limits, &redrives, required.is_empty())).await?;
+        Box::pin(write(task, &source_groups, &limits, &redrives, promoted_topics.is_empty())).await?;
     limits.retain(|topic, _| copying.contains(topic.as_str()));
     items.extend(compare_stored(task, &source_groups, &limits, &failed).await?);
     Ok(items)
@@ -315,13 +318,13 @@ pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> 
 
 /// Sends the source's positions to the coordinators here. In a promoted topic, missing positions
 /// are added only for groups that are in use at the source, so that a group which was deleted here
-/// stays deleted. `is_all` says that `limits` covers all topics, and not only those of a promotion.
+/// stays deleted. `covers_all_topics` is false if `limits` has only the topics of a promotion.
 async fn write(
     task: &Task,
     source_groups: &SourceGroups,
     limits: &PositionLimits,
     redrives: &Redrives,
-    is_all: bool,
+    covers_all_topics: bool,
 ) -> Result<Failures> {
     let image = task.node.image();
     let mut positions = source_groups.positions(limits);
@@ -352,7 +355,7 @@ async fn write(
         }
     }
     let mut failed = send(task, positions, CopyMode::Follow, source_groups).await?;
-    if is_all {
+    if covers_all_topics {
         digests.retain(|group, _| !failed.contains_key(group));
         task.with_progress(|mirror_progress| mirror_progress.groups = Some(Arc::new(digests)));
     }
@@ -391,7 +394,7 @@ fn offsets_of<'a>(
 
 /// Reads the positions of this cluster's groups, including share groups if `with_shares` is set.
 /// Returns `None` if a coordinator is unavailable.
-async fn export(task: &Task, with_shares: bool) -> Result<Option<Positions>> {
+async fn read_local_positions(task: &Task, with_shares: bool) -> Result<Option<Positions>> {
     let coordinators = Arc::clone(&task.node.host.coordinators);
     let export = async move {
         Ok(if with_shares {
@@ -416,7 +419,7 @@ async fn compare_stored(
     if limits.is_empty() {
         return Ok(Vec::new());
     }
-    let Some(stored) = export(task, !source_groups.shares.is_empty()).await? else {
+    let Some(stored) = read_local_positions(task, !source_groups.shares.is_empty()).await? else {
         return Ok(vec![
             Item::new(
                 ItemState::Behind,
@@ -482,9 +485,9 @@ fn clamp_share_position(position: SharePosition, end: Offset) -> SharePosition {
     SharePosition { start: position.start.min(end), finished, ..position }
 }
 
-/// Lowers the positions of this cluster's groups to where the topics were last truncated. With
-/// `follows_source`, as after a failback (which reverses a mirror), every position is rewritten as
-/// the mirror's own, so that later copies from the source may replace it.
+/// Lowers the positions of this cluster's groups to where the topics were last truncated.
+/// `follows_source` is set after a failback, which reverses a mirror. Every position is then stored
+/// as if the mirror had copied it, so that later copies from the source may replace it.
 pub(crate) async fn clamp_positions(
     task: &Task,
     topics: &[Topic],
@@ -492,7 +495,7 @@ pub(crate) async fn clamp_positions(
 ) -> Result<()> {
     // Share groups are included only after a failback. Their positions can lie beyond the end of a
     // log only if a failback has truncated it.
-    let Some(mut positions) = export(task, follows_source).await? else {
+    let Some(mut positions) = read_local_positions(task, follows_source).await? else {
         return fail("a group coordinator is unavailable");
     };
     let topics: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, topic)).collect_tree();
@@ -575,7 +578,8 @@ async fn send(
     Ok(outcomes.into_iter().flatten().collect_tree())
 }
 
-/// Stores a group's positions, on its coordinator. Returns a refusal that a retry would not change.
+/// Stores a group's positions. It runs on the node of the group's coordinator. A permanent refusal
+/// is returned as `Ok(Some(cause))`.
 pub(crate) async fn store(
     task: &Task,
     copy: GroupPositions,

@@ -1,11 +1,12 @@
-//! Keeps a sink from ending up with a part of a captured table, after retention has deleted the
-//! rest.
+//! Checks that a topic still has all rows of its captured tables. Retention may have deleted some,
+//! and a sink would then write an incomplete table.
 //!
 //! A *captured* table is one whose changes a PostgreSQL source sends to a topic, and a *copy* is a
-//! pass that sends all its rows. A topic holds all rows of a table if it still has its first
-//! record, or a truncation of the table in each partition that has lost records. A *truncation* is
-//! a record that tells sinks to empty the table. Every copy of a table after the first begins with
-//! one.
+//! pass that sends all its rows. A *truncation* is a record that tells sinks to empty the table.
+//! Every copy of a table after the first begins with one.
+//!
+//! A topic holds all rows of a table if it has lost no records. It also does if each partition that
+//! has lost records still has a truncation of the table.
 
 use super::read_ahead::ReadAhead;
 use super::reader::{self, LogStarts};
@@ -58,16 +59,15 @@ impl TruncationScan {
             && is_raw_truncation_copy(record)
         {
             truncations.insert(partition, (Offset(offset), copy.map(str::to_owned)));
-            // The neighbour is ignored if the truncation has passed a transform and belongs to a
-            // copy of all tables, because the transform may drop the neighbour's records on
-            // purpose.
+            // A transform may drop the neighbour's records on purpose. The neighbour is therefore
+            // ignored if the truncation has passed a transform and belongs to a copy of all tables.
             let neighbour = Neighbour::of(record)
                 .filter(|neighbour| !(neighbour.all_copied && is_transformed(record)));
             self.neighbours.insert(table.to_owned(), neighbour.map(|neighbour| neighbour.table));
         }
     }
 
-    /// The tables that the records belong to, or name.
+    /// Returns the tables that have events in the topic, and their neighbours.
     fn all_tables(&self) -> Vec<String> {
         let mut tables: BTreeSet<&String> = BTreeSet::new();
         tables.extend(self.tables.keys().chain(self.neighbours.values().flatten()));
@@ -110,7 +110,7 @@ pub(super) async fn find_reload(
     while let Some(batch) = ahead.next(None).await? {
         batch.iter().for_each(|record| scan.add(record));
         if captures.is_empty() && scan.tables.is_empty() && !batch.is_empty() {
-            return refuse_foreign_events(pipeline, topic, &batch).map(|()| None);
+            return refuse_other_connectors_events(pipeline, topic, &batch).map(|()| None);
         }
     }
     // The topic is empty, and no source here is known to write it. A keyed sink stops anyway,
@@ -176,7 +176,7 @@ pub(crate) async fn check(
 
 /// Fails if the `first` records are another connector's change events and the sink keeps one row
 /// for each key. Such a sink replicates a table too, and would lack the expired rows.
-fn refuse_foreign_events(
+fn refuse_other_connectors_events(
     pipeline: &Pipeline,
     topic: &str,
     first: &VecDeque<Record>,
@@ -191,7 +191,8 @@ fn refuse_foreign_events(
     Ok(())
 }
 
-/// Returns the remedy for a sink that has missed records of `topic`, if that holds captured tables.
+/// Returns advice for the user of a sink that has missed records of `topic`. Returns `None` if the
+/// topic holds no captured tables.
 pub(super) async fn remedy(cluster: &Arc<Cluster>, topic: &str) -> Result<Option<String>, Error> {
     let captures = captures::in_topic(cluster, topic).await?;
     if captures.is_empty() {

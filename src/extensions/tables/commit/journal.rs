@@ -1,5 +1,6 @@
-//! The `parquet` sink's commit log, the *journal*: numbered files that each hold a position, which
-//! is the pipeline's offsets and the epoch of the instance that may write.
+//! The `parquet` sink's commit log, called the *journal*. It is a series of numbered files, each
+//! with one position. A position has the pipeline's offsets, and the epoch of the instance that may
+//! write.
 //!
 //! The *folder* is the directory of the sink's Parquet files. The journal is either inside the
 //! folder or beside it (see `JournalLocations`). In the second case, an empty `v1.json` inside the
@@ -37,8 +38,8 @@ pub(crate) struct Journal {
 const CREATE_ATTEMPTS_MAX: usize = 5;
 
 impl Journal {
-    /// Creates a journal in `directory`, without reading anything.
-    fn at(store: &Store, directory: &str, pipeline: &str, instance: &WriterInstance) -> Self {
+    /// Returns a handle to the journal in `directory`, without reading or writing anything.
+    fn unloaded_at(store: &Store, directory: &str, pipeline: &str, instance: &WriterInstance) -> Self {
         Self {
             versions: Versions::new(store, directory.to_owned(), ".json"),
             store: store.clone(),
@@ -59,14 +60,14 @@ impl Journal {
         instance: &WriterInstance,
     ) -> Result<Self, Error> {
         let locations = JournalLocations::new(url, pipeline);
-        let mut journal = Self::at(store, &locations.inside, pipeline, instance);
+        let mut journal = Self::unloaded_at(store, &locations.inside, pipeline, instance);
         let mut content = journal.versions.load().await?;
         if let Some(beside) =
             locations.beside.as_ref().filter(|_| journal.is_marker(content.as_ref()))
         {
             journal = Self {
                 marker: Some(locations.marker()),
-                ..Self::at(store, beside, pipeline, instance)
+                ..Self::unloaded_at(store, beside, pipeline, instance)
             };
             content = journal.versions.load().await?;
             if content.is_none() {
@@ -121,8 +122,8 @@ impl Journal {
             };
             if locations.probe(beside, store, instance).await.is_err() {
                 // The failure may be an outage of the whole store. To rule that out, a probe inside
-                // the folder must succeed before a second failure beside it makes the journal go
-                // inside.
+                // the folder must succeed. If a second probe beside the folder then fails too, the
+                // journal goes inside.
                 locations.probe(&locations.inside, store, instance).await?;
                 if let Err(error) = locations.probe(beside, store, instance).await {
                     purlin_base::warn!(
@@ -132,7 +133,7 @@ impl Journal {
                     return Ok(journal);
                 }
             }
-            Self::at(store, beside, pipeline, &instance.sibling())
+            Self::unloaded_at(store, beside, pipeline, &instance.sibling())
                 .initialize(url, pipeline)
                 .await?;
         }
@@ -227,9 +228,9 @@ impl Journal {
         &self.names
     }
 
-    /// The folder's stamps: empty files whose names count the commits, which reveal that only the
-    /// folder or only the journal was restored from a backup. Returns `None` if the journal is
-    /// inside the folder, and so is restored together with it.
+    /// Returns the folder's stamps, which are empty files whose names count the commits. They
+    /// reveal if only the folder or only the journal was restored from a backup. Returns `None` if
+    /// the journal is inside the folder, and so is restored together with it.
     pub(crate) fn stamps(&self) -> Option<CommitStamps> {
         let (inside, _) = self.marker.as_ref()?.rsplit_once('/')?;
         Some(CommitStamps::new(&self.store, inside, &self.id))

@@ -1,5 +1,5 @@
 //! Maintains an Iceberg table in *rounds*. Each round expires snapshots, and deletes the files that
-//! are proven dead. There are two proofs:
+//! are no longer needed. A file is *dead* in two cases:
 //!
 //! - A snapshot referenced the file, and no snapshot in the committed metadata still does.
 //! - An earlier epoch of this pipeline wrote the file, and no snapshot references it now that the
@@ -25,8 +25,8 @@ use tokio::time::Instant;
 const ROUND_SNAPSHOTS: i64 = 50;
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The least time between two warnings, and between two attempts to list the whole table or to
-/// merge its manifests.
+/// The least time between two warnings. It is also the pause before a failed sweep or a failed
+/// merge of manifests is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of a table's maintenance, which expires snapshots and deletes unreferenced files.
@@ -37,13 +37,13 @@ pub(super) struct Upkeep {
     expires_history: Option<bool>,
     /// Whether the warning that the history grows without a limit has been logged.
     has_warned_of_history: bool,
-    /// The files that each snapshot that has been read so far refers to.
+    /// The files of each snapshot, for the snapshots that have been read so far.
     references: References,
-    /// The URLs of the manifest lists of the snapshots that this writer has tried to expire since
-    /// it last deleted files.
-    expired: BTreeSet<String>,
+    /// The snapshots that this writer has tried to expire since it last deleted files. Each is
+    /// identified by the URL of its manifest list.
+    expired_manifest_lists: BTreeSet<String>,
     /// Whether the orphaned files of earlier epochs have been deleted.
-    has_swept: bool,
+    has_deleted_orphans: bool,
     /// When the last sweep began.
     last_sweep: Option<Instant>,
     /// When merging the table's manifests last failed.
@@ -52,7 +52,7 @@ pub(super) struct Upkeep {
     warning: Option<String>,
     /// When the last round ended, and the table's sequence number at its start.
     last_round: Option<(Instant, i64)>,
-    last_warning: Option<Instant>,
+    last_warned_at: Option<Instant>,
 }
 
 impl Upkeep {
@@ -84,7 +84,7 @@ impl Upkeep {
 
     /// Schedules another search for orphaned files, because a new epoch has begun.
     pub(super) fn sweep_again(&mut self) {
-        (self.has_swept, self.last_sweep, self.last_round) = (false, None, None);
+        (self.has_deleted_orphans, self.last_sweep, self.last_round) = (false, None, None);
     }
 
     /// Whether manifests may be merged, which is so unless a merge has failed recently.
@@ -97,7 +97,7 @@ impl Upkeep {
         self.warn(format!("manifests stay unmerged for now: {error}"));
     }
 
-    /// Deletes only old metadata files.
+    /// Deletes the table's old metadata files, without running a round.
     pub(super) async fn prune(&mut self, view: &mut TableView) {
         if let Err(error) = view.prune().await {
             self.warn(format!(
@@ -116,7 +116,7 @@ impl Upkeep {
     ) -> Result<bool, Error> {
         let may_delete = |view: &TableView| view.metadata().flag("gc.enabled") != Some(false);
         // A read error is ignored here, because a snapshot that cannot be read must still expire.
-        // If the error persists, `delete` meets it again after the expiry.
+        // If the error persists, `delete_dead_files` meets it again after the expiry.
         if may_delete(view)
             && self.references.read_new_snapshots(&view.access.store, view.metadata()).await
                 == Ok(false)
@@ -134,7 +134,7 @@ impl Upkeep {
         if !may_delete(view) {
             return Ok(false);
         }
-        let deleted = self.delete(view, names).await;
+        let deleted = self.delete_dead_files(view, names).await;
         Ok(self.warn_on_error(deleted) == Some(false)
             || view.metadata().snapshots().len() + EXPIRED_MAX <= before)
     }
@@ -166,7 +166,7 @@ impl Upkeep {
             .iter()
             .filter(|snapshot| ids.contains(&snapshot.id))
             .map(|snapshot| &snapshot.manifest_list);
-        self.expired.extend(lists.filter(|url| self.references.has(url)).cloned());
+        self.expired_manifest_lists.extend(lists.filter(|url| self.references.has(url)).cloned());
         if self.warn_on_error(view.commit_metadata(&updates).await) != Some(true) {
             view.reload().await?;
         } else if foreign > 0 {
@@ -193,13 +193,13 @@ impl Upkeep {
     }
 
     /// Deletes the dead files. Returns `false` if more snapshots must be read first.
-    async fn delete(&mut self, view: &TableView, names: &FileNames) -> Result<bool, Error> {
+    async fn delete_dead_files(&mut self, view: &TableView, names: &FileNames) -> Result<bool, Error> {
         let store = &view.access.store;
         if !self.references.read_new_snapshots(store, view.metadata()).await? {
             return Ok(false);
         }
         let location = view.location();
-        let expired = std::mem::take(&mut self.expired);
+        let expired_manifest_lists = std::mem::take(&mut self.expired_manifest_lists);
         let mut unreferenced = Vec::new();
         let ownership = HistoryOwnership::of(view, self.expires_history);
         for (list, mut files) in self.references.release(view.metadata()) {
@@ -207,14 +207,14 @@ impl Upkeep {
             // snapshot. Another engine that expires a snapshot may mean to keep its files.
             files.retain(|url| {
                 names.label(url).is_some()
-                    || (expired.contains(&list) && ownership.may_delete(url, &location))
+                    || (expired_manifest_lists.contains(&list) && ownership.may_delete(url, &location))
             });
             unreferenced.append(&mut files);
         }
         // If this fails, the sweep of the next epoch deletes the files that this pipeline wrote.
         store.remove(&unreferenced).await?;
         let is_due = self.last_sweep.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL);
-        if is_due && !self.has_swept {
+        if is_due && !self.has_deleted_orphans {
             self.last_sweep = Some(Instant::now());
             let is_orphan = |url: &str| names.is_of_earlier_epoch(url) && !self.references.has(url);
             for directory in [view.data_directory(), view.manifest_directory()] {
@@ -223,7 +223,7 @@ impl Upkeep {
                     .await?;
                 store.remove(&store.list(&directory, &is_orphan).await?).await?;
             }
-            self.has_swept = true;
+            self.has_deleted_orphans = true;
         }
         Ok(true)
     }
@@ -245,8 +245,8 @@ impl Upkeep {
 
     /// Logs the warning and keeps it for `take_warning`, unless another was logged recently.
     fn warn(&mut self, warning: String) {
-        if self.last_warning.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL) {
-            self.last_warning = Some(Instant::now());
+        if self.last_warned_at.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL) {
+            self.last_warned_at = Some(Instant::now());
             purlin_base::warn!("{warning}");
             self.warning = Some(warning);
         }

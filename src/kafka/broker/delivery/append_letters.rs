@@ -1,8 +1,8 @@
 //! Appends dead letters on the leader of their partition, unless they are there already.
 //!
 //! A *dead letter* (or *letter*) is written to a dead-letter topic for a record that a share group
-//! has given up. Its *source* is that record's share-partition. A letter is *due* until its record
-//! is stored as *finished* in the *store*, which is the share coordinator.
+//! has given up. Its *source* is that record's share-partition. The *store* is the share
+//! coordinator. A letter is *due* until the store has marked its record as finished.
 //!
 //! The leader first searches its log for the letters. The search and the append happen under one
 //! lock per source, and in one leader epoch. The search covers the uncommitted end of the log too,
@@ -52,11 +52,11 @@ pub(super) struct AppendLettersRequest {
     pub(super) batch: Bytes,
 }
 
-/// The response to a `AppendLettersRequest`.
+/// The response to an `AppendLettersRequest`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct AppendLettersResponse {
-    /// The source offsets of the records whose letters are replicated: those that the search found
-    /// up to `searched_to`, and those that this call appended.
+    /// The records that have a replicated letter, by their offsets in the source. Either the search
+    /// found the letter before `searched_to`, or this call appended it.
     pub(super) written: BTreeSet<Offset>,
     /// Records of the batch that got no letter, because the store has them as finished.
     pub(super) finished: BTreeSet<Offset>,

@@ -21,7 +21,9 @@ pub(super) struct Command {
     pub(super) carrier: ApiKey,
     /// The number of the tagged field that holds the command and its reply.
     pub(super) tag: u32,
+    /// Who may send the command.
     pub(super) rule: Rule,
+    /// Whether the response also has the carrier's normal content.
     pub(super) reply: Reply,
     pub(super) serve: for<'a> fn(Input<'a>) -> BoxFuture<'a, Outcome>,
 }
@@ -55,7 +57,8 @@ pub(super) struct Input<'a> {
     is_dry_run: bool,
 }
 
-/// The reply as JSON. With `None`, this broker responds as one that does not know the command.
+/// A handler's result, which is the reply as JSON or an error. With `Ok(None)`, the response has no
+/// reply, as if this broker did not know the command.
 pub(super) type Outcome = Result<Option<Vec<u8>>, (ErrorCode, String)>;
 
 pub(super) fn reply(value: &impl Serialize) -> Outcome {
@@ -64,7 +67,7 @@ pub(super) fn reply(value: &impl Serialize) -> Outcome {
 
 /// A request that can carry a command.
 pub(super) trait Carrier: Request {
-    /// Its tagged fields, and whether it asks for a dry run.
+    /// Returns the request's tagged fields, and whether it asks for a dry run.
     fn contents(&self) -> (&TaggedFields, bool);
 
     /// Puts the command's reply into the field `tag`, or its error into the response's error

@@ -50,7 +50,7 @@ pub struct TopicSpec {
 pub enum Replicas {
     /// This number, whatever the size of the cluster.
     Exactly(i16),
-    /// One per node up to this number, also for nodes that join later.
+    /// Each node gets one replica, up to this number. The factor rises as more nodes join.
     UpTo(usize),
 }
 

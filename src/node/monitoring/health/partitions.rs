@@ -22,14 +22,15 @@ pub(super) fn findings(
     if !metadata.is_isolated() {
         let image = metadata.image();
         let node = reconciler.node;
-        findings.extend(replication(&image, node));
-        findings.extend(restores(&image, node));
-        findings.extend(elections(&image, node).into_iter().flatten());
+        findings.extend(replication_findings(&image, node));
+        findings.extend(unfinished_restores(&image, node));
+        findings.extend(election_findings(&image, node).into_iter().flatten());
     }
     findings
 }
 
-/// Returns a finding about the partitions led here whose writes do not commit, and their names.
+/// Finds the partitions that this node leads and whose writes have waited too long to commit.
+/// Returns at most one finding for all of them, and their names.
 pub(super) fn stalls(
     reconciler: &Reconciler,
     metadata: &purlin_metadata::Handle,
@@ -38,8 +39,8 @@ pub(super) fn stalls(
     let mut names = Vec::new();
     // Nothing is reported while the node has no contact with the controller, because another node
     // may lead these partitions by now.
-    let findings = reconciler.table.active().into_iter();
-    for partition in findings.take_while(|_| !metadata.is_isolated()) {
+    let partitions = reconciler.table.active().into_iter();
+    for partition in partitions.take_while(|_| !metadata.is_isolated()) {
         let Some(stall) = partition.health().stall(WRITE_WAIT_MS_MAX) else { continue };
         let name = partition.topic_partition();
         let nodes: Vec<String> = stall.awaited.iter().map(|id| format!("node {id}")).collect();
@@ -131,8 +132,9 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     findings.into_iter().flatten().collect()
 }
 
-/// The state of the partitions that have a replica on `node`.
-fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + use<> {
+/// Reports the partitions with a replica on `node` that have no leader, or too few replicas in
+/// sync.
+fn replication_findings(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + use<> {
     let mut offline = Vec::new();
     let mut below_min = Vec::new();
     let mut under_replicated = Vec::new();
@@ -159,7 +161,7 @@ fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + u
 }
 
 /// The topics led here that reject writes until their restore finishes.
-fn restores(image: &Image, node: NodeId) -> Option<Finding> {
+fn unfinished_restores(image: &Image, node: NodeId) -> Option<Finding> {
     let topics = image.topics().filter(|topic| {
         image.running_restore(&topic.name).is_some()
             && topic.partitions().any(|(_, partition)| partition.leader == Some(node))
@@ -170,7 +172,7 @@ fn restores(image: &Image, node: NodeId) -> Option<Finding> {
 }
 
 /// Elections of this node's partitions that wait for a replica, or that may have lost records.
-fn elections(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
+fn election_findings(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
     let waiting = image.state().awaited_replicas().filter_map(|(topic, index, absent)| {
         let is_replica = topic.partition(index)?.replicas.contains(&node);
         let nodes: Vec<String> = absent.iter().map(|id| format!("node {id}")).collect();

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// After the cleaner was turned away from a partition, new audits of it are refused for this many
 /// milliseconds, so that the cleaner can run first.
-const CLEANER_CLAIM_MS: i64 = 5_000;
+const CLEANER_PRIORITY_MS: i64 = 5_000;
 
 /// The open audit sessions, at most one for each partition.
 #[derive(Debug)]
@@ -39,17 +39,17 @@ struct State {
     /// The partition that the cleaner is compacting now.
     compacting: Option<PartitionId>,
     /// When the cleaner was last turned away from a partition.
-    cleaner_claims: BTreeMap<PartitionId, i64>,
+    cleaner_refused_at_ms: BTreeMap<PartitionId, i64>,
     /// Paces the reads of all audits together. Each audit has its own rate in bytes, so reads are
     /// counted in the seconds that they take at that rate.
-    reading: Option<Limiter<i64>>,
+    read_limiter: Option<Limiter<i64>>,
 }
 
 #[derive(Debug)]
 struct Session {
     id: AuditId,
     /// Since when the cleaner has been waiting for this audit.
-    awaited_since_ms: Option<i64>,
+    cleaner_waits_since_ms: Option<i64>,
     expires_at_ms: i64,
     /// The number of keys that this audit may hold. It is zero until it scans keys.
     keys_max: usize,
@@ -93,7 +93,7 @@ impl Sessions {
         let mut state = self.state.lock();
         let now_ms = self.clock.monotonic_ms();
         state.open.retain(|_, session| session.expires_at_ms > now_ms);
-        state.cleaner_claims.retain(|_, at_ms| now_ms - *at_ms < CLEANER_CLAIM_MS);
+        state.cleaner_refused_at_ms.retain(|_, at_ms| now_ms - *at_ms < CLEANER_PRIORITY_MS);
         state
     }
 
@@ -102,7 +102,8 @@ impl Sessions {
         drop(self.state());
     }
 
-    /// The bytes that audits may use for keys, and whether the cleaner is at work.
+    /// Returns the bytes that the open sessions have reserved for keys, and whether the cleaner is
+    /// compacting a partition.
     pub(crate) fn memory(&self) -> (usize, bool) {
         let state = self.state();
         (
@@ -112,8 +113,8 @@ impl Sessions {
     }
 
     /// Lets the cleaner work on a partition. Returns `None` while an audit of it runs. Once the
-    /// cleaner has waited for `wait_ms`, the audit is ended instead, except that an audit for
-    /// `cluster verify` is ended only if `wait_ms` is 0.
+    /// cleaner has waited for `wait_ms`, this ends the audit instead. An audit for `cluster verify`
+    /// is ended only if `wait_ms` is 0.
     pub(crate) fn begin_compaction(
         &self,
         partition_id: PartitionId,
@@ -122,13 +123,13 @@ impl Sessions {
         let mut state = self.state();
         let now_ms = self.clock.monotonic_ms();
         if let Some(session) = state.open.get_mut(&partition_id) {
-            let waited_ms = now_ms - *session.awaited_since_ms.get_or_insert(now_ms);
+            let waited_ms = now_ms - *session.cleaner_waits_since_ms.get_or_insert(now_ms);
             if waited_ms < wait_ms || (session.id.is_requested && wait_ms > 0) {
-                state.cleaner_claims.insert(partition_id, now_ms);
+                state.cleaner_refused_at_ms.insert(partition_id, now_ms);
                 return None;
             }
         }
-        state.cleaner_claims.remove(&partition_id);
+        state.cleaner_refused_at_ms.remove(&partition_id);
         state.open.remove(&partition_id);
         state.compacting = Some(partition_id);
         Some(Compacting(self))
@@ -143,14 +144,14 @@ impl Sessions {
         match state.open.get(&id.partition_id()).map(|session| session.id) {
             Some(other) if other == id => {}
             Some(other) if rank(other) >= rank(id) => return busy("is in another audit"),
-            None if state.cleaner_claims.contains_key(&id.partition_id()) => {
+            None if state.cleaner_refused_at_ms.contains_key(&id.partition_id()) => {
                 return busy("is about to be compacted");
             }
             None if state.open.len() >= SESSIONS_MAX => return busy("is in too many audits"),
             _ => {
                 let session = Session {
                     id,
-                    awaited_since_ms: None,
+                    cleaner_waits_since_ms: None,
                     expires_at_ms: 0,
                     keys_max: 0,
                     scan: None,
@@ -171,7 +172,7 @@ impl Sessions {
         self.state()
             .open
             .get(&id.partition_id())
-            .is_some_and(|session| session.awaited_since_ms.is_some())
+            .is_some_and(|session| session.cleaner_waits_since_ms.is_some())
     }
 
     /// Extends a session, or fails if it has ended.
@@ -179,7 +180,8 @@ impl Sessions {
         self.state().renew(id, self.clock.monotonic_ms()).map(drop)
     }
 
-    /// Takes a scan out of its session for a step, or starts it.
+    /// Takes the key scan `number` out of its session, so that the caller can run a step of it. If
+    /// the session has no such scan, this starts one over `range`.
     pub(super) fn take_scan(
         &self,
         id: AuditId,
@@ -214,10 +216,10 @@ impl Sessions {
     pub(super) fn charge(&self, bytes: u64, bytes_per_second: u64) -> u64 {
         let now_ms = self.clock.monotonic_ms();
         let mut state = self.state();
-        let reading = state.reading.get_or_insert(Limiter::new(1.0, now_ms));
-        reading.spend(bytes as f64 / bytes_per_second.max(1) as f64, now_ms);
-        reading.forgive_beyond(std::time::Duration::from_millis(PAUSE_MS_MAX));
-        reading.delay(now_ms).as_millis() as u64
+        let read_limiter = state.read_limiter.get_or_insert(Limiter::new(1.0, now_ms));
+        read_limiter.spend(bytes as f64 / bytes_per_second.max(1) as f64, now_ms);
+        read_limiter.forgive_beyond(std::time::Duration::from_millis(PAUSE_MS_MAX));
+        read_limiter.delay(now_ms).as_millis() as u64
     }
 }
 

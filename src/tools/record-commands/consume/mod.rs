@@ -172,7 +172,7 @@ enum CommitWhen {
 
 /// How often the output is flushed while records arrive without a pause, so that their offsets can
 /// be committed.
-const FLUSH_EVERY: Duration = Duration::from_secs(1);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often to check whether stdout still has a reader.
 const READER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -369,7 +369,7 @@ async fn print_all(source: &mut Source, sink: &mut Sink) -> Result<(), Failure> 
             break;
         }
         // Flush when no more records are ready, so that the reader sees them without delay.
-        if !source.has_ready() || flushed_at.elapsed() >= FLUSH_EVERY {
+        if !source.has_ready() || flushed_at.elapsed() >= FLUSH_INTERVAL {
             sink.flush()?;
             source.mark_printed();
             flushed_at = Instant::now();

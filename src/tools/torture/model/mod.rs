@@ -56,7 +56,7 @@ struct PartitionFacts {
 }
 
 impl PartitionFacts {
-    /// The highest offset below which a client had asked to delete by this time.
+    /// Returns the highest offset of the DeleteRecords requests that were sent by `time`, or 0.
     fn deleted_below(&self, time: Time) -> i64 {
         let deletions = self.deletions.iter().filter(|(_, sent)| *sent <= time);
         deletions.map(|(offset, _)| *offset).max().unwrap_or(0)
@@ -124,13 +124,13 @@ impl Model {
 
     /// The client asked to commit. Before that, no record of the transaction may be visible.
     pub fn commit_sent(&mut self, transaction: u64, at: Time) {
-        earliest(&mut self.transactions.entry(transaction).or_default().commit_sent, at);
+        keep_earliest(&mut self.transactions.entry(transaction).or_default().commit_sent, at);
     }
 
     /// The commit was acknowledged.
     pub fn committed(&mut self, transaction: u64, at: Time) {
         self.commit_sent(transaction, at);
-        earliest(&mut self.transactions.entry(transaction).or_default().committed, at);
+        keep_earliest(&mut self.transactions.entry(transaction).or_default().committed, at);
     }
 
     /// The client was told that the transaction is aborted.
@@ -229,7 +229,7 @@ impl Model {
                 if transaction.aborted || transaction.commit_sent.is_none() {
                     continue;
                 }
-                earliest(&mut transaction.committed, view.ended);
+                keep_earliest(&mut transaction.committed, view.ended);
             }
             entry.offset.get_or_insert(seen.offset);
             partition_facts.offsets.entry(seen.offset).or_insert(seen.id);
@@ -268,6 +268,6 @@ impl Model {
 }
 
 /// Sets `time` to `at`, unless it already holds an earlier time.
-fn earliest(time: &mut Option<Time>, at: Time) {
+fn keep_earliest(time: &mut Option<Time>, at: Time) {
     *time = Some(time.map_or(at, |known| known.min(at)));
 }

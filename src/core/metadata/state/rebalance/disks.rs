@@ -3,8 +3,8 @@
 //! A disk's *share* is its weight when replicas are distributed, and follows from its size. An
 //! *optional* move is any that does not rebuild a lost replica.
 //!
-//! A disk is *crowded* once its usage has passed its threshold. To *shed* is to move replicas off
-//! it. The *threshold* is a usage in percent that each node sets. `state.healing` is the metadata
+//! Each node sets a *threshold* for its disk's usage, in percent. A disk above it is *crowded*, and
+//! may *shed* replicas, which means that they move to other nodes. `state.healing` is the metadata
 //! of self-healing, which stores the nodes' last disk reports.
 
 use super::super::State;
@@ -16,8 +16,9 @@ use purlin_base::types::NodeId;
 use purlin_settings::broker::REBALANCE_DISK_THRESHOLD_PERCENT;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A node reports its disk again once the usage has changed by one part in this many.
-const DISK_REPORT_PARTS: u64 = 200;
+/// A node reports its disk again once the usage has changed by more than the disk's size divided by
+/// this.
+const DISK_REPORT_STEP_DIVISOR: u64 = 200;
 /// A disk sheds until it is this many percentage points below its threshold, and optional moves
 /// fill a disk no further than that. The gap keeps replicas from moving back and forth.
 const DISK_MARGIN_PERCENT: u64 = 5;
@@ -58,7 +59,7 @@ impl Disk {
     /// Whether this differs enough from the node's last report to be worth a metadata entry.
     pub fn needs_report(&self, state: &State, id: NodeId) -> bool {
         let Some(last) = state.healing.disks.get(&id) else { return true };
-        let step = self.total_bytes / DISK_REPORT_PARTS;
+        let step = self.total_bytes / DISK_REPORT_STEP_DIVISOR;
         let policy = |disk: &Self| (disk.threshold_percent, disk.sheds, disk.crowded);
         policy(self) != policy(last)
             || self.total_bytes.abs_diff(last.total_bytes) > step
@@ -73,20 +74,21 @@ impl Disk {
         (self.total_bytes / 100).saturating_mul(percent)
     }
 
-    /// The usage down to which it sheds, and up to which optional moves fill it.
+    /// A crowded disk sheds replicas until its usage is down to this. Optional moves fill a disk no
+    /// further.
     pub(super) fn low_watermark_bytes(&self) -> u64 {
         self.percent_bytes(self.threshold_percent.saturating_sub(DISK_MARGIN_PERCENT))
     }
 
-    /// The usage up to which it takes a dead node's replicas.
-    fn rebuild_bytes(&self) -> u64 {
+    /// The disk takes a dead node's replicas only while its usage stays within this.
+    fn rebuild_limit_bytes(&self) -> u64 {
         self.percent_bytes(self.threshold_percent.max(DISK_REBUILD_PERCENT_MAX))
     }
 }
 
 impl State {
-    /// The disks' weights, for the plans that a command makes. The list is empty if the disks make
-    /// no difference.
+    /// Returns each node's share and whether its disk is crowded, for planning where replicas go.
+    /// The list is empty if all shares are equal and no disk is crowded.
     pub(super) fn disk_weights(&self) -> Vec<DiskWeight> {
         let ids = || self.brokers().map(|broker| broker.id);
         let shares = shares(ids().map(|id| (id, self.healing.disk_size(id))));
@@ -123,9 +125,9 @@ pub(in crate::state) fn shares(
 
 /// The usage of each disk once the replicas that are being moved have been copied.
 ///
-/// It is the size of the other files at the time of the report, plus the replicas' current sizes.
-/// Partly copied replicas count in full, so the result depends neither on how far the copies have
-/// got, nor on the report's age.
+/// It is the sum of the replicas' current sizes and of all other files, as the node last reported
+/// them. Partly copied replicas count in full, so the result depends neither on how far the copies
+/// have got, nor on the report's age.
 #[derive(Debug)]
 pub(super) struct Usage<'a> {
     state: &'a State,
@@ -186,6 +188,6 @@ impl<'a> Usage<'a> {
     /// Whether the node can take a dead node's replica.
     pub(super) fn can_rebuild(&self, id: NodeId, bytes: u64) -> bool {
         let used = self.used_bytes(id).saturating_add(bytes);
-        self.state.healing.disk(id).is_none_or(|disk| used <= disk.rebuild_bytes())
+        self.state.healing.disk(id).is_none_or(|disk| used <= disk.rebuild_limit_bytes())
     }
 }

@@ -48,8 +48,8 @@ pub(crate) enum Change {
     KeepFactor { topic: Option<String> },
 }
 
-/// The controller's next moves in a run. Applying it also removes the moves that have ended from
-/// the run.
+/// The controller's next moves in a run. When a step is applied, the run also drops the moves that
+/// have ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Step {
     /// The number of the run. A step for another run is ignored.
@@ -147,7 +147,8 @@ impl State {
         self.partition_count() > 0 && !self.usable_nodes().is_subset(&self.rebalancing.nodes)
     }
 
-    /// Whether a reassignment is copying to nodes that are all active.
+    /// Whether some reassignment can make progress. Its partition must have a leader, and each new
+    /// replica must be online on an active node.
     pub(super) fn has_live_reassignments(&self) -> bool {
         self.reassignments().any(|(_, _, partition)| {
             let copies = |id: &NodeId| self.is_active(*id) && !partition.offline.contains(id);
@@ -155,7 +156,8 @@ impl State {
         })
     }
 
-    /// The status for operators. `setting` says whether a join starts a rebalance, if that is set.
+    /// Returns the status for operators. `setting` says whether a node's join starts a rebalance,
+    /// and is `None` if that is not configured.
     pub(crate) fn rebalance_status(&self, setting: Option<bool>) -> Status {
         let Rebalancing { nodes, run, .. } = &*self.rebalancing;
         let waiting_for = || {
@@ -180,8 +182,8 @@ impl State {
     }
 }
 
-/// Records the nodes that the first topic is laid out for, because nodes that joined an empty
-/// cluster need no rebalance. Call it before a topic is created.
+/// Must be called before a topic is created. For the first topic, it marks the nodes so far as part
+/// of the layout, because nodes that joined an empty cluster need no rebalance.
 pub(in crate::state) fn note_first_topic(state: &mut State) {
     if state.topic_count() == 0 && !state.old_rules().has(OldRule::FirstNodesUnnoted) {
         // `served` has the nodes that have ever been unfenced.

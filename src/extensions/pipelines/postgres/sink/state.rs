@@ -1,10 +1,12 @@
 //! The tables in which the PostgreSQL sink keeps its own state, in the target database.
 //!
-//! `purlin_offsets` has each partition's offset and its *basis*, which is what was known of the log
-//! then, such as the leader epoch. `purlin_sources` names the source table of each target table.
-//! `purlin_truncations` has each target's *marks*: named pairs of numbers by which records from
-//! different partitions are ordered around truncations and deletions. An *instance* is one of the
-//! processes that share the pipeline's partitions.
+//! `purlin_offsets` has each partition's offset and its *basis*. The basis is what was known of the
+//! log when the offset was stored, such as the leader epoch. `purlin_sources` names the source
+//! table of each target table.
+//!
+//! `purlin_truncations` has each target's *marks*, which are named pairs of numbers. The sink uses
+//! them to tell whether a record came before or after a truncation or deletion in another
+//! partition. An *instance* is one of the processes that share the pipeline's partitions.
 
 use super::changes::{Action, Change};
 use crate::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
@@ -26,9 +28,9 @@ pub(super) struct State {
     insert_offset: Statement,
     update_offset: Statement,
     /// Takes the pipeline's advisory lock on its marks in shared mode.
-    share_truncations: Statement,
+    lock_marks_shared: Statement,
     /// Reads all marks of a pipeline.
-    read_truncations: Statement,
+    read_marks: Statement,
 }
 
 /// The JSON in the column `basis`. It repeats the offset that it belongs to, and is ignored if an
@@ -144,10 +146,10 @@ impl State {
                  WHERE pipeline = $1"
             ),
         );
-        let (insert_offset, update_offset, share_truncations, read_truncations) =
+        let (insert_offset, update_offset, lock_marks_shared, read_marks) =
             statements.or_cannot("use table purlin_offsets")?;
         let pipeline = pipeline.to_owned();
-        Ok(Self { pipeline, insert_offset, update_offset, share_truncations, read_truncations })
+        Ok(Self { pipeline, insert_offset, update_offset, lock_marks_shared, read_marks })
     }
 
     /// The topics that have stored offsets.
@@ -265,9 +267,10 @@ impl State {
         Ok(other.or_cannot("read table purlin_truncations")?.is_some())
     }
 
-    /// Fails if a truncation of the whole table would delete the rows of another pipeline. The
-    /// exception is a pipeline that copies the same records and has not reached the truncation,
-    /// such as this one under a former name, because the truncation applies to all its rows too.
+    /// Fails if a truncation of the whole table would delete the rows of another pipeline.
+    ///
+    /// The other pipeline may copy the same records, as this one did under a former name. If it has
+    /// not reached the truncation yet, that applies to all its rows too, so this does not fail.
     pub(super) async fn require_sole_writer(
         &self,
         client: &Client,
@@ -315,7 +318,7 @@ impl State {
         tables: &[Table],
     ) -> Result<Vec<Truncations>, tokio_postgres::Error> {
         let mut marks = vec![Truncations::default(); tables.len()];
-        for row in client.query(&self.read_truncations, &[&pipeline]).await? {
+        for row in client.query(&self.read_marks, &[&pipeline]).await? {
             if let Some(table) =
                 tables.iter().position(|table| table.sql() == row.get::<_, &str>(0))
             {
@@ -325,8 +328,9 @@ impl State {
         Ok(marks)
     }
 
-    /// Removes the changes that a truncation has made obsolete, and records new truncations. Other
-    /// instances cannot truncate until the open transaction ends. Returns the bad records.
+    /// Removes the changes that a truncation has made obsolete, and stores the changed marks. Other
+    /// instances cannot truncate until the open transaction ends. Returns the index of each invalid
+    /// record, with the cause.
     pub(super) async fn drop_obsolete(
         &self,
         client: &Client,
@@ -362,7 +366,7 @@ impl State {
         if changes.iter().any(needs_exclusive_lock) {
             client.execute(LOCK, &[&self.pipeline]).await?;
         } else {
-            client.execute(&self.share_truncations, &[&self.pipeline]).await?;
+            client.execute(&self.lock_marks_shared, &[&self.pipeline]).await?;
         }
         let last = self.marks(client, &self.pipeline, tables).await?;
         let mut next = last.clone();

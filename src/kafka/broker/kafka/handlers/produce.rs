@@ -162,7 +162,7 @@ pub(in crate::kafka) async fn handle(
     let call = call.clone();
     let later = async move {
         let mut topics = topics;
-        finish_rows(&broker, &mut topics, group.commit(deadline).await, call.version);
+        finish_waiting_rows(&broker, &mut topics, group.commit(deadline).await, call.version);
         for redirect in redirects {
             Box::pin(redirect.wait(&broker.context.metadata, deadline)).await;
         }
@@ -201,7 +201,8 @@ fn first_failure(topics: &[TopicRows]) -> Option<String> {
 struct Appends<'a> {
     /// The result of checking the request's partitions against its transaction.
     verified: &'a TxnVerification,
-    /// The request's batches. A *part* is a batch that shares the request's buffer.
+    /// Hands out the request's batches, which may share the request's buffer instead of being
+    /// copied.
     parts: Parts,
     /// The request's writes, whose commits are awaited together.
     group: &'a mut Group,
@@ -225,7 +226,7 @@ async fn append_topic(
     };
     let mut traffic = Traffic::default();
     let mut has_keys = false;
-    let known_count = topic.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG);
+    let senders_partition_count = topic.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG);
     for data in topic.partition_data {
         let index = data.index;
         let batch = appends.parts.next(data.records);
@@ -236,7 +237,7 @@ async fn append_topic(
         let result = match (&target, acks) {
             (_, Err(code)) | (&Err(code), _) => Err(code.into()),
             (Ok(target), Ok(acks)) => {
-                let write = Write { target, index, batch, acks, sent: sent.as_ref(), known_count };
+                let write = Write { target, index, batch, acks, sent: sent.as_ref(), senders_partition_count };
                 append(broker, call, image, write, appends).await
             }
         };
@@ -255,7 +256,7 @@ async fn append_topic(
     TopicRows { name: topic.name, topic_id: topic.topic_id, target, rows, has_keys }
 }
 
-/// One partition's part of a request.
+/// The batch that a request writes to one partition, with what its append needs.
 struct Write<'a> {
     /// The topic and its rules for writes.
     target: &'a Target,
@@ -265,7 +266,7 @@ struct Write<'a> {
     /// Identifies the batch, if its producer is idempotent.
     sent: Option<&'a ProducerBatch>,
     /// The topic's partition count, as the sender of an idempotency key knows it.
-    known_count: Option<usize>,
+    senders_partition_count: Option<usize>,
 }
 
 async fn append(
@@ -275,7 +276,7 @@ async fn append(
     write: Write<'_>,
     Appends { verified, parts, group }: &mut Appends<'_>,
 ) -> Result<Written, ProduceFailure> {
-    let Write { target, index, mut batch, acks, sent, known_count } = write;
+    let Write { target, index, mut batch, acks, sent, senders_partition_count } = write;
     verified.check(&target.name, index)?;
     let partition = target.writable(broker, call, image, index)?;
     let name = partition.topic_partition();
@@ -323,7 +324,7 @@ async fn append(
         if is_most_of_request || parts.needs_no_copy(&batch) { batch } else { batch.detached() };
     let written = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
         true => group
-            .append_keyed(&partition, batch, acks, || check_count(broker, name, known_count))?,
+            .append_keyed(&partition, batch, acks, || check_partition_count(broker, name, senders_partition_count))?,
         false => group.append(&partition, batch, acks, guard.as_ref()),
     };
     if let (Some(sent), Ok(_)) = (sent, &written) {
@@ -338,10 +339,10 @@ async fn append(
 
 /// Checks that the sender of an idempotency key knows the topic's current partition count.
 ///
-/// After partitions are added, a leader may tell a sender that knows the new count that it has not
-/// seen a key. From then on it must not accept that key from a sender with the old count. This
+/// After partitions are added, a sender with the new count may ask whether a leader has seen a key.
+/// Once the leader has said no, it must not accept that key from a sender with the old count. This
 /// function is therefore called under the partition's lock, and reads the metadata there.
-fn check_count(
+fn check_partition_count(
     broker: &Broker,
     name: &TopicPartition,
     known: Option<usize>,
@@ -394,7 +395,7 @@ fn check_single_batch(
 
 /// Turns every `Row::Waiting` into `Row::Done` or `Row::Failed`. `outcomes` has the result of each
 /// waiting row's commit, in order.
-fn finish_rows(
+fn finish_waiting_rows(
     broker: &Broker,
     topics: &mut [TopicRows],
     mut outcomes: impl Iterator<Item = Result<(), partition::Error>>,
@@ -451,7 +452,7 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
             {
                 let name = TopicPartition::new(target.name.clone(), index);
                 let hint = View::of(&broker.context, call, image).leader_hint(&name);
-                response.current_leader = leader(&hint);
+                response.current_leader = leader_from_hint(&hint);
                 add_endpoint(&mut node_endpoints, hint);
             }
             if REJECTED_BY_LOG.contains(&response.error_code)
@@ -475,7 +476,7 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
     ProduceResponse { responses, throttle_time_ms, node_endpoints, ..Default::default() }
 }
 
-fn leader(hint: &LeaderHint) -> LeaderIdAndEpoch {
+fn leader_from_hint(hint: &LeaderHint) -> LeaderIdAndEpoch {
     LeaderIdAndEpoch { leader_id: hint.leader, leader_epoch: hint.epoch, ..Default::default() }
 }
 

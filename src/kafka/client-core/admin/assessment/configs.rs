@@ -28,10 +28,11 @@ struct LayeredConfig {
 }
 
 impl LayeredConfig {
-    /// The value in force after `change` is applied to the source `precedence`.
-    fn after(&self, precedence: i8, change: &ConfigChange) -> Option<String> {
+    /// Predicts the value in force once `change` is made in `changed_source`, one of the `SOURCE_`
+    /// numbers.
+    fn value_after(&self, changed_source: i8, change: &ConfigChange) -> Option<String> {
         let is_changed = |(source, name, _): &&(i8, String, String)| {
-            *source == precedence && name == change.name()
+            *source == changed_source && name == change.name()
         };
         // A broker appends to, or subtracts from, the list that is set in the same source. If that
         // source has none, it starts from the built-in default.
@@ -48,8 +49,8 @@ impl LayeredConfig {
             }
         };
         match self.layers.iter().find(|layer| !is_changed(layer)) {
-            Some((source, name, value)) if *source < precedence || new_value.is_none() => {
-                Some(in_ms(name, value))
+            Some((source, name, value)) if *source < changed_source || new_value.is_none() => {
+                Some(to_ms_if_duration(name, value))
             }
             _ => new_value,
         }
@@ -57,7 +58,7 @@ impl LayeredConfig {
 }
 
 /// Converts a value to milliseconds, since a broker's default retention may be in hours or minutes.
-fn in_ms(name: &str, value: &str) -> String {
+fn to_ms_if_duration(name: &str, value: &str) -> String {
     let scale: i64 = match name.rsplit('.').next() {
         Some("hours") => 3_600_000,
         Some("minutes") => 60_000,
@@ -68,7 +69,7 @@ fn in_ms(name: &str, value: &str) -> String {
 
 /// Finds the change that affects one entry of [`losses::CONFIGS`], which pairs a topic config's
 /// name with that of its broker default. The default's name applies if `resource` is a broker.
-fn change_of<'c>(
+fn find_change_for<'c>(
     (topic_key, default): (&str, Option<&str>),
     resource: &Resource,
     changes: &'c [ConfigChange],
@@ -103,9 +104,9 @@ impl TopicConfigs {
         self.is_on(PROTECTION_CONFIG) && self.value(RESTORE_CONFIG).is_none_or(|id| id.is_empty())
     }
 
-    /// The ways in which the topic would keep less once `changes` are applied to `resource`.
+    /// Predicts how the topic would lose records if `changes` were applied to `resource`.
     pub(super) fn losses(&self, resource: &Resource, changes: &[ConfigChange]) -> Vec<Loss> {
-        let precedence = match resource {
+        let changed_source = match resource {
             Resource::Topic(_) => SOURCE_TOPIC,
             Resource::Broker(Some(_)) => SOURCE_BROKER,
             Resource::Broker(None) => SOURCE_CLUSTER,
@@ -113,9 +114,9 @@ impl TopicConfigs {
         let unset = LayeredConfig::default();
         let after = |config: &str| {
             let row = losses::CONFIGS.into_iter().find(|(topic_key, _)| *topic_key == config)?;
-            match change_of(row, resource, changes) {
+            match find_change_for(row, resource, changes) {
                 Some(change) => {
-                    self.configs.get(config).unwrap_or(&unset).after(precedence, change)
+                    self.configs.get(config).unwrap_or(&unset).value_after(changed_source, change)
                 }
                 None => self.value(config),
             }
@@ -131,7 +132,7 @@ impl Assessor<'_> {
         resource: &Resource,
         changes: &[ConfigChange],
     ) -> Result<Vec<TopicConfigs>, Error> {
-        if losses::CONFIGS.into_iter().all(|row| change_of(row, resource, changes).is_none()) {
+        if losses::CONFIGS.into_iter().all(|row| find_change_for(row, resource, changes).is_none()) {
             return Ok(Vec::new());
         }
         if let Resource::Topic(name) = resource {
@@ -141,7 +142,8 @@ impl Assessor<'_> {
         self.configs(&Vec::from_iter(all.topics.keys().map(String::as_str))).await
     }
 
-    /// What the topic would have for each of [`losses::CONFIGS`] without a value of its own.
+    /// Returns the value that the topic would inherit for each of [`losses::CONFIGS`] if it did not
+    /// set that config itself.
     pub async fn defaults(self, topic: &str) -> Result<BTreeMap<String, String>, Error> {
         let mut defaults = BTreeMap::new();
         for (name, layered) in self
@@ -150,7 +152,7 @@ impl Assessor<'_> {
             .into_iter()
             .flat_map(|topic_configs| topic_configs.configs)
         {
-            let value = layered.after(SOURCE_TOPIC, &ConfigChange::Delete(name.clone()));
+            let value = layered.value_after(SOURCE_TOPIC, &ConfigChange::Delete(name.clone()));
             defaults.extend(value.map(|value| (name, value)));
         }
         Ok(defaults)
@@ -192,10 +194,10 @@ mod tests {
     use super::*;
     use ConfigChange::{Append, Delete, Set, Subtract};
 
-    fn after(layers: &[(i8, &str, &str)], precedence: i8, change: &ConfigChange) -> Option<String> {
+    fn after(layers: &[(i8, &str, &str)], changed_source: i8, change: &ConfigChange) -> Option<String> {
         let own = |&(at, name, value): &(i8, &str, &str)| (at, name.to_owned(), value.to_owned());
         LayeredConfig { value: None, layers: layers.iter().map(own).collect() }
-            .after(precedence, change)
+            .value_after(changed_source, change)
     }
 
     #[test]

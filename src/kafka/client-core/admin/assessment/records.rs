@@ -53,13 +53,13 @@ impl fmt::Display for Count {
     }
 }
 
-fn offsets_in(ranges: &Ranges) -> i64 {
+fn count_offsets(ranges: &Ranges) -> i64 {
     let lengths = ranges.values().map(|range| range.end.0.saturating_sub(range.start.0).max(0));
     lengths.fold(0, i64::saturating_add)
 }
 
 impl Assessor<'_> {
-    /// The offset range of every partition, or `None` if any leader does not report its own.
+    /// Returns the start and end offsets of every partition, or `None` if any of them is unknown.
     pub(super) async fn offset_ranges(self, topic: &str) -> Option<Ranges> {
         let known = self.admin.known_offsets(topic).await.ok()?;
         let is_complete = known.len() == self.admin.cluster.topic(topic)?.partitions.len();
@@ -71,7 +71,7 @@ impl Assessor<'_> {
     /// Counts the committed records at these offsets, or returns an upper bound if that fails.
     pub(super) async fn count(self, topic: &str, mut ranges: Ranges) -> Count {
         ranges.retain(|_, range| !range.is_empty());
-        let offsets = offsets_in(&ranges);
+        let offsets = count_offsets(&ranges);
         if !self.may_read || offsets > READ_OFFSETS_MAX {
             return Count::AtMost(offsets);
         }
@@ -97,7 +97,7 @@ impl Assessor<'_> {
         {
             ranges.entry(partition).and_modify(|range| range.end = range.end.min(kept));
         }
-        Count::AtMost(offsets_in(&ranges))
+        Count::AtMost(count_offsets(&ranges))
     }
 
     /// For each partition where it is known, the offset from which all records survive `loss`.
@@ -116,14 +116,14 @@ impl Assessor<'_> {
                 kept = self.admin.find_offsets(topic, &partitions, start).await.ok()?;
             }
             Loss::Size(limit) => {
-                for (partition, local, tiers) in self.usage(topic).await? {
+                for (partition, local, tiers) in self.leader_usage(topic).await? {
                     let remote = tiers.and_then(|tiers| tiers.remote_bytes).unwrap_or(0);
                     let fits = remote.saturating_add_signed(local) <= limit;
                     kept.extend(fits.then_some((partition, Offset::ZERO)));
                 }
             }
             Loss::RemoteTier => {
-                for (partition, _, tiers) in self.usage(topic).await? {
+                for (partition, _, tiers) in self.leader_usage(topic).await? {
                     let local_start = tiers.and_then(|tiers| tiers.local_start_offset);
                     kept.extend(local_start.map(|start| (partition, Offset(start))));
                 }
@@ -135,7 +135,7 @@ impl Assessor<'_> {
 
     /// What each partition's leader stores, as (partition, local bytes, usage of tiered storage).
     /// The request needs Describe on the cluster.
-    async fn usage(self, topic: &str) -> Option<Vec<(i32, i64, Option<TierUsage>)>> {
+    async fn leader_usage(self, topic: &str) -> Option<Vec<(i32, i64, Option<TierUsage>)>> {
         let info = self.admin.cluster.topic(topic)?;
         let mut all = Vec::new();
         for node in BTreeSet::of(info.partitions.iter().filter_map(|partition| partition.leader)) {

@@ -37,10 +37,10 @@ const POLL_MS: u64 = 300;
 const ABANDONED_POLL_MS: u64 = 4_000;
 
 /// How long a poll may take to reach its instance.
-const ARRIVAL_MAX: Duration = Duration::from_millis(1_500);
+const POLL_ARRIVAL_TIME_MAX: Duration = Duration::from_millis(1_500);
 
 /// How long the client tries to read all written records, before a poll that it will abandon.
-const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Consumer {
     /// The topic that is consumed, with the state that its clients share.
@@ -51,7 +51,7 @@ pub(super) struct Consumer {
     steps: u64,
     /// The number in the current group's name. It rises with each change of group.
     group: u32,
-    /// The path of the instance.
+    /// The URL path of the instance, once it has been created.
     instance: Option<String>,
     is_subscribed: bool,
     /// Whether the instance may count a response as delivered that never arrived.
@@ -83,7 +83,7 @@ impl Consumer {
 
     pub(super) async fn run(mut self) {
         let run = self.run.clone();
-        while !(run.world.is_over() && self.has_passed_all()) {
+        while !(run.world.is_over() && self.is_all_received_or_committed()) {
             if let Err(failure) = self.step().await {
                 back_off_after(&run.world, ROLE, &failure).await;
             }
@@ -102,7 +102,7 @@ impl Consumer {
 
     /// Whether every acknowledged record was received or committed. One that was committed without
     /// being delivered never arrives, and the checker reports it.
-    fn has_passed_all(&self) -> bool {
+    fn is_all_received_or_committed(&self) -> bool {
         let mut next = self.received.clone();
         for (partition, committed) in &self.committed {
             let offset = next.entry(*partition).or_default();
@@ -239,7 +239,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Hangs up after the head of a response, none of whose records may be committed.
+    /// Hangs up once the head of a poll's response has arrived. The node must then not commit any
+    /// record of that response.
     async fn abandon_response(&mut self) -> Result<(), Failure> {
         self.run.write(&mut self.rng).await;
         self.may_have_lost_response = true;
@@ -248,9 +249,9 @@ impl Consumer {
         Ok(())
     }
 
-    /// Polls until all acknowledged records are received, or `CATCH_UP_MAX` has passed.
+    /// Polls until all acknowledged records are received, or `CATCH_UP_TIME_MAX` has passed.
     async fn catch_up(&mut self) -> Result<(), Failure> {
-        let deadline = Instant::now() + CATCH_UP_MAX;
+        let deadline = Instant::now() + CATCH_UP_TIME_MAX;
         while !self.run.is_read(&self.received) && Instant::now() < deadline {
             let polled = self.poll(POLL_MS).await;
             self.handle_poll(polled)?;
@@ -272,7 +273,7 @@ impl Consumer {
         // reached its instance.
         let arrival = async {
             let group = self.group_name(self.group);
-            let deadline = Instant::now() + ARRIVAL_MAX;
+            let deadline = Instant::now() + POLL_ARRIVAL_TIME_MAX;
             while Instant::now() < deadline {
                 sleep(RETRY_BACKOFF / 4).await;
                 if commits_of(admin, &group).await.is_ok_and(|committed| !is_behind(&committed)) {
@@ -297,7 +298,7 @@ impl Consumer {
         let mut rng = Seeded::new(self.rng.below(u64::MAX));
         let polled = {
             let mut newer = std::pin::pin!(self.poll(1));
-            match timeout(ARRIVAL_MAX, &mut newer).await {
+            match timeout(POLL_ARRIVAL_TIME_MAX, &mut newer).await {
                 Ok(polled) => polled,
                 // Without faults, the newer poll has arrived by now and is stuck behind the
                 // abandoned one. Records are then written, to show whether the abandoned poll takes
