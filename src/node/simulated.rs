@@ -143,7 +143,8 @@ impl Host {
         Some(self.requests.front()?.command(self.reconciler.node, self.broker_epoch))
     }
 
-    /// Takes the response to [`Self::proposal`], or `None` if the outcome is indeterminate.
+    /// Completes the current [`Self::proposal`] with its `response`, which is `None` if the outcome
+    /// is indeterminate.
     pub fn proposed(&mut self, response: Option<Response>) {
         let Some(request) = self.requests.pop_front() else { return };
         let outcome = response.map_or(ProposalOutcome::Unknown, ProposalOutcome::Responded);
@@ -167,8 +168,8 @@ impl Host {
         self.reconciler.failed_count()
     }
 
-    /// The reports on this node's logs, by which the controller elects a leader in a recovery
-    /// election.
+    /// The election reports on this node's logs. The controller compares such reports to elect a
+    /// leader for a partition with an empty ISR.
     #[must_use]
     pub fn log_reports(&self) -> Vec<LogReports> {
         let controller_requests = &self.reconciler.controller_requests;

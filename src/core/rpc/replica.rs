@@ -104,14 +104,15 @@ pub struct Fetched {
     pub log_start: Offset,
     /// How many of the response's record bytes belong to this partition.
     pub record_bytes: u32,
-    /// Set if the logs diverge: the leader's largest epoch that is not above the follower's last
-    /// one, and that epoch's end offset on the leader. No records come with it. If `record_bytes`
-    /// is not zero then, those bytes hold a snapshot of the producer state as of `log_start`. An
-    /// unknown epoch here means that the follower's fetch offset is outside the leader's log.
+    /// Set if the logs diverge. The epoch is the leader's largest that is not above the follower's
+    /// last one. The offset is where that epoch ends on the leader. No records come with it. If
+    /// `record_bytes` is not zero then, those bytes hold a snapshot of the producer state as of
+    /// `log_start`. An unknown epoch here means that the follower's fetch offset is outside the
+    /// leader's log.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// The follower's end offset as the leader counts it, if the follower is in neither the ISR,
-    /// with its proposed additions, nor the eligible leader replicas (ELR). Nobody depends on its
-    /// records above that offset, so it may truncate them if they are corrupt.
+    /// Nobody depends on the follower's records above this offset, so it may truncate them if they
+    /// are corrupt. The offset is the follower's log end as the leader knows it. It is `None` if
+    /// the follower is in the ISR, is proposed for it, or is an eligible leader replica (ELR).
     pub unneeded_above: Option<Offset>,
 }
 
@@ -152,7 +153,8 @@ pub struct ReportResponse {
     pub failed: Vec<(TopicId, PartitionIndex, ReplicaError)>,
 }
 
-/// A replica's request to any peer for the batches of a range that it cannot read.
+/// Asks any peer for the batches in a range of offsets. A replica sends it if it cannot read its
+/// own copy of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeRequest {
     /// The topic.

@@ -20,7 +20,7 @@ pub(crate) struct PoolPeers {
     /// The last failure of a call to each node, until a call succeeds.
     failures: Arc<Mutex<BTreeMap<NodeId, CallFailure>>>,
     /// The first report of two live processes with one node id.
-    duplicate: watch::Sender<Option<String>>,
+    duplicate_id_report: watch::Sender<Option<String>>,
 }
 
 /// Why calls to a node fail.
@@ -29,24 +29,24 @@ struct CallFailure {
     text: String,
     /// What that node said, if it refuses this one rather than being out of reach.
     refused: Option<ExitReason>,
-    /// Set if the cluster removed this node, or if a later generation of the cluster responded,
-    /// which means that the cluster was recovered without this node.
+    /// Set if the cluster removed this node, or was recovered without it. A response from a later
+    /// generation of the cluster shows such a recovery.
     superseded: Option<ExitReason>,
 }
 
 impl PoolPeers {
     pub(crate) fn new(pool: Pool) -> Self {
-        Self { pool, failures: Default::default(), duplicate: watch::Sender::new(None) }
+        Self { pool, failures: Default::default(), duplicate_id_report: watch::Sender::new(None) }
     }
 
     /// Notes that this process was refused because another live one has its id.
     pub(crate) fn note_duplicate(&self, report: &str) {
-        keep_first_report(&self.duplicate, report);
+        keep_first_report(&self.duplicate_id_report, report);
     }
 
     /// Subscribes to the first report of two live processes with one node id.
     pub(crate) fn duplicate(&self) -> watch::Receiver<Option<String>> {
-        self.duplicate.subscribe()
+        self.duplicate_id_report.subscribe()
     }
 
     /// Asks the node at `address` for its identity. If this node uses TLS between nodes, the
@@ -82,13 +82,13 @@ impl PoolPeers {
     }
 
     /// Wraps a call to `node`, so that a failure is recorded and a success clears the last failure.
-    fn watch<T: Send + 'static>(
+    fn track_failure<T: Send + 'static>(
         &self,
         node: NodeId,
         call: BoxFuture<'static, Result<T, purlin_rpc::Error>>,
     ) -> BoxFuture<'static, Result<T, purlin_rpc::Error>> {
         let failures = Arc::clone(&self.failures);
-        let duplicate = self.duplicate.clone();
+        let duplicate = self.duplicate_id_report.clone();
         Box::pin(async move {
             let result = call.await;
             // A panic in another thread cannot leave the map half changed.
@@ -142,7 +142,7 @@ impl Peers for PoolPeers {
         call: RaftCall,
         within: Duration,
     ) -> ResponseFuture {
-        self.watch(node, Peers::raft(&self.pool, node, address, call, within))
+        self.track_failure(node, Peers::raft(&self.pool, node, address, call, within))
     }
 
     fn connect(
@@ -151,7 +151,7 @@ impl Peers for PoolPeers {
         address: &str,
         within: Duration,
     ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>> {
-        self.watch(node, Peers::connect(&self.pool, node, address, within))
+        self.track_failure(node, Peers::connect(&self.pool, node, address, within))
     }
 
     fn control(
@@ -161,7 +161,7 @@ impl Peers for PoolPeers {
         call: Payload,
         within: Duration,
     ) -> ResponseFuture {
-        self.watch(node, Peers::control(&self.pool, node, address, call, within))
+        self.track_failure(node, Peers::control(&self.pool, node, address, call, within))
     }
 
     fn probe(&self, address: &str) -> BoxFuture<'static, ProbeResponse> {

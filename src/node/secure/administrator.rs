@@ -2,8 +2,8 @@
 //! password is the one that the operator passed to this node at its start. The *stored* one is in
 //! that file. The *founder* is the node that secures the cluster.
 //!
-//! Invariant: a password that is given at a start never changes an existing user, unless that start
-//! resets it.
+//! Invariant: a password that is given at a start never changes an existing user, unless the
+//! operator asks that start to reset the administrator.
 
 use super::login::{self, PasswordFetcher};
 use super::{Security, unusable};
@@ -29,10 +29,11 @@ use zeroize::Zeroizing;
 pub(super) const NAME: &str = "admin";
 
 const FILE: &str = store::ADMIN_FILE;
+/// This and the next two constants are the beginnings of the file's lines that the node looks for.
 const BOOTSTRAP: &str = "bootstrap.servers=";
 const USER: &str = "sasl.username=";
 const PASSWORD: &str = "sasl.password=";
-/// The comment in the file that precedes the `bootstrap.servers` line which each start updates.
+/// Each start updates the `bootstrap.servers` line that follows this comment in the file.
 const ADDRESS_MARKER: &str =
     "# The next line follows this node's address. Delete this comment to keep your own.";
 
@@ -40,7 +41,7 @@ const ADDRESS_MARKER: &str =
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether `admin.properties` can point at this listener, which requires SASL_SSL.
-fn is_usable(endpoint: &&Endpoint) -> bool {
+fn is_sasl_ssl(endpoint: &&Endpoint) -> bool {
     endpoint.security_protocol == Protocol::SaslSsl as i16
 }
 
@@ -53,15 +54,16 @@ fn credentials(rules: &Rules) -> Vec<ScramCredential> {
 }
 
 impl Security {
-    /// Creates the administrator if this start secures the cluster or resets it, and keeps
-    /// `admin.properties` pointing at the node's SASL_SSL listener.
+    /// Creates the administrator if this start secures the cluster, or resets the administrator's
+    /// password if the operator asked for that. It also keeps `admin.properties` pointing at the
+    /// node's SASL_SSL listener.
     pub(crate) async fn provide_administrator(
         &self,
         metadata: &purlin_metadata::Handle,
         settings: &BrokerConfig,
         endpoints: &[Endpoint],
     ) -> Result<(), Error> {
-        if !endpoints.iter().any(|endpoint| is_usable(&endpoint)) && self.is_founder {
+        if !endpoints.iter().any(|endpoint| is_sasl_ssl(&endpoint)) && self.is_founder {
             purlin_base::warn!("{FILE} needs a SASL_SSL listener; add one to `listeners`");
         }
         let file = self.admin_file(settings, endpoints);
@@ -93,7 +95,7 @@ impl Security {
     pub(crate) fn admin_file(&self, settings: &BrokerConfig, endpoints: &[Endpoint]) -> AdminFile {
         let endpoint = endpoints
             .iter()
-            .find(is_usable)
+            .find(is_sasl_ssl)
             .or(endpoints.first())
             .expect("invariant: a node has a listener");
         // A listener with the operator's certificate is verified by its CA, or the system's.
@@ -107,8 +109,8 @@ impl Security {
             path: self.root.join(FILE),
             bootstrap: HostPort { host: endpoint.host.clone(), port: endpoint.port },
             ca: ca.and_then(|path| std::path::absolute(path).ok()),
-            given: self.options.admin_password.clone(),
-            source: self.options.admin_password_file.clone(),
+            given_password: self.options.admin_password.clone(),
+            given_password_file: self.options.admin_password_file.clone(),
         }
     }
 }
@@ -122,9 +124,9 @@ pub(crate) struct AdminFile {
     /// The CA certificate that the file names, if any.
     ca: Option<PathBuf>,
     /// The administrator's password that the node was given at its start, if any.
-    given: Option<Secret>,
-    /// The file from which `given` was read.
-    source: Option<PathBuf>,
+    given_password: Option<Secret>,
+    /// The file from which `given_password` was read.
+    given_password_file: Option<PathBuf>,
 }
 
 impl AdminFile {
@@ -134,7 +136,7 @@ impl AdminFile {
         let mut known = credentials(metadata.image().state().access());
         let mut fetcher = PasswordFetcher::new(peers);
         let mut had_login = None;
-        while self.given.is_some() {
+        while self.given_password.is_some() {
             let image = metadata.image();
             let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
             let has_changed = earlier != known;
@@ -145,11 +147,11 @@ impl AdminFile {
             let mut file = self.clone();
             let rules = Arc::clone(image.state().access());
             let check = move || {
-                let is_outdated = file.reread() || has_changed;
+                let is_outdated = file.reread_given_password() || has_changed;
                 if is_outdated {
                     file.update(&rules);
                 }
-                let is_stored = offered.is_some_and(|password| file.adopt(&rules, &password));
+                let is_stored = offered.is_some_and(|password| file.adopt_peer_password(&rules, &password));
                 // The password is verified only after a change, because hashing it is slow on
                 // purpose.
                 let is_due = is_outdated || is_stored || !file.path.exists();
@@ -166,7 +168,7 @@ impl AdminFile {
     }
 
     /// Stores another node's password, if it works and ours does not. Returns whether it did.
-    fn adopt(&self, rules: &Rules, password: &Secret) -> bool {
+    fn adopt_peer_password(&self, rules: &Rules, password: &Secret) -> bool {
         let is_stored = verify_password(rules, NAME, password.expose())
             && !self.has_login(rules)
             && self.write(&self.properties(password)).is_ok();
@@ -178,15 +180,15 @@ impl AdminFile {
 
     /// Whether the file has a working login. A file that was edited to name another user counts.
     fn has_login(&self, rules: &Rules) -> bool {
-        let is_ours = self.stored(USER).is_some_and(|user| user.expose() == NAME);
-        match self.stored(PASSWORD).filter(|_| is_ours) {
+        let is_ours = self.read_value(USER).is_some_and(|user| user.expose() == NAME);
+        match self.read_value(PASSWORD).filter(|_| is_ours) {
             Some(password) => verify_password(rules, NAME, password.expose()),
             None => self.path.exists(),
         }
     }
 
     /// The rest of the file's line that begins with `prefix`.
-    fn stored(&self, prefix: &str) -> Option<Secret> {
+    fn read_value(&self, prefix: &str) -> Option<Secret> {
         let bytes = tls::read_file(&self.path).ok()?;
         let mut lines = std::str::from_utf8(&bytes).ok()?.lines();
         lines.find_map(|line| line.strip_prefix(prefix)).map(Secret::new)
@@ -195,22 +197,22 @@ impl AdminFile {
     /// Sends the stored password to a peer. A node that was given no password does not share the
     /// one that it generated.
     pub(crate) async fn serve_peer(&self, request: &Payload) -> Result<Payload, Declined> {
-        let file = self.given.as_ref().map(|_| self.clone());
-        let read = move || file?.stored(PASSWORD);
+        let file = self.given_password.as_ref().map(|_| self.clone());
+        let read = move || file?.read_value(PASSWORD);
         login::respond(request, spawn::blocking("admin password", read).await.flatten().as_ref())
     }
 
     /// Reads the password file again, unless it is a pipe. Returns whether the password has
     /// changed.
-    fn reread(&mut self) -> bool {
+    fn reread_given_password(&mut self) -> bool {
         let read = self
-            .source
+            .given_password_file
             .as_deref()
             .filter(|path| path.is_file())
             .and_then(|path| Secret::read(path).ok());
         let Some(read) = read else { return false };
-        let has_changed = self.given.as_ref().map(Secret::expose) != Some(read.expose());
-        self.given = Some(read);
+        let has_changed = self.given_password.as_ref().map(Secret::expose) != Some(read.expose());
+        self.given_password = Some(read);
         has_changed
     }
 
@@ -218,19 +220,19 @@ impl AdminFile {
     fn update(&self, rules: &Rules) {
         // Any password is accepted while the user does not exist, because a node can join before
         // the first node has created the user.
-        let works = |given: &&Secret| {
-            credentials(rules).is_empty() || verify_password(rules, NAME, given.expose())
+        let works = |given_password: &&Secret| {
+            credentials(rules).is_empty() || verify_password(rules, NAME, given_password.expose())
         };
-        let working = self.given.as_ref().filter(works);
-        if self.given.is_some() && working.is_none() {
-            let source = self.source.as_ref().map_or("FILE".into(), |path| path.to_string_lossy());
+        let working = self.given_password.as_ref().filter(works);
+        if self.given_password.is_some() && working.is_none() {
+            let source = self.given_password_file.as_ref().map_or("FILE".into(), |path| path.to_string_lossy());
             purlin_base::warn!(
                 "the admin password that this node is given is not that of the user {NAME}, and is not used; to make \
                  it so, run `purlin user set-password {NAME} --password-file {source}`"
             );
         }
         let written = working
-            .map_or_else(|| self.update_address(), |given| self.write(&self.properties(given)));
+            .map_or_else(|| self.update_address(), |given_password| self.write(&self.properties(given_password)));
         // The file is a convenience here, and a full disk must not stop a node.
         if let Err(error) = written {
             purlin_base::warn!(%error, "{FILE} is out of date");

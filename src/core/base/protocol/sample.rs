@@ -31,7 +31,7 @@ pub struct Vocabulary {
     pub tags: Choices<(u32, Bytes)>,
 }
 
-/// Pairs of a substring of field names and the values that the matching fields may take.
+/// Each entry has a key and values. A field whose name contains the key may take those values.
 type Choices<T> = Vec<(&'static str, Vec<T>)>;
 
 impl<'a> Tape<'a> {

@@ -105,7 +105,7 @@ impl ControllerClient {
             }
             tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS).min(remaining)).await;
         }
-        Err(last_error.unwrap_or_else(|| timeout(within)))
+        Err(last_error.unwrap_or_else(|| timeout_error(within)))
     }
 
     /// Whether the target differs from the controller and address that this node already knows.
@@ -142,7 +142,7 @@ impl ControllerClient {
         let response = if target.node == self.proposer.node_id {
             match tokio::time::timeout(time_limit, self.service.respond(call.clone())).await {
                 Ok(response) => response,
-                Err(_) => return Err(AttemptError::Indeterminate(timeout(time_limit))),
+                Err(_) => return Err(AttemptError::Indeterminate(timeout_error(time_limit))),
             }
         } else {
             self.send_to_other(target, call, time_limit, repeatable).await?
@@ -189,12 +189,12 @@ impl ControllerClient {
         };
         match response {
             Ok(reply) => wire::unpack(&reply)
-                .map_err(|error| AttemptError::Indeterminate(unknown_outcome(&error))),
+                .map_err(|error| AttemptError::Indeterminate(unknown_outcome_error(&error))),
             Err(error) if error.is_certainly_not_done() => {
                 purlin_base::debug!(%node, %error, "the controller can't be reached");
                 Err(unreachable_error())
             }
-            Err(error) => Err(AttemptError::Indeterminate(unknown_outcome(&error))),
+            Err(error) => Err(AttemptError::Indeterminate(unknown_outcome_error(&error))),
         }
     }
 
@@ -256,10 +256,10 @@ impl ControllerClient {
     }
 }
 
-fn timeout(within: Duration) -> Error {
+fn timeout_error(within: Duration) -> Error {
     Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn unknown_outcome(error: &purlin_rpc::Error) -> Error {
+fn unknown_outcome_error(error: &purlin_rpc::Error) -> Error {
     Error::Unknown(error.to_string())
 }

@@ -1,8 +1,8 @@
 //! Validates clients' commands against the controller's current state, then proposes them.
 //!
-//! Invariant: planning, which computes a command's effect from the current state, runs on the
-//! blocking pool. Raft and the heartbeats share two threads with this code, and placing thousands
-//! of partitions takes longer than an election timeout.
+//! Invariant: a command's effect (its plan) is computed on the blocking pool. Raft and the
+//! heartbeats share two threads with this code, and placing thousands of partitions takes longer
+//! than an election timeout.
 
 use super::super::controller::proposer::{ProposalResult, Proposer};
 use super::super::state::configs::{defaults, voters};
@@ -58,7 +58,7 @@ impl ValidationGuard {
 
     /// As [`Self::run`], but fails if the term changes meanwhile, because another controller may
     /// have changed the state that the plan is based on.
-    async fn plan<T: Send + 'static>(
+    async fn run_in_same_term<T: Send + 'static>(
         &self,
         proposer: &Proposer,
         work: impl FnOnce() -> T + Send + 'static,
@@ -89,7 +89,7 @@ impl Validator {
     /// Stores the number of voters that this node aims at, unless the metadata has a number
     /// already. The caller holds the validation lock.
     async fn store_voters(&self, proposer: &Proposer) {
-        if !matches!(timeout(TIMEOUT, catch_up(proposer)).await, Ok(Ok(_))) {
+        if !matches!(timeout(TIMEOUT, wait_until_log_applied(proposer)).await, Ok(Ok(_))) {
             return;
         }
         let image = proposer.publisher.image();
@@ -127,7 +127,7 @@ impl Validator {
         now: TimestampMs,
     ) -> Result<ProposalResult, Error> {
         let guard = while_leading(proposer, ValidationGuard::take(&self.validation_lock)).await?;
-        let log_end = catch_up(proposer).await?;
+        let log_end = wait_until_log_applied(proposer).await?;
         let image = proposer.publisher.image();
         if let Command::UpdateFeatures(update) = &command {
             let Err(refusal) = features::check_upgrade(image.state(), update) else {
@@ -151,7 +151,7 @@ impl Validator {
 
 /// Waits until the whole log is applied, because a new leader's state lags it. Returns the log's
 /// end index.
-async fn catch_up(proposer: &Proposer) -> Result<u64, Error> {
+async fn wait_until_log_applied(proposer: &Proposer) -> Result<u64, Error> {
     let log_end = proposer.log.last().map_or(0, |last| last.index + 1);
     while_leading(proposer, proposer.publisher.wait_applied(log_end)).await?;
     Ok(log_end)
@@ -176,7 +176,7 @@ async fn unregister(
         let response = state::apply(&mut after, log_end, removal, &mut Delta::default());
         (after, response)
     };
-    let (after, response) = guard.plan(proposer, dry_run).await?;
+    let (after, response) = guard.run_in_same_term(proposer, dry_run).await?;
     if response != Response::UnregisterBroker(Ok(())) {
         return Ok(ProposalResult { response, applied_count: image.applied_count() });
     }
@@ -225,7 +225,7 @@ async fn write_validated(
 ) -> Result<ProposalResult, Error> {
     let before = state.clone();
     let validate = move || validated::validate(&before, &command);
-    let (entry, response) = guard.plan(proposer, validate).await?;
+    let (entry, response) = guard.run_in_same_term(proposer, validate).await?;
     // The entry is committed even if validation refused every item, because the commit proves that
     // the refusals were based on the current state.
     let written = proposer.write(growth::with_timestamp(entry, now), TIMEOUT).await?;

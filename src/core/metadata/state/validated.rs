@@ -81,7 +81,7 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
             if targets.iter().any(Option::is_some) {
                 Extension::AddTopicsThatGrow(added, targets)
             } else {
-                with_pins(added, Extension::AddTopics, Extension::AddTopicsWithPins)
+                entry_for_items(added, Extension::AddTopics, Extension::AddTopicsWithPins)
             }
         }
         (Command::CreatePartitions(command), Response::CreatePartitions(results)) => {
@@ -92,7 +92,7 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
                 Some(AddedPartitions { topic: topic.id, first, replicas: replicas(topic, first) })
             });
             let added = added.map(|more| (is_pinned(more.topic, more.first), more));
-            with_pins(added.collect(), Extension::AddPartitions, Extension::AddPartitionsWithPins)
+            entry_for_items(added.collect(), Extension::AddPartitions, Extension::AddPartitionsWithPins)
         }
         (Command::AlterConfigs(command), Response::AlterConfigs(results)) => {
             let all = command.resources.iter().zip(results);
@@ -114,7 +114,7 @@ pub(crate) type WithPins<T> = Vec<(bool, T)>;
 
 /// Builds the log entry with `pinning` if any item is pinned, and otherwise with `plain`, whose
 /// encoding is shorter.
-fn with_pins<T>(
+fn entry_for_items<T>(
     items: WithPins<T>,
     plain: fn(Vec<T>) -> Extension,
     pinning: fn(WithPins<T>) -> Extension,
@@ -130,8 +130,9 @@ pub(super) fn unpinned<T>(items: Vec<T>) -> WithPins<T> {
     items.into_iter().map(|item| (false, item)).collect()
 }
 
-/// Folds the conflicts that applying found into the response of [`validate`]. `applied` has one
-/// result for each accepted item, and uses the `AlterConfigs` variant for every command.
+/// Returns the `response` of [`validate`], with an error for each item that met a conflict when its
+/// entry was applied. `applied` has one result for each accepted item, and uses the `AlterConfigs`
+/// variant for every command.
 pub(crate) fn with_conflicts(mut response: Response, applied: Response) -> Response {
     fn fold<'a, T: 'a>(items: impl Iterator<Item = &'a mut Result<T, Refusal>>, applied: Response) {
         let Response::AlterConfigs(outcomes) = applied else { return };

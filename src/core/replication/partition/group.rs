@@ -22,10 +22,10 @@ pub struct Group {
     waiter: Option<Arc<Waiter>>,
     /// The partition of each waiting write, and the high watermark that commits it. The waiter has
     /// one row (a place for an outcome) for each, in the same order.
-    rows: SmallVec<(Weak<Partition>, Offset), 1>,
+    waiting_writes: SmallVec<(Weak<Partition>, Offset), 1>,
 }
 
-/// A write of a group.
+/// The result of one append through a `Group`, before its commit.
 #[derive(Debug, Clone, Copy)]
 pub struct Written {
     pub appended: Appended,
@@ -104,7 +104,7 @@ impl Group {
         let waiter = self.waiter.get_or_insert_default();
         let row = waiter.add_row();
         let needed = appended.last_offset.next();
-        self.rows.push((partition.weak_self.clone(), needed));
+        self.waiting_writes.push((partition.weak_self.clone(), needed));
         match inner.outcome_of(appended) {
             Some(outcome) => waiter.finish(row, outcome),
             None => inner.waiters.add(needed, waiter, row),
@@ -117,7 +117,7 @@ impl Drop for Group {
         let Some(waiter) = self.waiter.as_ref().filter(|waiter| waiter.is_pending()) else {
             return;
         };
-        for ((partition, needed), outcome) in self.rows.iter().zip(waiter.outcomes()) {
+        for ((partition, needed), outcome) in self.waiting_writes.iter().zip(waiter.outcomes()) {
             if let Some(partition) = partition.upgrade().filter(|_| outcome.is_none()) {
                 partition.lock().waiters.remove(*needed, waiter);
             }

@@ -75,7 +75,7 @@ impl Partition {
     /// follows until [`Self::assign`].
     ///
     /// # Errors
-    /// Those of the disk, and a directory of another topic id.
+    /// When the disk fails, or the directory belongs to another topic id.
     pub fn open(options: OpenOptions) -> Result<(Arc<Self>, RecoveryReport), Error> {
         let clock = Arc::clone(&options.clock);
         let (log, report) =
@@ -156,7 +156,8 @@ impl Partition {
         }
         let is_current = epoch >= inner.replica.leader_epoch();
         if let Some(log) = inner.log.as_ref().filter(|_| leads && is_current) {
-            // The barrier is the range of offsets within which this leader withholds commits.
+            // The high watermark may not advance into this range until the metadata has recorded
+            // the commit.
             let barrier = inner.log_trust.barrier(log, epoch, inner.history.bounds().commit);
             inner.replica.set_barrier(barrier);
         }
@@ -274,8 +275,8 @@ impl Partition {
     /// with `NotLeader`. The node decides what becomes of the directory.
     pub fn retire(&self) {
         if let Some(log) = self.take_log() {
-            // Acknowledged records that a shutdown could not hand over to another replica are kept
-            // in the quarantine directory.
+            // A shutdown may have failed to hand acknowledged records over to another replica. Such
+            // records are kept in the quarantine directory.
             self.handover().quarantine_stranded(&log);
         }
     }

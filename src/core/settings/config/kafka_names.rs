@@ -9,7 +9,7 @@ use crate::entries as items;
 use purlin_base::ordered::SortDyn as _;
 
 /// Kafka's keys, each with Purlin's equivalent. Of two keys for the same setting, the first wins.
-const RENAMED: [(&str, &str); 4] = [
+const RENAMED_KEYS: [(&str, &str); 4] = [
     ("node.id", "node-id"),
     ("broker.id", "node-id"),
     ("log.dirs", "data-dir"),
@@ -17,7 +17,7 @@ const RENAMED: [(&str, &str); 4] = [
 ];
 
 /// Prefixes of Kafka's keys for parts that Purlin does not have, or configures otherwise.
-const NOT_APPLICABLE: &[&str] = &[
+const INAPPLICABLE_KEY_PREFIXES: &[&str] = &[
     "cluster.id",
     "confluent.",
     "control.plane.",
@@ -44,12 +44,12 @@ const NOT_APPLICABLE: &[&str] = &[
 
 /// Purlin's name for a key of Kafka's, if it differs.
 pub(super) fn purlin_key_of(key: &str) -> Option<&'static str> {
-    RENAMED.iter().find(|(kafka, _)| *kafka == key).map(|(_, purlin_key)| *purlin_key)
+    RENAMED_KEYS.iter().find(|(kafka, _)| *kafka == key).map(|(_, purlin_key)| *purlin_key)
 }
 
-/// Renames Kafka's keys in `layer`, the file's settings, and removes the keys that are not among
-/// the known `names`. A value that cannot be translated is an error, unless `overrides`, the flags
-/// and variables, replace it anyway.
+/// Renames Kafka's keys in `layer`, and removes the keys that are not among the known `names`.
+/// `layer` has the file's settings, and `overrides` has those of flags and environment variables. A
+/// value that cannot be translated is an error, unless an override replaces it anyway.
 pub(super) fn translate(
     layer: &mut Layer,
     overrides: &Layer,
@@ -57,7 +57,7 @@ pub(super) fn translate(
     problems: &mut Problems,
 ) {
     keep_client_listeners(layer);
-    for (key, purlin_key) in RENAMED {
+    for (key, purlin_key) in RENAMED_KEYS {
         let Some(setting) = layer.remove(key) else { continue };
         let value = match purlin_key {
             // In Kafka, -1 asks for a generated id.
@@ -105,20 +105,20 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         if is_setting(key) {
             return true;
         }
-        // A misspelled key is an error even under a prefix of `NOT_APPLICABLE`, because ignoring
+        // A misspelled key is an error even under a prefix of `INAPPLICABLE_KEY_PREFIXES`, because ignoring
         // `ssl.client.auht`, for example, would let anyone in.
         let listener_key = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         let is_misspelled = misspelled(key, names()).is_some()
             || listener_key
                 .is_some_and(|(_, base_key)| misspelled(base_key, per_listener()).is_some());
-        if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
+        if INAPPLICABLE_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);
         } else if key.contains("retention")
             || is_misspelled
-            || misspelled(key, names().chain(RENAMED.map(|(kafka, _)| kafka))).is_some()
+            || misspelled(key, names().chain(RENAMED_KEYS.map(|(kafka, _)| kafka))).is_some()
         {
-            let names = names().chain(RENAMED.map(|(kafka, _)| kafka));
+            let names = names().chain(RENAMED_KEYS.map(|(kafka, _)| kafka));
             problems.errors.push(unknown(key, &setting.source_name, names));
         } else {
             let shown = excerpt(key);

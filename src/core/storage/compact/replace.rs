@@ -6,8 +6,9 @@
 //! 3. Without the lock: the directory is synced. Under it: the other old segments are renamed to
 //!    `….deleted`. Without it: the directory is synced again. Under it: the marker is removed.
 //!
-//! A recovery that finds a marker removes the old segments that the segment of that name covers,
-//! and rebuilds its indexes. A truncation between these steps has to finish the replacement first.
+//! If recovery finds `BASE.swap`, it removes the old segments that lie within the offsets of the
+//! segment `BASE`. It then rebuilds the indexes of that segment. A truncation between these steps
+//! has to finish the replacement first.
 //!
 //! "The lock" is the log's lock. The swap marker is unrelated to transaction markers.
 
@@ -34,7 +35,7 @@ pub(super) fn swap_marker_path(dir: &Path, base: Offset) -> PathBuf {
 }
 
 impl Editor<'_> {
-    /// Puts a finished segment in the place of those that it was made from, if they are unchanged.
+    /// Puts a compacted segment in the place of its source segments, if they are unchanged.
     /// `rewrites` detects whether the log was rewritten since compaction was planned. The
     /// replacement itself triggers that watch, so this returns a fresh one.
     pub(super) fn replace_segments(
@@ -83,7 +84,7 @@ impl Editor<'_> {
             sources.iter().map(|source| source.created).max().unwrap_or(self.dir.clock.now());
         let count = sources.len();
         let end = sources.last().map_or(base, |source| source.end);
-        let segment = Segment::replacing(self.dir, finished, created);
+        let segment = Segment::from_compacted(self.dir, finished, created);
         if let Err(error) = indexes {
             segment.files.mark_indexes_suspect(&error.to_string());
         }
@@ -237,7 +238,7 @@ fn invalidate_txn_index(
 
 impl Segment {
     /// A segment that compaction has written, and whose files now have their final names.
-    fn replacing(dir: &LogDir, written: CompactedSegment, created: TimestampMs) -> Self {
+    fn from_compacted(dir: &LogDir, written: CompactedSegment, created: TimestampMs) -> Self {
         let files = SegmentFiles::new(dir, written.base);
         let mut segment = Self::with_files(files, written.size, created);
         segment.has_txn_index = written.has_txn_index;

@@ -50,8 +50,8 @@ pub(crate) struct StoredPosition {
     pub(crate) offset: Offset,
     /// The leader's time of the append, if the topic's timestamp type is `LogAppendTime`.
     pub(crate) append_time: Option<TimestampMs>,
-    /// If an earlier request with the same idempotency key had already stored the batch, the number
-    /// of records that it stored.
+    /// The number of records that an earlier request with the same idempotency key stored for this
+    /// batch. It is `None` if there was no such request.
     pub(super) earlier_record_count: Option<usize>,
 }
 
@@ -73,8 +73,8 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// Whether the leader refused a new idempotency key because the topic has more partitions than
-    /// this node knew when it assigned the records to partitions.
+    /// Whether this node divided the records by an outdated partition count. A leader refuses a new
+    /// idempotency key in that case.
     pub(super) fn is_outdated(&self) -> bool {
         self.cause.code() == Some(ErrorCode::InvalidPartitions)
     }
@@ -122,6 +122,7 @@ pub(super) struct TopicClient {
 }
 
 impl TopicClient {
+    /// Builds the error for a write to `partition` that failed with `code`.
     pub(super) fn refusal(
         &self,
         partition: i32,
@@ -289,7 +290,7 @@ impl SendAttempts<'_> {
             batch.indeterminate_attempts -= u32::from(!result.is_indeterminate());
             let outcome = result.outcome();
             let is_full = outcome == WriteOutcome::QuotaExceeded;
-            batch.keys_full_for = is_full.then(|| time_until_capacity(&client.topic, result));
+            batch.keys_full_for = is_full.then(|| time_until_room_for_key(&client.topic, result));
             if let WriteOutcome::Written { base_offset, append_time } = outcome {
                 let earlier_record_count = result.tagged_fields().count(KEY_RECORDS_TAG);
                 batch.outcome = Some(Ok(StoredPosition {
@@ -314,7 +315,7 @@ impl SendAttempts<'_> {
 }
 
 /// How long a partition that has too many idempotency keys needs until it can take another.
-fn time_until_capacity(topic: &TopicRules, result: BatchResult<'_>) -> Duration {
+fn time_until_room_for_key(topic: &TopicRules, result: BatchResult<'_>) -> Duration {
     let age_ms = result.tagged_fields().count(KEY_AGE_TAG).unwrap_or(0) as u64;
     Duration::from_millis(topic.key_lifetime_ms.unsigned_abs().saturating_sub(age_ms))
         + KEY_EXPIRY_SLACK

@@ -1,7 +1,7 @@
 //! The steps of one HTTP write: authorise, check, partition, send, and account for every record.
 //!
 //! - A topic's rules are its settings and leaders, as this node's metadata has them.
-//! - A part is the records of the request that form one batch.
+//! - The request's records are divided into parts. Each part (a `BatchPlan`) becomes one batch.
 //! - An idempotency key comes from the `Idempotency-Key` header. It determines the producer id of
 //!   each batch, so that a leader recognizes a client's retry.
 //! - A probe is an empty batch under such an id. The leader's response tells whether, and where, an
@@ -31,8 +31,8 @@ use tokio::time::{Instant, timeout_at};
 /// clients and proxies.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The limit on three waits: for the caller's quota, for the probes that detect a reused
-/// idempotency key, and for a write queue to report a timeout after the deadline.
+/// The limit on the wait for the caller's quota, and on the probes that detect a reused idempotency
+/// key. A write queue also gets this long after the deadline to report a timeout.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
 
 /// CPU time for encoding one request.
@@ -48,7 +48,7 @@ const STICKY_BYTES: usize = 32 * 1024;
 /// Counters of the bytes written, indexed by two bytes of the topic's id. A topic's counter selects
 /// the partition for its next records without a key.
 #[derive(Default)]
-struct StickyProgress([[AtomicUsize; 32]; 32]);
+struct StickyByteCounters([[AtomicUsize; 32]; 32]);
 
 /// The result of writing one record.
 #[derive(Debug, Clone)]
@@ -84,14 +84,15 @@ struct WriteState {
     now: TimestampMs,
     deadline: Instant,
     /// Whether a leader has refused this attempt because the topic now has more partitions.
-    is_outdated: AtomicBool,
+    is_partition_count_outdated: AtomicBool,
 }
 
 impl WriteState {
-    /// Sets `is_outdated` if the leader refused because the topic now has more partitions.
-    fn record_result(&self, result: &Result<StoredPosition, Failure>) {
+    /// Sets `is_partition_count_outdated` if the leader refused because the topic now has more
+    /// partitions.
+    fn note_if_count_outdated(&self, result: &Result<StoredPosition, Failure>) {
         if result.as_ref().is_err_and(Failure::is_outdated) {
-            self.is_outdated.store(true, Relaxed);
+            self.is_partition_count_outdated.store(true, Relaxed);
         }
     }
 }
@@ -199,8 +200,8 @@ impl Target {
         let now = self.topics().clock().now();
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let records = Arc::new(records);
-        let is_outdated = AtomicBool::new(false);
-        let mut write_state = WriteState { records, key: None, now, deadline, is_outdated };
+        let is_partition_count_outdated = AtomicBool::new(false);
+        let mut write_state = WriteState { records, key: None, now, deadline, is_partition_count_outdated };
         if let Err(fault) = self.check_all(&write_state) {
             // The check is repeated with the newest metadata, because the topic may have been
             // altered a moment ago through another node.
@@ -215,7 +216,7 @@ impl Target {
         // If the topic has gained partitions, the write is repeated with the new count. That stores
         // no duplicates, because only a write with an idempotency key is refused for an outdated
         // count.
-        while write_state.is_outdated.swap(false, Relaxed)
+        while write_state.is_partition_count_outdated.swap(false, Relaxed)
             && Box::pin(self.adopt_added_partitions()).await
         {
             let next = Box::pin(self.attempt(&mut write_state, key)).await;
@@ -302,7 +303,7 @@ impl Target {
     /// Chooses the partition for records without a key, among those that have a leader.
     fn sticky_partition(&self, bytes: usize) -> i32 {
         let TopicRules { id, leaders, .. } = self.rules();
-        let sticky_progress = self.client.port.state::<StickyProgress>();
+        let sticky_progress = self.client.port.state::<StickyByteCounters>();
         let progress = &sticky_progress.0[usize::from(id.0[14] % 32)][usize::from(id.0[15] % 32)];
         let turn = progress.fetch_add(bytes.clamp(STICKY_BYTES / 32, STICKY_BYTES), Relaxed)
             / STICKY_BYTES;
@@ -341,9 +342,9 @@ impl Target {
     }
 
     /// Fails if a different request has used the idempotency key in partitions that this request
-    /// does not write to. It first looks for the key in this node's own replicas, and probes
-    /// leaders only if it finds the key in none but such partitions. A new key or a true retry
-    /// therefore costs no probe.
+    /// does not write to. It first looks for the key in this node's own replicas. It probes leaders
+    /// only if the key is there, and in none of the request's own partitions. A new key or a true
+    /// retry therefore costs no probe.
     async fn check_key_in_other_partitions(
         &self,
         write_state: &WriteState,
@@ -378,7 +379,7 @@ impl Target {
             probes.push(self.client.send(partition, empty.clone(), deadline));
         }
         let responses = join_all(probes).await;
-        responses.iter().for_each(|response| write_state.record_result(response));
+        responses.iter().for_each(|response| write_state.note_if_count_outdated(response));
         responses
     }
 
@@ -484,7 +485,7 @@ impl Target {
             let cause = self.client.refusal(part.partition, ErrorCode::RequestTimedOut, None);
             Err(Failure { may_be_stored: true, ..cause.into() })
         });
-        write_state.record_result(&result);
+        write_state.note_if_count_outdated(&result);
         result.map_err(|failure| {
             let wait = self.client.throttle.until().map(|until| until - Instant::now());
             Arc::new(Error::from(failure).retry_after(wait.unwrap_or_default()))

@@ -38,29 +38,29 @@ struct Copier {
     /// The slots and the settings, which the copier shares with its fetchers.
     shared: FetcherContext,
     /// The source's brokers that have a fetcher.
-    fetching: RefCell<BTreeSet<NodeId>>,
+    brokers_with_fetcher: RefCell<BTreeSet<NodeId>>,
 }
 
 pub(crate) async fn run(task: Task) {
     let shared = FetcherContext { task, slots: RefCell::default(), fetch_bytes: Cell::new(1) };
-    let copier = &Copier { shared, fetching: RefCell::default() };
+    let copier = &Copier { shared, brokers_with_fetcher: RefCell::default() };
     let (starts, started) = mpsc::channel(1);
     let fetchers =
         started.for_each_concurrent(None, async |(source, broker): (Rc<Source>, NodeId)| {
             fetcher::run(&copier.shared, &source, broker).await;
-            copier.fetching.borrow_mut().remove(&broker);
+            copier.brokers_with_fetcher.borrow_mut().remove(&broker);
         });
     tokio::join!(
         copier.follow_metadata(),
-        copier.route(starts),
+        copier.route_to_fetchers(starts),
         fetchers,
-        copier.save(),
+        copier.save_periodically(),
         copier.verify_gaps()
     );
 }
 
-/// Whether copying a partition afresh would lose records that the source has deleted, and that are
-/// still here only because the topic is protected from deletion.
+/// Whether copying a partition afresh would lose protected records. A topic that is protected from
+/// deletion keeps records here after the source has deleted them.
 fn would_lose_protected(image: &Image, topic: &Topic, slot: &Slot) -> bool {
     let start = topic.bounds(slot.partition.topic_partition().partition).start();
     // An uncompacted topic always counts as having such records, because it is copied afresh only
@@ -84,7 +84,7 @@ impl Copier {
             }
             // Each fetcher counts double, because its response is in memory twice.
             let fetchers =
-                2 * (image.state().mirrors().all().count() * self.fetching.borrow().len()).max(1);
+                2 * (image.state().mirrors().all().count() * self.brokers_with_fetcher.borrow().len()).max(1);
             let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
             fetch_bytes.set(bytes.min(rate_limit::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
             let progress = slots
@@ -130,7 +130,7 @@ impl Copier {
     }
 
     /// Looks up the source's leaders, and starts a fetcher for each.
-    async fn route(&self, mut starts: mpsc::Sender<(Rc<Source>, NodeId)>) {
+    async fn route_to_fetchers(&self, mut starts: mpsc::Sender<(Rc<Source>, NodeId)>) {
         let slots = &self.shared.slots;
         let mut connected = None;
         loop {
@@ -168,7 +168,7 @@ impl Copier {
             let brokers: BTreeSet<_> =
                 slots.borrow().values().filter_map(Slot::broker).collect_tree();
             for (source, broker) in connected.iter().cycle().zip(brokers) {
-                if self.fetching.borrow_mut().insert(broker)
+                if self.brokers_with_fetcher.borrow_mut().insert(broker)
                     && starts.send((Rc::clone(source), broker)).await.is_err()
                 {
                     return;
@@ -178,8 +178,8 @@ impl Copier {
         }
     }
 
-    /// Commits checkpoints and log starts.
-    async fn save(&self) {
+    /// Keeps committing checkpoints, log starts and the source's topic ids to the metadata.
+    async fn save_periodically(&self) {
         let mut saved = Instant::now();
         loop {
             sleep(3 * TICK).await;
@@ -233,7 +233,7 @@ impl Copier {
                 || old.skipped != new.skipped
                 || old.is_doubted != new.is_doubted
                 || old.tail.map(|tail| tail.0) != new.tail.map(|tail| tail.0);
-            let is_old = new.synced_at
+            let is_checkpoint_stale = new.synced_at
                 > old
                     .synced_at
                     .map(|at| TimestampMs(at.0 + IDLE_CHECKPOINT_INTERVAL.as_millis() as i64));
@@ -242,7 +242,7 @@ impl Copier {
             }
             if is_urgent
                 || (is_due
-                    && (is_old || (old.copied, old.source_end) != (new.copied, new.source_end)))
+                    && (is_checkpoint_stale || (old.copied, old.source_end) != (new.copied, new.source_end)))
             {
                 rows.push((*partition_id, slot.epoch, new.clone()));
             }
@@ -312,8 +312,8 @@ impl Copier {
         Ok(())
     }
 
-    /// Compares a compacted partition with its source if the fetched offsets had a gap, where the
-    /// source may have removed a tombstone or transaction marker before it was copied. The
+    /// Compares a compacted partition with its source if the fetched offsets had a gap. In such a
+    /// gap, the source may have removed a tombstone or transaction marker before it was copied. The
     /// partition is copied afresh only if it differs.
     async fn verify_gaps(&self) {
         let FetcherContext { task, slots, .. } = &self.shared;

@@ -40,7 +40,7 @@ use tokio::time::Instant;
 
 /// How long requests may go on before a stop or a rebalance. Records that are unfinished by then
 /// are sent again later.
-const DRAIN: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
 
 /// The time between two warnings of failed requests.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -96,7 +96,7 @@ struct UncommittedRecords {
     /// The requests in flight. Each yields its record's number in the window, and the outcome.
     requests: FuturesUnordered<BoxFuture<'static, (u64, PostOutcome)>>,
     schedule: Schedule,
-    /// The partitions that are not read, because the window takes no more of them.
+    /// The partitions that are not read, because they have used up their part of the window.
     suspended: BTreeSet<AssignedPartition>,
     /// The numbers in the window of the bad records that wait because of `max_consecutive`.
     paused: BTreeSet<u64>,
@@ -146,8 +146,9 @@ impl UncommittedRecords {
         None
     }
 
-    /// Describes the failing records for the status.
-    fn stuck(&mut self) -> Stuck {
+    /// Describes the failing records for the status, and removes those that no longer fail from
+    /// `paused`.
+    fn refresh_stuck_status(&mut self) -> Stuck {
         let failing = self.schedule.failing();
         self.paused.retain(|number| failing.contains_key(number));
         let is_full = self.window.is_full();
@@ -183,8 +184,8 @@ struct WebhookSender<'a> {
     webhook: &'a Webhook,
     endpoint: Arc<Endpoint>,
     reader: Reader,
-    /// The copy of the group's offsets that is kept in case the cluster lets them expire, with the
-    /// producer that stores it.
+    /// A copy of the group's offsets, and the producer that stores it. It is kept in case the
+    /// cluster lets the offsets expire.
     copy: Option<(OffsetCopy, Producer)>,
     dead_letters: Option<DeadLetters<'a>>,
     /// The number of partitions in all source topics.
@@ -204,9 +205,9 @@ impl WebhookSender<'_> {
         let mut is_at_end = false;
         while !shutdown.has_begun() {
             self.reader.check_topics()?;
-            self.forget_if_lost();
-            self.admit().await?;
-            self.start().await?;
+            self.drop_uncommitted_if_lost();
+            self.admit_input().await?;
+            self.start_requests().await?;
             let may_read = !is_at_end && self.uncommitted.wants_records(self.webhook.concurrency);
             let is_stalled = self.uncommitted.window.is_finished()
                 && (!may_read || !self.uncommitted.suspended.is_empty() || self.reader.is_at_end());
@@ -247,7 +248,7 @@ impl WebhookSender<'_> {
     }
 
     /// Moves the input to the window. Records that the window refuses are read again later.
-    async fn admit(&mut self) -> Result<(), Error> {
+    async fn admit_input(&mut self) -> Result<(), Error> {
         let first = self.uncommitted.input.front().and_then(|record| record.origin.partition());
         let Some(topic_partition) = first.map(|(topic, index)| (topic.clone(), index)) else {
             return Ok(());
@@ -284,7 +285,7 @@ impl WebhookSender<'_> {
 
     /// Starts requests for as many records as may be in flight. A record that is already bad is
     /// rejected instead of being sent.
-    async fn start(&mut self) -> Result<(), Error> {
+    async fn start_requests(&mut self) -> Result<(), Error> {
         loop {
             let mut bad = Vec::new();
             let mut stop = Ok(());
@@ -295,10 +296,10 @@ impl WebhookSender<'_> {
                     self.uncommitted.schedule.start(&mut self.uncommitted.window, now)
             {
                 if self.uncommitted.window.record(number).fault.is_none() {
-                    self.request(number);
+                    self.spawn_request(number);
                     continue;
                 }
-                match self.may_reject(number, "it is too large, or fails in [decode] or jq", true) {
+                match self.prepare_rejection(number, "it is too large, or fails in [decode] or jq", true) {
                     Ok(is_rejected) => bad.extend(is_rejected.then_some(number)),
                     Err(error) => stop = Err(error),
                 }
@@ -311,7 +312,7 @@ impl WebhookSender<'_> {
     }
 
     /// Sends a record in a task of its own, so that a slow commit does not time the request out.
-    fn request(&mut self, number: u64) {
+    fn spawn_request(&mut self, number: u64) {
         let Record { origin, result, value, .. } = self.uncommitted.window.record(number);
         let Origin::Topic { topic, partition, offset } = origin else {
             unreachable!("a webhook's source is a topic")
@@ -366,7 +367,7 @@ impl WebhookSender<'_> {
             }
         };
         self.uncommitted.window.record(number).fault = Some(fault.into());
-        if self.may_reject(number, &cause, is_in_flight)? {
+        if self.prepare_rejection(number, &cause, is_in_flight)? {
             return self.reject(&[number]).await;
         }
         // The fault is cleared, so that the retry sends the record to the receiver again.
@@ -374,10 +375,11 @@ impl WebhookSender<'_> {
         Ok(())
     }
 
-    /// Returns true if a bad record may be rejected now, and false if it has to wait for a retry
-    /// because `max_consecutive` is reached. `cause` must not quote the record's data.
-    /// `is_in_flight` is false if the schedule has already planned the record's retry.
-    fn may_reject(&mut self, number: u64, cause: &str, is_in_flight: bool) -> Result<bool, Error> {
+    /// Takes a bad record off the schedule and returns true, so that the caller rejects it. If
+    /// `max_consecutive` is reached, it returns false instead, and the record waits for a retry.
+    /// `cause` must not quote the record's data. `is_in_flight` is false if the schedule has
+    /// already planned the record's retry.
+    fn prepare_rejection(&mut self, number: u64, cause: &str, is_in_flight: bool) -> Result<bool, Error> {
         let runner = self.attempt.runner;
         let UncommittedRecords { schedule, window, paused, .. } = &mut self.uncommitted;
         let record = &*window.record(number);
@@ -437,14 +439,14 @@ impl WebhookSender<'_> {
     /// offsets. A failed request is retried only if a later record is already finished. That record
     /// could otherwise not be committed, and would be sent again.
     async fn drain(&mut self) -> Result<(), Error> {
-        let deadline = Instant::now() + DRAIN;
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut result = Ok(());
-        self.forget_if_lost();
+        self.drop_uncommitted_if_lost();
         self.uncommitted.window.close();
         while Instant::now() < deadline {
-            // `start` is repeated after it fails at a bad record, because earlier records may still
-            // have to be sent.
-            while let Err(error) = self.start().await {
+            // `start_requests` is repeated after it fails at a bad record, because earlier records
+            // may still have to be sent.
+            while let Err(error) = self.start_requests().await {
                 result = result.and(Err(error));
             }
             let UncommittedRecords { schedule, window, requests, .. } = &mut self.uncommitted;
@@ -461,21 +463,21 @@ impl WebhookSender<'_> {
             }
         }
         let committed = self.commit().await;
-        self.forget();
+        self.drop_uncommitted();
         result.and(committed)
     }
 
     /// Drops the uncommitted records if the group has removed this member, because another instance
     /// now has its partitions.
-    fn forget_if_lost(&mut self) {
+    fn drop_uncommitted_if_lost(&mut self) {
         if self.reader.has_lost_progress() {
-            self.forget();
+            self.drop_uncommitted();
         }
     }
 
     /// Drops the uncommitted records and their requests, and moves the reader back to the committed
     /// offsets.
-    fn forget(&mut self) {
+    fn drop_uncommitted(&mut self) {
         let UncommittedRecords { suspended, .. } = std::mem::replace(
             &mut self.uncommitted,
             UncommittedRecords::new(self.webhook, self.partitions),
@@ -525,7 +527,7 @@ impl WebhookSender<'_> {
             }
             !is_wanted
         });
-        let stuck = self.uncommitted.stuck();
+        let stuck = self.uncommitted.refresh_stuck_status();
         let is_failing = stuck.records > 0;
         report.update(|status| (status.sink_failing, status.stuck) = (is_failing, Some(stuck)));
         if !is_failing && self.reader.epoch().is_some() {

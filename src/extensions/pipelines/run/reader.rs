@@ -46,7 +46,8 @@ pub(super) enum Mode {
     /// The reader is in a group, and the caller commits the offsets in its transactions.
     Transactional,
     /// The reader is in a group, and commits the group's offsets itself. A webhook pipeline resumes
-    /// from them. Other sinks store their own offsets, so the group's only show the lag.
+    /// from them. Other sinks store their own offsets, and use the group's offsets only to show the
+    /// lag.
     Shared,
     /// The reader has all partitions. The group's offsets only show the lag.
     Alone,
@@ -74,7 +75,7 @@ pub(super) struct Reader {
     /// When `do_periodic_work` next refreshes the metadata and commits offsets.
     refresh_due: Instant,
     /// In [`Mode::Alone`], the offsets that have yet to be committed to the group.
-    unpublished: Option<Offsets>,
+    offsets_to_commit: Option<Offsets>,
     /// The offset at which reading stops in each partition, as set by [`Self::stop_at`].
     stops: Offsets,
 }
@@ -143,7 +144,7 @@ impl Reader {
             starts,
             epoch,
             refresh_due,
-            unpublished: None,
+            offsets_to_commit: None,
             stops: Offsets::new(),
         })
     }
@@ -309,7 +310,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Moves back to before records that were gathered but not delivered.
+    /// Moves the positions back, so that the undelivered `records` are read again.
     pub(super) fn put_back(&mut self, records: &VecDeque<Record>) {
         for (topic_partition, offset) in first_offsets(records) {
             self.seek(&topic_partition, offset);
@@ -324,20 +325,20 @@ impl Reader {
         }
     }
 
-    /// Records that everything before the current positions is committed.
+    /// Marks everything before the current positions as done.
     pub(super) fn done(&mut self) {
         match &mut self.input {
             Input::Group(consumer) => consumer.done(),
-            Input::Alone(_) => self.unpublished = Some(self.positions()),
+            Input::Alone(_) => self.offsets_to_commit = Some(self.positions()),
         }
     }
 
-    /// Records that the sink has committed up to `offsets`, although more may have been gathered.
+    /// Notes that the sink has committed up to `offsets`, although more may have been gathered.
     /// This has an effect only in `Mode::Alone`. A group's member reports its offsets through
     /// [`Self::done`].
     pub(super) fn committed(&mut self, offsets: Offsets) {
         if matches!(self.input, Input::Alone(_)) {
-            self.unpublished = Some(offsets);
+            self.offsets_to_commit = Some(offsets);
         }
     }
 
@@ -357,7 +358,7 @@ impl Reader {
     /// true if, with `--exit-at-end`, the whole group has reached the ends.
     pub(super) async fn do_periodic_work(&mut self) -> Result<bool, Error> {
         if Instant::now() >= self.refresh_due {
-            self.publish().await;
+            self.try_commit_offsets().await;
             let names: Vec<&str> = self.topics.keys().map(String::as_str).collect();
             best_effort(self.cluster.refresh(Some(&names))).await;
             self.refresh_due = Instant::now() + Duration::from_millis(limits::STATUS_MS);
@@ -384,12 +385,12 @@ impl Reader {
         }))
     }
 
-    /// Tries to commit the `unpublished` offsets to the group.
-    async fn publish(&mut self) {
-        if let Some(offsets) = &self.unpublished {
+    /// Tries to commit `offsets_to_commit` to the group.
+    async fn try_commit_offsets(&mut self) {
+        if let Some(offsets) = &self.offsets_to_commit {
             let admin = Admin::new(self.cluster.clone());
             if best_effort(admin.commit(&self.group, offsets)).await == Some(Ok(())) {
-                self.unpublished = None;
+                self.offsets_to_commit = None;
             }
         }
     }
@@ -400,7 +401,7 @@ impl Reader {
         if matches!(result, Err(Error::Outage(_) | Error::Fenced)) {
             return;
         }
-        self.publish().await;
+        self.try_commit_offsets().await;
         if let Input::Group(consumer) = self.input {
             best_effort(consumer.close()).await;
         }
@@ -503,8 +504,7 @@ pub(super) async fn find_starts(cluster: &Cluster, topic: &str) -> Result<LogSta
     Ok(lookup.resolve(&Vec::from_iter(0..count as i32), StartAt::Earliest).await?)
 }
 
-/// Returns the high watermarks of those among the first `count` partitions that are not empty, as
-/// [`ends_after`] does.
+/// As [`ends_after`], for the first `count` partitions. It looks up their log starts itself.
 pub(super) async fn find_ends(
     cluster: &Cluster,
     topic: &str,

@@ -43,7 +43,7 @@ pub(super) struct Encoder<'a> {
     steps_left: usize,
     depth: usize,
     /// Counts the fields that the input lacked.
-    filled_fields: usize,
+    omitted_field_count: usize,
     /// Describes the first value that was encoded but is probably a mistake, such as an implausible
     /// timestamp.
     warning: Option<Mismatch>,
@@ -53,7 +53,7 @@ impl<'a> Encoder<'a> {
     /// An encoder with the budget for a JSON text of this length.
     pub(super) fn new(avro: &'a Avro, json_bytes: usize) -> Encoder<'a> {
         let steps_left = ENCODE_STEPS_BASE + json_bytes * VALUES_PER_BYTE;
-        Encoder { avro, out: Vec::new(), steps_left, depth: 0, filled_fields: 0, warning: None }
+        Encoder { avro, out: Vec::new(), steps_left, depth: 0, omitted_field_count: 0, warning: None }
     }
 
     /// The bytes that were written.
@@ -88,7 +88,7 @@ impl<'a> Encoder<'a> {
         let kind = &self.avro.types[id];
         if let Type::Union(branches) = kind {
             return match notation {
-                Notation::Standard => self.named_branch(branches, node),
+                Notation::Standard => self.write_named_branch(branches, node),
                 _ => self.union(branches, node, notation).map(drop),
             };
         }
@@ -129,7 +129,7 @@ impl<'a> Encoder<'a> {
         }
         let natural = notation == Notation::Natural;
         for (field, given) in fields.iter().zip(given) {
-            self.filled_fields += usize::from(natural && given.is_none());
+            self.omitted_field_count += usize::from(natural && given.is_none());
             let had_warning = self.warning.is_some();
             let result = match (given, &field.default) {
                 (Some(value), _) => self.value(field.kind, value, notation),
@@ -185,7 +185,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Appends `null`, or the value of `{"TYPE": value}`.
-    fn named_branch(&mut self, branches: &[TypeId], node: &Node) -> Result<(), Mismatch> {
+    fn write_named_branch(&mut self, branches: &[TypeId], node: &Node) -> Result<(), Mismatch> {
         self.spend(branches.len())?;
         let named = match (&node.value, node.members()) {
             (Value::Null, _) => self.avro.branch_named(branches, "null").zip(Some(node)),
@@ -204,8 +204,8 @@ impl<'a> Encoder<'a> {
     }
 
     /// Appends `node` as the branch that it names, or else as the best one that it fits. Returns
-    /// the position of that branch. If the object fits several records, but each only with omitted
-    /// fields filled in, it is refused as ambiguous.
+    /// the position of that branch. An object is refused as ambiguous if it fits several record
+    /// types, but lacks fields of each.
     pub(super) fn union(
         &mut self,
         branches: &[TypeId],
@@ -225,7 +225,7 @@ impl<'a> Encoder<'a> {
         }
         candidates.sort_by_key(|&(rank, at, _)| (rank, at));
         let start = self.out.len();
-        let filled_fields = self.filled_fields;
+        let omitted_field_count = self.omitted_field_count;
         let had_warning = self.warning.is_some();
         let mut deepest_mismatch: Option<Mismatch> = None;
         let is_record = |at: usize| matches!(self.avro.types[branches[at]], Type::Record { .. });
@@ -243,7 +243,7 @@ impl<'a> Encoder<'a> {
                     if has_several_records
                         && rank > 0
                         && is_record(at)
-                        && self.filled_fields > filled_fields =>
+                        && self.omitted_field_count > omitted_field_count =>
                 {
                     partial_matches.push((
                         at,
@@ -259,7 +259,7 @@ impl<'a> Encoder<'a> {
                 Err(mismatch) => deepest_mismatch = Some(mismatch),
             }
             self.out.truncate(start);
-            self.filled_fields = filled_fields;
+            self.omitted_field_count = omitted_field_count;
             self.warning.take_if(|_| !had_warning);
         }
         if partial_matches.len() > 1 {
@@ -272,8 +272,8 @@ impl<'a> Encoder<'a> {
         }
         if let Some((at, bytes, warning)) = partial_matches.pop() {
             self.out.extend(bytes);
-            (self.filled_fields, self.warning) =
-                (filled_fields + 1, self.warning.take().or(warning));
+            (self.omitted_field_count, self.warning) =
+                (omitted_field_count + 1, self.warning.take().or(warning));
             return Ok(at);
         }
         Err(deepest_mismatch.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(
@@ -329,9 +329,9 @@ impl<'a> Encoder<'a> {
                     })?;
                 write_zigzag(out, *position as i64);
             }
-            (Type::Bytes(meaning), _) => write_bytes(out, &binary(node, *meaning, None, notation)?),
+            (Type::Bytes(meaning), _) => write_bytes(out, &parse_binary(node, *meaning, None, notation)?),
             (Type::Fixed { size, meaning, .. }, _) => {
-                let bytes = binary(node, *meaning, Some(*size), notation)?;
+                let bytes = parse_binary(node, *meaning, Some(*size), notation)?;
                 if bytes.len() != *size {
                     return Err(format!("a value of {size} bytes"));
                 }
@@ -453,8 +453,9 @@ fn check_decimal(bytes: &[u8], meaning: Binary) -> Result<(), String> {
     }
 }
 
-/// The bytes of a `fixed` with `size`, or of `bytes`.
-fn binary(
+/// Converts `node` to the bytes of an Avro `bytes` or `fixed` value. `size` is the size of a
+/// `fixed`, and `meaning` is the logical type.
+fn parse_binary(
     node: &Node,
     meaning: Binary,
     size: Option<usize>,

@@ -1,9 +1,8 @@
 //! The `iceberg` sink, which appends or upserts a pipeline's records into an Iceberg table.
 //!
-//! An instance, which is one run of the pipeline, *claims* the table before it writes, which fences
-//! the pipeline's earlier instances. *Upkeep* is the maintenance between commits: merging files,
-//! and expiring snapshots. A *bookmark* is the sink's position in one partition, and an *advance*
-//! moves it.
+//! An instance is one run of the pipeline. It *claims* the table before it writes, and so fences
+//! the earlier instances. *Upkeep* is the maintenance between commits: merging files, and expiring
+//! snapshots. A *bookmark* is the sink's position in one partition, and an *advance* moves it.
 
 use super::alterations::TruncationStatus;
 use super::mapper::{Mapper, has_own_schemas};
@@ -96,7 +95,7 @@ impl SinkConnector for Connector {
             let mut mapper = Mapper::open(&self.options, context).await?;
             let table = self.location.load(&context.pipeline).await?;
             let state = match &table {
-                Some(table) => adopt(&mut mapper, table).map(|()| "exists")?,
+                Some(table) => adopt_table_schema(&mut mapper, table).map(|()| "exists")?,
                 None => "will be created",
             };
             let mut lines = vec![format!("table {} {state}", self.location)];
@@ -128,7 +127,7 @@ impl SinkConnector for Connector {
             // The settings are checked against the table before it is claimed, so that bad settings
             // do not fence a working instance.
             if let Some(table) = &table {
-                adopt(&mut writer.mapper, table)?;
+                adopt_table_schema(&mut writer.mapper, table)?;
             }
             if !has_own_schemas(context) {
                 writer.mapper.prepare_source(&None).await?;
@@ -169,7 +168,7 @@ impl Destination for Table {
 }
 
 /// Makes the mapper continue from the table's schema and partition spec.
-fn adopt(mapper: &mut Mapper, table: &Table) -> Result<(), Error> {
+fn adopt_table_schema(mapper: &mut Mapper, table: &Table) -> Result<(), Error> {
     mapper.adopt(table.schema(), Some(table.spec()), table.last_column_id())
 }
 
@@ -213,7 +212,7 @@ impl Writer {
     async fn claim(&mut self, mut table: Table) -> Result<(), Error> {
         self.settings.location.claim(&mut table, &self.settings.policy).await?;
         table.adopt()?;
-        adopt(&mut self.mapper, &table)?;
+        adopt_table_schema(&mut self.mapper, &table)?;
         if let Some(warning) = check::ignored_partitions(&self.mapper) {
             purlin_base::warn!("{warning}");
         }
@@ -221,11 +220,11 @@ impl Writer {
             self.upserts = Some(Upserts::new(&table, self.settings.index_bytes_max)?);
         }
         self.table = Some(table);
-        self.follow_table().await
+        self.catch_up_with_table().await
     }
 
     /// Creates the table for the first rows, unless some of `records` are bad.
-    async fn create_for(&mut self, records: &[Record]) -> Result<(), WriteError> {
+    async fn create_table_for_records(&mut self, records: &[Record]) -> Result<(), WriteError> {
         self.mapper.prepare(records).await?;
         if self.settings.options.is_upsert() {
             upsert::dry_run(&mut self.mapper, records)?;
@@ -242,7 +241,7 @@ impl Writer {
     /// Adds all of `records` to the next commit, or none.
     async fn add(&mut self, records: &[Record]) -> Result<(), WriteError> {
         if self.table.is_none() {
-            self.create_for(records).await?;
+            self.create_table_for_records(records).await?;
         }
         let upserts = self.upserts.as_ref();
         let is_obsolete =
@@ -267,10 +266,10 @@ impl Writer {
 
     /// Updates the mapper, the key index and the gauges after the table has changed. No row may be
     /// pending.
-    async fn follow_table(&mut self) -> Result<(), Error> {
+    async fn catch_up_with_table(&mut self) -> Result<(), Error> {
         let Some(table) = &mut self.table else { return Ok(()) };
         if table.adopt()? {
-            adopt(&mut self.mapper, table)?;
+            adopt_table_schema(&mut self.mapper, table)?;
         }
         if let Some(upserts) = &mut self.upserts {
             upserts.follow(table, &self.mapper).await?;
@@ -364,9 +363,9 @@ impl Sink for Writer {
             self.mapper.committed();
             self.has_just_committed = true;
             if has_evolved {
-                adopt(&mut self.mapper, table)?;
+                adopt_table_schema(&mut self.mapper, table)?;
             }
-            self.follow_table().await
+            self.catch_up_with_table().await
         })
     }
 
@@ -396,7 +395,7 @@ impl Sink for Writer {
             if let Some(warning) = table.take_warning() {
                 self.report.set_last_error(&warning);
             }
-            self.follow_table().await?;
+            self.catch_up_with_table().await?;
             Ok(has_more)
         })
     }

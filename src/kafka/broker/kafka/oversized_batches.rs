@@ -13,7 +13,7 @@ use purlin_base::protocol::records::BatchHeader;
 const DROPPED_BYTES_MIN: usize = 2 * FRAME_STEP_BYTES;
 /// The most fields that one search for the arriving batch steps over. Each search starts at the
 /// front of the request.
-const FIELDS_MAX: usize = 16 * 1024;
+const SKIPPED_FIELDS_MAX: usize = 16 * 1024;
 /// The first version of Produce with compact lengths and tagged fields.
 const FLEXIBLE_SINCE: i16 = 9;
 /// The first version of Produce that names topics by id.
@@ -25,9 +25,9 @@ pub(super) fn original_bytes(batch: &[u8]) -> Option<usize> {
     Some(header.total_bytes()).filter(|bytes| *bytes >= DROPPED_BYTES_MIN)
 }
 
-/// If `frame`, the received part of a request, ends within a batch that exceeds `sizes`, truncates
-/// that batch to its header. `missing` is the number of the request's bytes that have yet to
-/// arrive. Returns how many of them belong to the batch, and have to be discarded.
+/// Truncates the arriving batch to its header, if it exceeds `sizes`. `frame` is the received part
+/// of the request, and `missing` is the number of bytes that have yet to arrive. Returns how many
+/// of them belong to the batch, and have to be discarded.
 pub(super) fn truncate_oversized(
     frame: &mut BytesMut,
     missing: usize,
@@ -38,18 +38,18 @@ pub(super) fn truncate_oversized(
     if frame.len() + missing <= sizes.replicated {
         return None;
     }
-    let mut fields = FieldCursor { rest: frame, is_flexible: false, left: FIELDS_MAX };
-    let PartialBatch { from_end, bytes, earlier_bytes, can_retry } = fields.find_partial_batch()?;
+    let mut fields = FieldCursor { rest: frame, is_flexible: false, skips_left: SKIPPED_FIELDS_MAX };
+    let PartialBatch { received_from_length_field, bytes, earlier_large_batch_bytes, can_retry } = fields.find_partial_batch()?;
     let FieldCursor { rest, is_flexible, .. } = fields;
     let exceeds_request_total =
-        can_retry && earlier_bytes > 0 && earlier_bytes + bytes > sizes.replicated;
+        can_retry && earlier_large_batch_bytes > 0 && earlier_large_batch_bytes + bytes > sizes.replicated;
     let header = *rest.first_chunk::<{ BatchHeader::SIZE }>()?;
     let unread = bytes - rest.len();
     let is_consistent = original_bytes(&header) == Some(bytes) && unread <= missing;
     if !(is_consistent && (exceeds_request_total || bytes > sizes.single)) {
         return None;
     }
-    frame.truncate(frame.len() - from_end);
+    frame.truncate(frame.len() - received_from_length_field);
     match is_flexible {
         true => frame.put_u8(BatchHeader::SIZE as u8 + 1),
         false => frame.put_u32(BatchHeader::SIZE as u32),
@@ -61,12 +61,12 @@ pub(super) fn truncate_oversized(
 /// The batch within which a partial request ends.
 struct PartialBatch {
     /// The distance from the start of its length field to the end of the received bytes.
-    from_end: usize,
+    received_from_length_field: usize,
     /// The batch's full size, as its length field states it.
     bytes: usize,
     /// The bytes of the earlier batches in the request that have at least `DROPPED_BYTES_MIN`.
     /// Smaller ones do not count, or they could make this batch fail on every retry.
-    earlier_bytes: usize,
+    earlier_large_batch_bytes: usize,
     /// Whether the producer reads the response (`acks` is not 0), and so can retry a dropped batch.
     can_retry: bool,
 }
@@ -76,7 +76,7 @@ struct FieldCursor<'a> {
     rest: &'a [u8],
     is_flexible: bool,
     /// How many more fields may be skipped before the search gives up.
-    left: usize,
+    skips_left: usize,
 }
 
 impl FieldCursor<'_> {
@@ -85,34 +85,34 @@ impl FieldCursor<'_> {
         self.rest.try_get_i16().ok().filter(|key| *key == ApiKey::Produce.to_i16())?;
         let version = self.rest.try_get_i16().ok()?;
         self.skip(4)?; // correlation id
-        self.string()?; // client id
+        self.skip_string()?; // client id
         self.is_flexible = version >= FLEXIBLE_SINCE;
-        self.tags()?;
-        self.string()?; // transactional id
+        self.skip_tags()?;
+        self.skip_string()?; // transactional id
         let can_retry = self.rest.try_get_i16().ok()? != 0;
         self.skip(4)?; // timeout
-        let mut earlier_bytes = 0;
+        let mut earlier_large_batch_bytes = 0;
         for _ in 0..self.length(4)? {
             let topic_bytes = if version >= TOPIC_IDS_SINCE { 16 } else { self.length(2)? };
             self.skip(topic_bytes)?;
             for _ in 0..self.length(4)? {
                 self.skip(4)?; // partition
-                let from_end = self.rest.len();
+                let received_from_length_field = self.rest.len();
                 let bytes = self.length(4)?;
                 if bytes > self.rest.len() {
-                    return Some(PartialBatch { from_end, bytes, earlier_bytes, can_retry });
+                    return Some(PartialBatch { received_from_length_field, bytes, earlier_large_batch_bytes, can_retry });
                 }
-                earlier_bytes += if bytes >= DROPPED_BYTES_MIN { bytes } else { 0 };
+                earlier_large_batch_bytes += if bytes >= DROPPED_BYTES_MIN { bytes } else { 0 };
                 self.skip(bytes)?;
-                self.tags()?;
+                self.skip_tags()?;
             }
-            self.tags()?;
+            self.skip_tags()?;
         }
         None
     }
 
     fn skip(&mut self, bytes: usize) -> Option<()> {
-        self.left = self.left.checked_sub(1)?;
+        self.skips_left = self.skips_left.checked_sub(1)?;
         self.rest = self.rest.get(bytes..)?;
         Some(())
     }
@@ -123,7 +123,8 @@ impl FieldCursor<'_> {
         Some(digits.iter().rfold(0, |value, byte| (value << 7) | usize::from(byte & 0x7f)))
     }
 
-    /// A length that older versions give in `width` bytes. Null counts as empty.
+    /// Reads a length. It is a varint in flexible versions, and has `width` bytes in older ones.
+    /// Null counts as empty.
     fn length(&mut self, width: usize) -> Option<usize> {
         let length: i32 = match width {
             _ if self.is_flexible => return Some(self.varint()?.saturating_sub(1)),
@@ -133,13 +134,13 @@ impl FieldCursor<'_> {
         Some(usize::try_from(length).unwrap_or(0))
     }
 
-    fn string(&mut self) -> Option<()> {
+    fn skip_string(&mut self) -> Option<()> {
         let bytes = self.length(2)?;
         self.skip(bytes)
     }
 
     /// Skips the tagged fields, which only flexible versions have.
-    fn tags(&mut self) -> Option<()> {
+    fn skip_tags(&mut self) -> Option<()> {
         let count = if self.is_flexible { self.varint()? } else { 0 };
         (0..count).try_for_each(|_| {
             let _tag = self.varint()?;

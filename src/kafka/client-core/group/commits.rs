@@ -35,16 +35,17 @@ pub(super) struct Commits {
     pending: ProcessedOffsets,
     /// The marks of the commit in flight that the coordinator has not accepted yet.
     in_flight: ProcessedOffsets,
-    /// Whether a partition of the commit in flight was given up before it was accepted.
+    /// Whether this member gave up a partition of the commit in flight before the coordinator
+    /// accepted its offset.
     is_partial: bool,
     /// Commits are numbered. These are the highest numbers that were requested, begun and ended.
     requested: u64,
     begun: u64,
     ended: u64,
     /// The error of the last commit, if it failed.
-    outcome: Option<Error>,
+    last_error: Option<Error>,
     /// When the next periodic commit is due.
-    next_ms: u64,
+    next_periodic_ms: u64,
 }
 
 impl Commits {
@@ -88,7 +89,7 @@ impl Commits {
 
     /// The outcome of the latest commit, once the one with this number has ended.
     pub(super) fn outcome(&self, number: u64) -> Option<Result<(), Error>> {
-        (self.ended >= number).then(|| self.outcome.clone().map_or(Ok(()), Err))
+        (self.ended >= number).then(|| self.last_error.clone().map_or(Ok(()), Err))
     }
 
     /// When [`Self::begin`] should be called again. `None` while a commit is in flight, or none is
@@ -100,7 +101,7 @@ impl Commits {
         if self.requested > self.begun {
             return Some(0);
         }
-        interval_ms.filter(|_| !self.pending.is_empty()).map(|_| self.next_ms)
+        interval_ms.filter(|_| !self.pending.is_empty()).map(|_| self.next_periodic_ms)
     }
 
     /// Begins a commit if one is due, and returns whether it did. If so, [`Self::end`] must follow.
@@ -109,7 +110,7 @@ impl Commits {
             return false;
         }
         self.begun += 1;
-        self.next_ms = now_ms + interval_ms.unwrap_or(0);
+        self.next_periodic_ms = now_ms + interval_ms.unwrap_or(0);
         self.in_flight.clone_from(&self.pending);
         self.is_partial = false;
         true
@@ -139,7 +140,7 @@ impl Commits {
     pub(super) fn end(&mut self, outcome: Result<(), Error>) {
         self.ended = self.begun;
         self.in_flight.clear();
-        self.outcome = outcome.err();
+        self.last_error = outcome.err();
     }
 }
 

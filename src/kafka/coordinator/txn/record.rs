@@ -83,8 +83,8 @@ pub struct Transaction {
     pub producer_id: ProducerId,
     /// The current epoch.
     pub epoch: ProducerEpoch,
-    /// The epoch before the last bump, if a producer that still has it may call InitProducerId to
-    /// get the current epoch (KIP-360).
+    /// The epoch before the last bump, or `NONE`. A producer that still has this epoch may call
+    /// InitProducerId to get the current one (KIP-360).
     pub last_epoch: ProducerEpoch,
     /// The producer id before the current one, which was replaced because its epochs ran out.
     pub previous_producer_id: ProducerId,
@@ -118,7 +118,7 @@ impl Record {
     #[must_use]
     pub fn encode(&self) -> EncodedRecord {
         let key = Key { transactional_id: self.id.clone(), ..Default::default() };
-        let value = self.value.as_ref().map(|value| versioned(VALUE_VERSION, &value.to_layout()));
+        let value = self.value.as_ref().map(|value| versioned(VALUE_VERSION, &value.to_stored_value()));
         EncodedRecord { key: versioned(RECORD_TYPE, &key), value }
     }
 
@@ -152,7 +152,7 @@ impl Transaction {
     }
 
     /// Converts this to the struct that defines the stored format.
-    fn to_layout(&self) -> Value {
+    fn to_stored_value(&self) -> Value {
         let topic =
             |(topic, partitions)| TopicPartitions { topic, partitions, ..Default::default() };
         Value {

@@ -41,7 +41,7 @@ use std::time::Duration;
 const GROUP_LAG_INTERVAL_MS: u64 = 10_000;
 
 /// A group without members is active for this long after a commit, so that a daily job counts.
-const ACTIVE_MS: i64 = 25 * 3_600_000;
+const ACTIVE_AFTER_COMMIT_MS: i64 = 25 * 3_600_000;
 
 /// How long the health report shows a loss: records that were deleted before a group read them.
 const LOSS_REPORT_MS: i64 = 3_600_000;
@@ -56,8 +56,8 @@ pub(crate) struct GroupLag {
     pub(crate) topic: Str,
     /// The group's lag in offsets and in time, over all partitions of the topic.
     pub(crate) position: GroupPosition,
-    /// The retention limit that the group is close to. It and `has_lost_recently` are only set for
-    /// an active group.
+    /// The retention limit that the group is close to. This field and `has_lost_recently` are set
+    /// only if the group has members or a recent commit.
     pub(crate) retention_risk: Option<RetentionRisk>,
     /// Whether records were deleted before the group read them, within the last `LOSS_REPORT_MS`.
     pub(crate) has_lost_recently: bool,
@@ -86,7 +86,7 @@ impl Lags {
     ) -> Vec<Option<i64>> {
         let partition_ids = offsets.iter().map(|(partition_id, _)| *partition_id).collect_tree();
         let extents = leader::extents(node, partition_ids).await;
-        self.read_missing(node, &extents, offsets.iter().copied()).await;
+        self.fetch_uncached_next_records(node, &extents, offsets.iter().copied()).await;
         let cache = self.next_records.lock();
         let now = node.clock.now();
         let age = |&(partition_id, offset): &CommittedAt| {
@@ -96,7 +96,7 @@ impl Lags {
     }
 
     /// Asks the leaders for the next records that the cache lacks, and adds them to it.
-    async fn read_missing(
+    async fn fetch_uncached_next_records(
         &self,
         node: &Handles,
         extents: &Extents,
@@ -119,9 +119,9 @@ impl Lags {
             id.inspect(|id| offsets.topic_id = *id).is_some()
         });
         let mut partition_ids = BTreeSet::new();
-        partition_ids.extend(rows(&group_offsets).map(|(partition_id, _)| partition_id));
+        partition_ids.extend(committed_offsets(&group_offsets).map(|(partition_id, _)| partition_id));
         let extents = leader::extents(node, partition_ids).await;
-        self.read_missing(node, &extents, rows(&group_offsets)).await;
+        self.fetch_uncached_next_records(node, &extents, committed_offsets(&group_offsets)).await;
 
         let mut cache = self.next_records.lock();
         cache.forget_unused();
@@ -138,7 +138,7 @@ impl Lags {
             let topic = image.topic_by_id(offsets.topic_id)?;
             let config = || image.topic_config(topic, node.node, &statics);
             let config = configs.entry(topic.id).or_insert_with(config);
-            Some(inputs.read(
+            Some(inputs.group_lag(
                 offsets,
                 (topic, config),
                 earlier.get(&(&offsets.group, &offsets.topic)).copied(),
@@ -149,7 +149,7 @@ impl Lags {
 }
 
 /// Flattens the groups' offsets into pairs of a partition and a committed offset.
-fn rows(group_offsets: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
+fn committed_offsets(group_offsets: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
     group_offsets.iter().flat_map(|offsets| {
         offsets
             .partitions
@@ -168,7 +168,7 @@ struct LagInputs<'a> {
 
 impl LagInputs<'_> {
     /// Computes one group's lag in one topic. `earlier` is its result in the previous measurement.
-    fn read(
+    fn group_lag(
         &self,
         offsets: &TopicOffsets,
         (topic, config): (&Topic, &TopicConfig),
@@ -237,7 +237,7 @@ fn is_within(time: TimestampMs, now: TimestampMs, span_ms: i64) -> bool {
 /// Whether the group has members or a recent commit. Warnings about an abandoned group would last
 /// for as long as its offsets are kept.
 fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
-    offsets.has_members || is_within(offsets.committed_at, now, ACTIVE_MS)
+    offsets.has_members || is_within(offsets.committed_at, now, ACTIVE_AFTER_COMMIT_MS)
 }
 
 /// Measures the lag every few seconds, until the shutdown.

@@ -11,9 +11,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-/// What a power cut does with a change.
+/// Whether a change was synced, which decides what a power cut does with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ChangeOutcome {
+enum SyncStatus {
     /// The change is not synced, so it survives or not at random.
     Unsynced,
     /// The change is synced. It stays in the undo log because the sync of an earlier one failed.
@@ -43,13 +43,13 @@ pub(super) struct Content {
     file: File,
     length: u64,
     /// The undo log, oldest change first.
-    unsynced: Vec<(Change, ChangeOutcome)>,
+    undo_log: Vec<(Change, SyncStatus)>,
 }
 
 impl Content {
     /// Creates empty content, backed by the empty `file`.
     pub(super) fn new(file: File) -> Self {
-        Self { file, length: 0, unsynced: Vec::new() }
+        Self { file, length: 0, undo_log: Vec::new() }
     }
 
     /// The length in bytes.
@@ -59,7 +59,7 @@ impl Content {
 
     /// The number of changes that a power cut may lose.
     pub(super) fn unsynced(&self) -> usize {
-        self.unsynced.iter().filter(|(_, outcome)| *outcome != ChangeOutcome::Synced).count()
+        self.undo_log.iter().filter(|(_, status)| *status != SyncStatus::Synced).count()
     }
 
     /// Reads `count` bytes from `position`, or fewer at the end of the file.
@@ -83,8 +83,8 @@ impl Content {
         let length_before = self.length;
         self.file.write_all_at(bytes, position)?;
         self.length = self.length.max(position + bytes.len() as u64);
-        self.unsynced
-            .push((Change::Write { position, count, old, length_before }, ChangeOutcome::Unsynced));
+        self.undo_log
+            .push((Change::Write { position, count, old, length_before }, SyncStatus::Unsynced));
         Ok(())
     }
 
@@ -98,8 +98,8 @@ impl Content {
             .expect("invariant: what a test writes fits in memory");
         let truncated_bytes = self.read(length, cut)?;
         self.resize(length)?;
-        self.unsynced
-            .push((Change::Length { length_before, truncated_bytes }, ChangeOutcome::Unsynced));
+        self.undo_log
+            .push((Change::Length { length_before, truncated_bytes }, SyncStatus::Unsynced));
         Ok(())
     }
 
@@ -111,22 +111,22 @@ impl Content {
 
     /// Makes all changes durable, except those whose sync has failed.
     pub(super) fn sync(&mut self) {
-        if self.unsynced.iter().all(|(_, outcome)| *outcome != ChangeOutcome::SyncFailed) {
-            self.unsynced.clear();
+        if self.undo_log.iter().all(|(_, status)| *status != SyncStatus::SyncFailed) {
+            self.undo_log.clear();
         }
-        for (_, outcome) in
-            self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced)
+        for (_, status) in
+            self.undo_log.iter_mut().filter(|(_, status)| *status == SyncStatus::Unsynced)
         {
-            *outcome = ChangeOutcome::Synced;
+            *status = SyncStatus::Synced;
         }
     }
 
     /// Records a failed sync. Its changes are lost at the next power cut, even after a later sync.
     pub(super) fn fail_sync(&mut self) {
-        for (_, outcome) in
-            self.unsynced.iter_mut().filter(|(_, outcome)| *outcome == ChangeOutcome::Unsynced)
+        for (_, status) in
+            self.undo_log.iter_mut().filter(|(_, status)| *status == SyncStatus::Unsynced)
         {
-            *outcome = ChangeOutcome::SyncFailed;
+            *status = SyncStatus::SyncFailed;
         }
     }
 
@@ -137,32 +137,32 @@ impl Content {
     /// # Errors
     /// When I/O on the backing file fails.
     pub(super) fn crash(&mut self, rng: Option<&mut Seeded>, sector: u64) -> io::Result<u64> {
-        let outcomes: Vec<ChangeOutcome> =
-            self.unsynced.iter().map(|(_, outcome)| *outcome).collect();
+        let statuses: Vec<SyncStatus> =
+            self.undo_log.iter().map(|(_, status)| *status).collect();
         let redos = self.undo()?;
         let unsynced_count =
-            outcomes.iter().filter(|outcome| **outcome == ChangeOutcome::Unsynced).count();
+            statuses.iter().filter(|status| **status == SyncStatus::Unsynced).count();
         let mut survival = SurvivalPicker::new(rng, unsynced_count);
         let mut lost = 0;
-        for (change, outcome) in redos.into_iter().zip(outcomes) {
-            let is_intact = match outcome {
-                ChangeOutcome::Synced => self.redo(change, None, sector)?,
-                ChangeOutcome::SyncFailed => false,
-                ChangeOutcome::Unsynced if survival.next() => {
+        for (change, status) in redos.into_iter().zip(statuses) {
+            let is_intact = match status {
+                SyncStatus::Synced => self.redo(change, None, sector)?,
+                SyncStatus::SyncFailed => false,
+                SyncStatus::Unsynced if survival.next() => {
                     self.redo(change, survival.tearing_rng(), sector)?
                 }
-                ChangeOutcome::Unsynced => false,
+                SyncStatus::Unsynced => false,
             };
             lost += u64::from(!is_intact);
         }
-        self.unsynced.clear();
+        self.undo_log.clear();
         Ok(lost)
     }
 
     /// Reverts to the synced state. Returns the undone changes with their new bytes, oldest first.
     fn undo(&mut self) -> io::Result<Vec<Redo>> {
         let mut redos = Vec::new();
-        for (change, _) in std::mem::take(&mut self.unsynced).into_iter().rev() {
+        for (change, _) in std::mem::take(&mut self.undo_log).into_iter().rev() {
             match change {
                 Change::Write { position, count, old, length_before } => {
                     redos.push(Redo::Write { position, bytes: self.read(position, count)? });

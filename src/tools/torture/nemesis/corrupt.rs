@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 /// How many files one fault corrupts.
-const FILES: u64 = 3;
+const FILES_PER_FAULT: u64 = 3;
 
 /// The size of the tail in which a bit is flipped: about three small batches.
 const TAIL_BYTES: u64 = 250;
@@ -36,7 +36,7 @@ enum Corruption {
 /// Corrupts a few of the segments of the run's topics.
 pub(super) fn inject(data: &Path, rng: &mut Seeded) -> io::Result<()> {
     let mut segments = segments(data)?;
-    for _ in 0..FILES.min(segments.len() as u64) {
+    for _ in 0..FILES_PER_FAULT.min(segments.len() as u64) {
         let corruption = if rng.chance(30) { Corruption::Truncation } else { Corruption::BitFlip };
         apply(corruption, &data.join(remove_random(&mut segments, rng)), rng)?;
     }
@@ -75,7 +75,7 @@ pub(super) fn inject_any(data: &Path, rng: &mut Seeded) -> io::Result<String> {
     }
     let mut kinds: Vec<_> = kinds.into_values().collect();
     let mut done = Vec::new();
-    for _ in 0..FILES.min(kinds.len() as u64) {
+    for _ in 0..FILES_PER_FAULT.min(kinds.len() as u64) {
         let file = remove_random(&mut remove_random(&mut kinds, rng), rng);
         let corruption = remove_random(&mut all_corruptions(), rng);
         apply(corruption, &data.join(&file), rng)?;

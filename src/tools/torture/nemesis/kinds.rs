@@ -62,7 +62,7 @@ pub enum FaultKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MaxTargets {
     /// The fault targets the cluster as a whole, and no particular node.
-    Whole,
+    NoParticularNode,
     One,
     Minority,
     All,
@@ -193,7 +193,7 @@ impl FaultKind {
 
     fn max_targets(self) -> MaxTargets {
         match self {
-            Self::Membership | Self::Moves => MaxTargets::Whole,
+            Self::Membership | Self::Moves => MaxTargets::NoParticularNode,
             kind if kind.splits() => MaxTargets::One,
             Self::OneWay | Self::Drain | Self::Wipe | Self::Clock => MaxTargets::One,
             Self::Corrupt | Self::DiskFull => MaxTargets::Minority,

@@ -29,7 +29,7 @@ pub struct Recovery {
     /// The reports for each leaderless partition.
     rounds: BTreeMap<PartitionId, Round>,
     /// When each node was last seen starting.
-    starting_ms: BTreeMap<NodeId, u64>,
+    seen_starting_at_ms: BTreeMap<NodeId, u64>,
 }
 
 /// The reports on one partition in one leaderless epoch.
@@ -58,7 +58,7 @@ impl Recovery {
                 state.topic_by_id(partition_id.topic_id)?.partition(partition_id.partition)
             });
             let leader_epoch = current.map_or(log.leader_epoch, |partition| partition.leader_epoch);
-            let awaiting_leader = leaderless(state, partition_id, leader_epoch);
+            let awaiting_leader = find_leaderless(state, partition_id, leader_epoch);
             if !awaiting_leader.is_some_and(|(_, partition)| partition.replicas.contains(&node_id))
             {
                 continue;
@@ -69,9 +69,9 @@ impl Recovery {
                 *round = fresh();
             }
             let before = round.reports.insert(node_id, (broker_epoch, log));
-            // A replica's first report restarts the wait, so that a late arrival does not find it
-            // used up. A report after a restart does so only once the wait has expired, so that a
-            // crash loop cannot extend it forever.
+            // A replica's first report restarts the wait for absent replicas, so that a late
+            // arrival does not find it used up. A report from a restarted node does so only once
+            // the wait has expired, so that a crash loop cannot extend it forever.
             let expired = now_ms.saturating_sub(round.since_ms) >= WAIT_FOR_SECOND_MS;
             if before.is_none_or(|(epoch, _)| epoch != broker_epoch && expired) {
                 round.since_ms = now_ms;
@@ -79,7 +79,7 @@ impl Recovery {
         }
     }
 
-    /// Records that a probe found the process `incarnation` at a node's address. The node counts as
+    /// Notes that a probe found the process `incarnation` at a node's address. The node counts as
     /// starting unless that process has registered and been unfenced.
     pub(crate) fn probed(
         &mut self,
@@ -90,7 +90,7 @@ impl Recovery {
     ) {
         let Some(broker) = state.broker(node) else { return };
         if broker.incarnation != incarnation || state.last_served(node) != Some(broker.epoch) {
-            self.starting_ms.insert(node, now_ms);
+            self.seen_starting_at_ms.insert(node, now_ms);
         }
     }
 
@@ -102,12 +102,12 @@ impl Recovery {
     /// The elections whose wait is over. They are returned again until `state` shows a leader.
     pub fn due(&mut self, now_ms: u64, state: &State, at: TimestampMs) -> Option<ElectRecovered> {
         self.rounds.retain(|partition_id, round| {
-            leaderless(state, *partition_id, round.leader_epoch).is_some()
+            find_leaderless(state, *partition_id, round.leader_epoch).is_some()
         });
-        self.starting_ms.retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
+        self.seen_starting_at_ms.retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
         let elr_ms = elr_wait_ms(state);
         self.elections(state, at, BATCH_PARTITIONS_MAX, |topic, _, round, choice| {
-            let starting = || choice.absent.iter().any(|id| self.starting_ms.contains_key(id));
+            let starting = || choice.absent.iter().any(|id| self.seen_starting_at_ms.contains_key(id));
             let unclean = || sweep::shared_config(state, &topic.name).unclean_leader_election;
             // `choice.wait` says whose report is still worth waiting for: those of all replicas,
             // that of a second replica, or that of an eligible leader replica (ELR). With
@@ -149,7 +149,7 @@ impl Recovery {
         let statuses = BrokerStatuses::of(state);
         let insists_on_elr_member = elr_wait_ms(state) == u64::MAX;
         let decide = |(partition_id, round): (&PartitionId, &Round)| {
-            let (topic, partition) = leaderless(state, *partition_id, round.leader_epoch)?;
+            let (topic, partition) = find_leaderless(state, *partition_id, round.leader_epoch)?;
             let candidates = round.candidates(state, &statuses, partition);
             let insync_min = state.insync_replicas_min(&topic.name, partition);
             let policy = Policy { insync_min, insists_on_elr_member };
@@ -198,7 +198,7 @@ fn elr_wait_ms(state: &State) -> u64 {
 }
 
 /// The partition, if it has no leader and is still in leader epoch `epoch`.
-fn leaderless(
+fn find_leaderless(
     state: &State,
     partition_id: PartitionId,
     epoch: LeaderEpoch,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many topics a sentence names.
-const NAMED_MAX: usize = 5;
+const TOPICS_NAMED_MAX: usize = 5;
 
 /// What is to stop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,9 +71,9 @@ impl StopCheckRequest {
         }
     }
 
-    /// Updates `availability`, which says why each node is absent according to the metadata, with
-    /// newer facts: the nodes that the requester knows to be leaving, and those that have just
-    /// `responded` to the controller.
+    /// Returns `availability` with newer facts added. The argument says why each node is absent
+    /// according to the metadata. The newer facts are which nodes are `leaving`, and which have
+    /// just `responded` to the controller.
     #[must_use]
     pub fn availability(
         &self,
@@ -98,7 +98,8 @@ impl StopCheckRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopCheckResponse {
-    /// The cost, by metadata that a majority of the voters has just confirmed.
+    /// The cost is known. It was computed from metadata that a majority of the voters has just
+    /// confirmed.
     Known {
         /// The nodes that would stop.
         nodes: Vec<NodeId>,
@@ -196,9 +197,9 @@ impl StopCost {
 
 impl Cost {
     fn sentence(&self) -> String {
-        let mut topics = comma_separated(self.topics.iter().take(NAMED_MAX));
-        if self.topic_count > NAMED_MAX {
-            topics += &format!(" and {} more", self.topic_count - NAMED_MAX);
+        let mut topics = comma_separated(self.topics.iter().take(TOPICS_NAMED_MAX));
+        if self.topic_count > TOPICS_NAMED_MAX {
+            topics += &format!(" and {} more", self.topic_count - TOPICS_NAMED_MAX);
         }
         let plural = if self.partitions == 1 { "" } else { "s" };
         let partitions = format!("{} partition{plural} of {topics}", self.partitions);

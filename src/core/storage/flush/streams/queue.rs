@@ -1,6 +1,6 @@
-//! The flusher's queue for streams, which are busy logs that sync their segments instead of using
-//! the write-ahead log. Their flushes start together, in commit groups. The queue tells the threads
-//! that serve it what to do next.
+//! The flusher's queue for streams. A stream is a busy log that syncs its own segments instead of
+//! using the write-ahead log. The flushes of several streams start together, as a commit group. The
+//! queue tells the threads that serve it what to do next.
 
 use super::group_builder::GroupBuilder;
 use super::policy::{StreamPolicy, WalSync};
@@ -41,13 +41,13 @@ pub(crate) struct StreamQueue<T> {
     next_group: GroupBuilder<T>,
     /// The flushes of started groups that no thread has taken yet.
     ready_flushes: VecDeque<GroupFlush<T>>,
-    /// The tasks whose flushes have ended, and that are woken when the rest of their group has
+    /// The tasks whose own flushes have ended. They are woken when the rest of their group has
     /// ended.
     waiters: Waiters,
     /// The number of logs that wait or sync here.
-    logs: usize,
+    log_count: usize,
     /// The number of threads that were started to serve this queue.
-    threads: usize,
+    thread_count: usize,
     /// The time by which some thread will wake up and call `next`.
     next_wake_up: Option<Duration>,
     /// Ready flushes for which no thread was woken yet.
@@ -62,8 +62,8 @@ impl<T> Default for StreamQueue<T> {
             next_group,
             ready_flushes,
             waiters,
-            logs: 0,
-            threads: 0,
+            log_count: 0,
+            thread_count: 0,
             next_wake_up: None,
             unassigned_flushes: 0,
         }
@@ -99,16 +99,16 @@ impl<T> StreamQueue<T> {
         now: Duration,
         add_thread: impl FnOnce() -> bool,
     ) -> Option<T> {
-        if !self.policy.admits(bytes, now) || self.logs >= STREAMS_MAX {
+        if !self.policy.admits(bytes, now) || self.log_count >= STREAMS_MAX {
             return Some(log);
         }
-        if self.threads <= self.logs && self.threads < STREAM_THREADS_MAX {
+        if self.thread_count <= self.log_count && self.thread_count < STREAM_THREADS_MAX {
             if !add_thread() {
                 return Some(log);
             }
-            self.threads += 1;
+            self.thread_count += 1;
         }
-        self.logs += 1;
+        self.log_count += 1;
         self.next_group.push(id, bytes, log);
         None
     }
@@ -117,7 +117,7 @@ impl<T> StreamQueue<T> {
     /// group's flushes itself.
     pub(crate) fn force_group(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
         for (id, log) in logs {
-            self.logs += 1;
+            self.log_count += 1;
             self.next_group.push(id, 0, log);
         }
         if self.next_group.due().is_some() {
@@ -163,7 +163,7 @@ impl<T> StreamQueue<T> {
         self.waiters.expect(group, logs.len());
         // Each barrier is only as large as the number of free threads, so that it never waits for a
         // thread that is stuck in an earlier group.
-        let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);
+        let free = self.thread_count.saturating_sub(self.log_count - logs.len()).max(1);
         self.unassigned_flushes = free.min(logs.len()) - 1;
         let barriers: Vec<_> =
             logs.chunks(free).map(|chunk| Participant::group(chunk.len())).collect();
@@ -190,7 +190,7 @@ impl<T> StreamQueue<T> {
         wakers: impl Iterator<Item = Waker>,
         now: Duration,
     ) {
-        self.logs -= 1;
+        self.log_count -= 1;
         self.waiters.hold(group, wakers, now);
         self.next_wake_up = self.next_wake_up.into_iter().chain(self.waiters.due()).min();
     }

@@ -23,7 +23,8 @@ use std::io;
 use std::ops::Range;
 use table::Table;
 
-/// The most bytes up to the end of the row after the header, and in any row that `produce` reads.
+/// The size limit of a file's beginning, up to the end of the first row after the header. For
+/// `purlin produce`, it also limits every other row.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The size of one read from a stream.
@@ -67,7 +68,8 @@ pub struct Reader {
     line: u64,
     /// Whether the last piece ended with a CR, which may be half of a line end.
     is_after_cr: bool,
-    /// A row whose JSON is certainly smaller than this is checked, but not converted.
+    /// A row is converted to JSON only if the JSON might reach this size. Smaller rows are only
+    /// checked.
     json_bytes_min: usize,
     warnings: Warnings,
     /// The error message for a row that is not valid in the file's encoding.
@@ -127,8 +129,8 @@ impl Reader {
         Self { json_bytes_min: bytes_min, ..Self::new(options) }
     }
 
-    /// Returns a reader for the rest of a partly read file, whose header it takes from the file's
-    /// first bytes, `start`. Returns `None` if those hold no header.
+    /// Returns a reader for the rest of a partly read file. It takes the header from `start`, the
+    /// file's first bytes, and returns `None` if they hold no header.
     pub fn resume(options: &Options, start: &[u8]) -> Result<Option<Self>, String> {
         let mut reader = Self::new(Options { is_resumed: true, ..options.clone() });
         for is_last in [false, true] {
@@ -145,7 +147,8 @@ impl Reader {
         std::mem::take(&mut self.warnings.pending)
     }
 
-    /// Whether a line end stands before or after the point where `before` meets `after`.
+    /// Whether `before` ends, or `after` begins, with a line end. An empty slice counts as a line
+    /// end.
     pub fn is_between_lines(&self, before: &[u8], after: &[u8]) -> bool {
         let line_end_width = piece::line_end_width(self.encoding);
         let units = [before.rchunks(line_end_width).next(), after.chunks(line_end_width).next()];

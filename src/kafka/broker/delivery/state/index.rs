@@ -1,8 +1,9 @@
 //! The stored keys and due times of unfinished jobs, so that a new leader need not scan the log.
 //!
-//! A *job* is a record that a share group delivers. The index consists of *pages*, which *list*
-//! jobs in order of offset and are kept in the *store* (the share coordinator). A *refresh* is a
-//! periodic call of `refresh_index`, and a *letter* is the dead letter of a job that was given up.
+//! A *job* is a record that a share group delivers. The index consists of *pages*, each of which
+//! lists jobs in order of offset. The share coordinator, called the *store* here, keeps the pages.
+//! A *refresh* is a periodic call of `refresh_index`, and a *letter* is the dead letter of a job
+//! that was given up.
 //!
 //! A *load* restores a share partition on a new leader. A *run* is a range of consecutive records
 //! that have the same delivery state. Pages are appended as jobs begin to wait for delivery, and
@@ -36,7 +37,7 @@ const WRITE_DELETIONS_MAX: usize = 256;
 const PREFETCH_JOBS: usize = 128;
 
 /// Refreshes to skip after the store had no space for a page.
-const REFUSAL_REFRESHES: u8 = 30;
+const REFRESHES_SKIPPED_WHEN_FULL: u8 = 30;
 
 /// Which fields a page's jobs have. That depends on the group's settings when it was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -88,7 +89,7 @@ pub(crate) struct Index {
     /// Refreshes that are still to be skipped.
     refreshes_to_skip: u8,
     /// For the write in flight, the offset from which it lists jobs, and the pages that it deletes.
-    writing: Option<(Offset, Vec<Offset>)>,
+    write_in_flight: Option<(Offset, Vec<Offset>)>,
 }
 
 impl Index {
@@ -105,7 +106,7 @@ impl Index {
         self.pages.insert(page.first, PageExtent { end: page.end(), jobs: page.jobs.len() });
     }
 
-    /// Makes the pages obsolete that end above `from`, and at or below `to`.
+    /// Schedules the deletion of each page whose end is above `from`, and at or below `to`.
     fn mark_obsolete(&mut self, from: Offset, to: Offset) {
         self.pages.retain(|first, extent| {
             let stays = extent.end <= from || to < extent.end;
@@ -129,12 +130,12 @@ impl Index {
     /// Notes that the store had no space for the pages of the write in flight.
     pub(crate) fn postpone(&mut self) {
         self.end_write(false);
-        (self.is_due, self.refreshes_to_skip) = (false, REFUSAL_REFRESHES);
+        (self.is_due, self.refreshes_to_skip) = (false, REFRESHES_SKIPPED_WHEN_FULL);
     }
 
     /// Ends the write in flight. If it was not stored, its pages and deletions become due again.
     pub(super) fn end_write(&mut self, is_stored: bool) {
-        if let Some((from, deleted)) = self.writing.take().filter(|_| !is_stored) {
+        if let Some((from, deleted)) = self.write_in_flight.take().filter(|_| !is_stored) {
             self.forget_from(from);
             self.obsolete.extend(deleted);
             self.is_due = true;
@@ -183,8 +184,9 @@ impl<P: Iterator<Item = Page>> IndexLookup<P> {
         }
     }
 
-    /// Returns the next `PREFETCH_JOBS` jobs of the page once in that many jobs, so that the caller
-    /// can prefetch their keys together. In between, it returns an empty slice.
+    /// Returns the next `PREFETCH_JOBS` jobs of the page, so that the caller can prefetch their
+    /// keys together. The slice is empty unless the number of jobs left in the page is a multiple
+    /// of `PREFETCH_JOBS`.
     pub(super) fn upcoming(&self) -> &[ScannedRecord] {
         let rest = self.jobs.as_ref().map(std::vec::IntoIter::as_slice).unwrap_or_default();
         rest.get(..PREFETCH_JOBS)
@@ -204,7 +206,8 @@ impl<P: Iterator<Item = Page>> IndexLookup<P> {
         None
     }
 
-    /// The index of a leader that knows the jobs below `scanned`.
+    /// Ends the lookup, and returns the rebuilt index. The new leader knows only the jobs below
+    /// `scanned`, so pages with later jobs become obsolete.
     pub(super) fn into_index(mut self, scanned: Offset) -> Index {
         self.index.obsolete.extend(self.pages.map(|page| page.first));
         self.index.forget_from(scanned);
@@ -224,8 +227,8 @@ impl Policy {
         if self.is_ordered { tracked.min(pages * PAGE_JOBS_MAX) } else { 0 }
     }
 
-    /// Whether the records of `run` may be listed in a page, because this leader knows all that the
-    /// next leader would need of them.
+    /// Whether the records of `run` may be listed in a page. They must be unfinished, and this
+    /// leader must know all that the next leader would need of them.
     fn can_list(&self, run: &Run) -> bool {
         match (run.state, run.readiness) {
             (State::Finished | State::Archiving(Cause::Removed), _)
@@ -247,7 +250,7 @@ impl SharePartition {
     pub(crate) fn refresh_index(&mut self) {
         let index = &mut self.index;
         index.refreshes_to_skip = index.refreshes_to_skip.saturating_sub(1);
-        if index.refreshes_to_skip > 0 || index.is_due || index.writing.is_some() {
+        if index.refreshes_to_skip > 0 || index.is_due || index.write_in_flight.is_some() {
             return;
         }
         let unfinished = self.waiting.len() + self.runs.iter().map(Run::len).sum::<i64>();
@@ -281,7 +284,7 @@ impl SharePartition {
         let obsolete = std::iter::from_fn(|| index.obsolete.pop_first());
         let deleted = Vec::from_iter(obsolete.take(WRITE_DELETIONS_MAX));
         (index.end, index.is_due) = (Some(end), rest.is_some() || !index.obsolete.is_empty());
-        index.writing = Some((from, deleted.clone()));
+        index.write_in_flight = Some((from, deleted.clone()));
         deleted.into_iter().map(Page::empty).chain(pages).collect()
     }
 

@@ -125,7 +125,7 @@ async fn rebalance(
     }
     let group = Group::new(Arc::clone(cluster), &info);
     let printable_name = printable(name);
-    if !is_deploy || !has_capacity_for_visitor(&info) {
+    if !is_deploy || !can_visitor_cause_rebalance(&info) {
         let member = &info.members[member_index % info.members.len()];
         let client = printable(&member.client_id);
         report_client_fault(&format!("removing client '{client}' from group '{printable_name}'"));
@@ -146,7 +146,7 @@ async fn rebalance(
 }
 
 /// Whether a visitor can join this group and would make the present members rebalance.
-fn has_capacity_for_visitor(info: &GroupInfo) -> bool {
+fn can_visitor_cause_rebalance(info: &GroupInfo) -> bool {
     let partitions: usize = info.members.iter().map(|member| member.partitions.len()).sum();
     match info.kind {
         "classic" => partitions > 0 && SUPPORTED_ASSIGNORS.contains(&info.assignor.as_str()),

@@ -12,7 +12,7 @@
 //!
 //! Invariants: a replica is dropped only by a completed reassignment, or if it was still being
 //! added and committed records do not depend on it. A partition without a leader is never changed.
-//! One with a hard pin only passes a node's replica to its successor.
+//! In a partition with a hard pin, a replica moves only from a node to its successor.
 
 mod failed;
 mod moves;
@@ -44,8 +44,8 @@ pub(crate) enum Heal {
     Disk(NodeId, Disk),
     /// Replaces the recorded downtimes of all nodes.
     Absences(BTreeMap<NodeId, Downtime>),
-    /// Moves that replace or shed replicas. The `from` of each is the partition's target replicas
-    /// at the time of planning.
+    /// Moves that replace or shed replicas. Each move's `from` field has the replicas that the
+    /// partition was meant to have when the move was planned.
     Moves(Vec<Move>),
     /// Moves that spread partitions over more racks. They need `Feature::RackSpread`.
     Spread(Vec<Move>),
@@ -113,8 +113,8 @@ pub(super) fn apply(
             Arc::make_mut(&mut state.healing).disks.insert(id, disk);
         }
         Heal::Absences(absences) => set_absences(state, absences),
-        Heal::Moves(moves) => return start(state, &moves, is_current, delta),
-        Heal::Spread(moves) => return start(state, &moves, Move::can_start, delta),
+        Heal::Moves(moves) => return start_moves(state, &moves, can_start_rebuild_or_shed, delta),
+        Heal::Spread(moves) => return start_moves(state, &moves, Move::can_start, delta),
     }
     vec![Ok(())]
 }
@@ -136,7 +136,7 @@ fn replacement_of(state: &State, id: NodeId) -> Option<NodeId> {
 }
 
 /// Whether the partition and the nodes of a rebuild or a shed are still as they were planned.
-fn is_current(planned_move: &Move, state: &State) -> bool {
+fn can_start_rebuild_or_shed(planned_move: &Move, state: &State) -> bool {
     let Some((topic, partition)) = planned_move.find(state) else { return false };
     let must_go =
         |id: &NodeId| state.is_missing(*id) || state.sheds(*id) || partition.offline.contains(id);
@@ -151,7 +151,7 @@ fn is_current(planned_move: &Move, state: &State) -> bool {
 }
 
 /// Starts the moves that are not outdated.
-fn start(
+fn start_moves(
     state: &mut State,
     moves: &[Move],
     can_start: fn(&Move, &State) -> bool,
