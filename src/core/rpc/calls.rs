@@ -157,8 +157,8 @@ impl Peers {
         })
     }
 
-    /// Sets `delegate` as the server of the connections that any node, including this one, opens to
-    /// this node with [`Self::open_as`].
+    /// Makes `delegate` serve the connections that are opened to this node with [`Self::open_as`].
+    /// They may come from any node, including this one.
     pub fn delegate_to(&self, delegate: Weak<dyn Delegate>) {
         self.pool.tunnels.delegate.get_or_init(|| delegate);
     }

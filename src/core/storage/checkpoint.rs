@@ -16,15 +16,16 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Recovery points: the offsets below which a log need not be scanned after a crash. Never store an
-/// offset above the log's `Durability::recovery_point`. After a truncation or a recovery that ended
-/// below the stored offset, write the file again before the log is appended to.
+/// The file of recovery points, which are the offsets below which a log need not be scanned after a
+/// crash. Never store an offset above the log's `Durability::recovery_point`. After a truncation or
+/// a recovery that ended below the stored offset, write the file again before the log is appended
+/// to.
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
-/// High watermarks.
+/// The file of high watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-/// Log start offsets that lie inside of a segment.
+/// The file of those log start offsets that lie inside a segment.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
-/// The offset up to which each log is compacted.
+/// The file of the offsets up to which the logs are compacted.
 pub const COMPACTED: &str = "cleaner-offset-checkpoint";
 /// Identity of a data directory.
 pub const META_PROPERTIES: &str = "meta.properties";

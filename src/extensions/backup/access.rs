@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The name that a backup's manifest lists in `requires` if the backup holds any users,
-/// memberships, ACLs or quotas, so that a release that cannot restore them refuses the backup.
+/// A backup's manifest lists this name in `requires` if the backup holds any users, memberships,
+/// ACLs or quotas. A release that cannot restore them then refuses the backup.
 pub(super) const EXTENSION: &str = "access";
 /// The entry in `requires` for memberships. If a restore skipped them, the Deny ACLs of their
 /// groups would match nobody.
@@ -261,8 +261,8 @@ impl Session<'_> {
         Ok(additions)
     }
 
-    /// Warns if the saved ACLs for groups will match nobody on the target once the restore has set
-    /// `configs`, or if the target's own ACLs for groups will then apply to more users.
+    /// Checks how ACLs that name groups will behave once the restore has set `configs`. It warns if
+    /// the saved ones will match nobody, or if the target's own will apply to more users.
     pub(super) async fn plan_groups(
         &self,
         saved: &Access,

@@ -1,6 +1,7 @@
-//! Takes a backup. A run *captures* a snapshot (it reads the cluster's metadata and end offsets),
-//! reuses the *chunks* (files of records) of an earlier snapshot, copies the remaining records, and
-//! adds the snapshot to the index. A *checkpoint* saves the progress, so that a run can be resumed.
+//! Takes a backup. A run first *captures* a snapshot, which means that it reads the cluster's
+//! metadata and end offsets. It reuses the files of records, or *chunks*, of an earlier snapshot.
+//! It then copies the remaining records, and adds the snapshot to the index. A *checkpoint* saves
+//! the progress, so that a run can be resumed.
 
 use super::copy::{Copier, CopyStats, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
@@ -197,7 +198,7 @@ async fn backup_unboxed(
     let is_accepted = snapshot.atomic || !has_markers || options.allow_partial_transactions;
     store.commit(&mut index, &snapshot, options.keep.filter(|_| is_accepted)).await?;
     if !is_accepted {
-        return Err(partial_transactions(&snapshot, is_restricted));
+        return Err(partial_transactions_error(&snapshot, is_restricted));
     }
     warn_unless_atomic(&snapshot, meter);
     if let Err(error) = store.sweep(&index).await {
@@ -206,7 +207,7 @@ async fn backup_unboxed(
     Ok(BackupReport { summary: snapshot.summary(), copied_records, copied_bytes, resumed })
 }
 
-fn partial_transactions(snapshot: &Snapshot, is_restricted: bool) -> Error {
+fn partial_transactions_error(snapshot: &Snapshot, is_restricted: bool) -> Error {
     let (cause, remedy) = if is_restricted {
         (
             "ACLs may hide transactions from this principal",

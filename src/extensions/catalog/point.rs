@@ -8,8 +8,8 @@
 //! one with the same id that has written to the same bucket.
 //!
 //! A topic is *slow* if its uploads take so long that points go on without it. A *tie* lists the
-//! topics and groups' shards of one transaction, which must lag together. An *order* asks a leader
-//! to upload one partition up to the cut.
+//! topics and the shards of consumer groups that one transaction wrote to. They must lag together.
+//! An *order* asks a leader to upload one partition up to the cut.
 
 use super::consistent_cut::{CutOffsets, Leaders, OffsetPoll, saved_topics};
 use super::failure::Failure;
@@ -33,14 +33,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// If commits were paused for longer than `COMMIT_PAUSE_FREE_MS`, they must then run for this many
-/// times the excess.
-const COMMIT_PAUSE_FACTOR: u32 = 20;
+/// If commits were paused for longer than `TOLERATED_COMMIT_PAUSE_MS`, they must then run for this
+/// many times the excess.
+const DELAY_PER_EXCESS_PAUSE: u32 = 20;
 /// A pause of commits up to this length does not delay the next point.
-const COMMIT_PAUSE_FREE_MS: u64 = 100;
+const TOLERATED_COMMIT_PAUSE_MS: u64 = 100;
 /// The most cuts in a row that are abandoned because a group's next records were deleted before
 /// their upload.
-const OVERTAKEN_CUTS_MAX: u32 = 2;
+const CUTS_LOST_TO_DELETION_MAX: u32 = 2;
 
 /// Past commit pauses add up to a total delay. The next attempt waits only for that delay divided
 /// by this number, so that one slow cut does not stop the points for long.
@@ -82,8 +82,8 @@ pub(super) struct PointScheduler {
     pauses_compensated_at: Option<Instant>,
     /// Why the last attempt failed.
     failure: Option<Failure>,
-    /// The number of cuts in a row that count towards `OVERTAKEN_CUTS_MAX`.
-    overtaken_cuts: u32,
+    /// The number of cuts in a row that count towards `CUTS_LOST_TO_DELETION_MAX`.
+    cuts_lost_to_deletion: u32,
     /// Whether a point was begun, and none has been completed since.
     has_unfinished_point: bool,
     /// When a point was last taken before its time, because it needed no upload.
@@ -101,8 +101,8 @@ pub(super) struct PointScheduler {
 }
 
 /// Returns a random id for the point that follows `last`. An id is committed to the metadata before
-/// its point is written, so the bucket can be behind. To link the two, the id's upper half repeats
-/// the lower half of the id of the last point that is known to be in the bucket.
+/// its point is written, so the bucket can be behind. The new id therefore names the last point
+/// that is known to be in the bucket: its upper 32 bits are the lower 32 bits of that point's id.
 fn new_id(last: Option<&Point>, stored: u64) -> u64 {
     let random = u128::from_be_bytes(rng::id_bytes()) as u64;
     let link =
@@ -110,8 +110,8 @@ fn new_id(last: Option<&Point>, stored: u64) -> u64 {
     (link << 32) | (random >> 32)
 }
 
-/// Whether `point` is the committed point or the stored one that it continues. Otherwise another
-/// copy of the cluster may have taken it.
+/// Whether `point` has the id `committed`, or is the predecessor that this id names (see `new_id`).
+/// Otherwise another copy of the cluster may have taken it.
 fn is_own_point(point: &Point, committed: u64) -> bool {
     point.id == committed || point.id as u32 == (committed >> 32) as u32
 }
@@ -135,7 +135,8 @@ struct PointInputs<'a> {
 }
 
 impl PointInputs<'_> {
-    /// Builds a point from these offsets, without any uploads, and sets lagging topics back.
+    /// Builds a point from these offsets, without any uploads. Lagging topics keep their offsets
+    /// from the last point.
     fn draft(&self, id: u64, catalog: &Catalog, poll: &OffsetPoll, ties: &BTreeSet<Tie>) -> Point {
         let cuts = poll.iter().map(|(led, (_, row))| (led.topic, row.cut));
         let mut point = Point::new(id, catalog, cuts, |id| {
@@ -231,7 +232,7 @@ impl PointScheduler {
         catalog: &mut Catalog,
         busy_time: &mut Duration,
     ) {
-        self.follow_slow_topics(service).await;
+        self.poll_slow_uploads(service).await;
         if self.pending.is_none()
             && (inputs.is_requested
                 || self.next_attempt_at.is_none_or(|until| until <= Instant::now()))
@@ -300,12 +301,12 @@ impl PointScheduler {
             return false;
         }
         // The leaders must learn to keep these uploads before the point is abandoned.
-        self.follow_slow_topics(service).await;
+        self.poll_slow_uploads(service).await;
         true
     }
 
     /// Keeps the uploads of slow topics running, and collects those that have ended.
-    async fn follow_slow_topics(&mut self, service: &Arc<CatalogService>) {
+    async fn poll_slow_uploads(&mut self, service: &Arc<CatalogService>) {
         let image = service.metadata.image();
         let is_led = |led: LedPartition| {
             let partition_state =
@@ -341,9 +342,9 @@ impl PointScheduler {
         let earlier = self
             .pauses_compensated_at
             .map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
-        let excess = pause.saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS));
+        let excess = pause.saturating_sub(Duration::from_millis(TOLERATED_COMMIT_PAUSE_MS));
         let total_delay =
-            (earlier + excess * COMMIT_PAUSE_FACTOR).min(longest * COMMIT_PAUSE_INSTALMENTS);
+            (earlier + excess * DELAY_PER_EXCESS_PAUSE).min(longest * COMMIT_PAUSE_INSTALMENTS);
         self.pauses_compensated_at = Some(now + total_delay);
         self.delay_next_attempt(total_delay / COMMIT_PAUSE_INSTALMENTS);
     }
@@ -469,12 +470,12 @@ impl PointScheduler {
         // upload. This happens only a few times in a row, so that one such group cannot prevent all
         // points.
         if point.overtaken_groups() > pending.point.overtaken_groups()
-            && self.overtaken_cuts < OVERTAKEN_CUTS_MAX
+            && self.cuts_lost_to_deletion < CUTS_LOST_TO_DELETION_MAX
         {
-            self.overtaken_cuts += 1;
+            self.cuts_lost_to_deletion += 1;
             return Err("records that a group needs are deleted before their upload".to_owned());
         }
-        self.overtaken_cuts = 0;
+        self.cuts_lost_to_deletion = 0;
         service
             .metadata
             .change_bucket(Change::Point(point.id))

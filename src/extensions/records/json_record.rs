@@ -167,8 +167,8 @@ pub struct ParsedRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<Header>,
-    /// The part (key or value) whose input names a schema id, but which the caller will not encode
-    /// with a schema. That part stays JSON text.
+    /// Set if the input gives a schema id for the key or the value, but the caller will not encode
+    /// that part with a schema. The part then stays JSON text.
     pub unencoded: Option<Part>,
 }
 
@@ -201,7 +201,7 @@ type Fields<'a> = BTreeMap<&'static str, &'a str>;
 
 /// A record header as the input gives it.
 #[derive(Deserialize)]
-struct ReadHeader {
+struct InputHeader {
     key: Option<String>,
     key_encoding: Option<String>,
     value: Option<String>,
@@ -279,8 +279,8 @@ fn fields(line: &[u8]) -> Result<Fields<'_>, String> {
     let mut rest = line.strip_prefix('{').ok_or("not a JSON object")?;
     let mut fields = Fields::new();
     let mut has_value = false;
-    while let Some((name, after)) = next_value(rest) {
-        let Some((text, after)) = next_value(after) else { break };
+    while let Some((name, after)) = split_next_json(rest) {
+        let Some((text, after)) = split_next_json(after) else { break };
         rest = after;
         let name: String =
             serde_json::from_str(name).map_err(|error| format!("no JSON: {error}"))?;
@@ -300,7 +300,7 @@ fn fields(line: &[u8]) -> Result<Fields<'_>, String> {
 }
 
 /// The next name or value inside a valid JSON object, and the text after it.
-fn next_value(text: &str) -> Option<(&str, &str)> {
+fn split_next_json(text: &str) -> Option<(&str, &str)> {
     let text = text.trim_start_matches([':', ',', ' ', '\t', '\r', '\n']);
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     values.next()?.ok()?;
@@ -332,10 +332,10 @@ fn headers(text: &str, bytes_max: usize) -> Result<Vec<Header>, String> {
     if text.len() > bytes_max {
         return Err(format!("'headers' is above the limit of {bytes_max} bytes"));
     }
-    let list: Vec<ReadHeader> = serde_json::from_str(text).map_err(|_| {
+    let list: Vec<InputHeader> = serde_json::from_str(text).map_err(|_| {
         r#"'headers' is not a list of objects such as {"key":"name","value":"text"}"#.to_owned()
     })?;
-    let header = |header: ReadHeader| {
+    let header = |header: InputHeader| {
         if let Some(field) = header.unknown.keys().next() {
             let hint = did_you_mean(&field.to_lowercase(), HEADER_FIELDS.into_iter());
             let hint = if hint.is_empty() { "; a header has 'key' and 'value'" } else { &hint };

@@ -1,5 +1,5 @@
-//! Connects the HTTP API's port to this node. It also serves delegated connections, which a node
-//! opens to itself or to a peer in order to act with the identity of one of its HTTP callers.
+//! Connects the HTTP API's port to this node. It also serves delegated connections. A node opens
+//! one to itself or to a peer, in order to act with the identity of an HTTP caller.
 
 use super::delegation;
 use super::http_topics::LocalTopics;
@@ -34,14 +34,14 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::sync::watch;
 
-/// The HTTP port may have one connection for every this many bytes of the node's memory budget.
+/// The node's memory budget divided by this number limits the connections of the HTTP port.
 const BUDGET_BYTES_PER_CONNECTION: u64 = 96 * 1024;
 
 /// The longest time that a request waits for this node's metadata to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
 /// For how long the health report says that the port has refused a client because it was full.
-const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(60);
+const REFUSAL_REPORT_DURATION: Duration = Duration::from_secs(60);
 
 /// A node's HTTP service. Its port is only started when a listener opens or another node forwards a
 /// request.
@@ -177,7 +177,7 @@ impl Gateway {
     /// full.
     pub(crate) fn finding(&self) -> Option<Finding> {
         let port = self.address.get().and(self.port.get())?;
-        port.last_refusal().filter(|at| at.elapsed() < REFUSAL_REPORT_TIME)?;
+        port.last_refusal().filter(|at| at.elapsed() < REFUSAL_REPORT_DURATION)?;
         let (total, per_address) = self.node.connection_caps(None);
         Some(codes::HTTP_REFUSING.finding(format!(
             "the HTTP port refuses clients: it may have {total} connections, {} of them from one \

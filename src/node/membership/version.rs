@@ -1,8 +1,8 @@
 //! Records the finalised metadata version in the data directory.
 //!
 //! Invariants:
-//! - The gate that lets lower layers write a newer format opens only after `meta.properties`
-//!   durably makes older binaries refuse the directory.
+//! - The new version is durable in `meta.properties` before the `VersionGate` lets lower layers
+//!   write its formats. Older binaries refuse the directory from then on.
 //! - A version too old for this release to serve (it "needs migration") is never recorded, although
 //!   a replay of the metadata log passes through it.
 //! - `prepare_old_logs` runs before the stored version is raised, because afterwards nothing shows

@@ -1,6 +1,7 @@
 //! This node's part in recovery elections, in which the controller picks a leader for a leaderless
-//! partition by comparing its replicas' logs. The node reports each such log, and how far its
-//! provenance (whether it has lost or discarded records, or stopped cleanly) lets it be trusted.
+//! partition by comparing its replicas' logs. The node reports each such log, and how far it can be
+//! trusted. That depends on the replica's *provenance*: whether it has lost or discarded records,
+//! or stopped cleanly.
 
 use crate::membership::broker::Broker;
 use purlin_base::env::shutdown::Shutdown;
@@ -17,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The history of this node's replicas, which their logs cannot show.
+/// What has happened to this node's replicas that their logs cannot show, such as a loss of records
+/// or a clean stop.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
     replicas: Mutex<Replicas>,
@@ -34,8 +36,8 @@ struct Replicas {
     /// The replicas that may have discarded records. This index exists because every change of the
     /// metadata has to check whether there are any.
     suspect: BTreeSet<PartitionId>,
-    /// Whether a replica that had lost records is in sync again, so that the checkpoint file, which
-    /// may list it as incomplete, is out of date.
+    /// Whether a replica that had lost records is in sync again. The checkpoint file may still list
+    /// that replica as incomplete, so it is out of date.
     caught_up: bool,
 }
 
@@ -115,13 +117,13 @@ impl Evidence {
     }
 
     /// Whether any replica's partition is in a recovery election.
-    fn is_electing(&self) -> bool {
+    fn has_recovery_election(&self) -> bool {
         !self.replicas.lock().electing.is_empty()
     }
 
     /// Wakes the reporting task, if any partition is in a recovery election.
     pub(crate) fn report_soon(&self) {
-        if self.is_electing() {
+        if self.has_recovery_election() {
             self.wake.notify_one();
         }
     }
@@ -202,7 +204,7 @@ pub(crate) async fn report(
                 }
             }
             tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
-            let repeats = evidence.is_electing();
+            let repeats = evidence.has_recovery_election();
             tokio::select! {
                 () = evidence.wake.notified() => {}
                 () = tokio::time::sleep(Duration::from_millis(REPEAT_MS)), if repeats => {}

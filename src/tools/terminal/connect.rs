@@ -24,7 +24,7 @@ use std::time::Duration;
 /// the same cluster.
 const FOREIGN_CHECK_WAIT: Duration = Duration::from_millis(250);
 /// The same wait before a destructive change, for which a wrong cluster matters more.
-const FOREIGN_CHECK_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
+const FOREIGN_CHECK_WAIT_BEFORE_CHANGE: Duration = Duration::from_secs(1);
 
 /// How to reach the cluster.
 #[derive(Debug, Clone, clap::Args)]
@@ -116,7 +116,7 @@ impl Connect {
         self.show_context()?;
         let cluster = self.first_cluster().await?;
         if let Some(foreign) =
-            Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT_TO_CHANGE)).await
+            Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT_BEFORE_CHANGE)).await
         {
             if foreign.is_proven {
                 let cause = format!("{}; nothing was changed", foreign.cause);

@@ -63,8 +63,8 @@ pub(crate) struct Rebalancer {
     contacts: Arc<Contacts>,
     /// This node's replicas and settings, once `attach` has been called.
     node: OnceLock<Arc<dyn LocalNode>>,
-    /// The status of self-healing (replacing dead nodes, relieving full disks and spreading
-    /// replicas over racks) after its latest step. It is current only on the controller.
+    /// The status of self-healing after its latest step. It is current only on the controller.
+    /// Self-healing replaces dead nodes, relieves full disks and spreads replicas over racks.
     healing: Mutex<HealingStatus>,
 }
 
@@ -110,7 +110,7 @@ impl Rebalancer {
             match driver.next(now_ms, image.state(), automatic) {
                 Action::Wait => {}
                 Action::Plan => {
-                    if let Some(plan) = self.with_sizes(Plan::new).await {
+                    if let Some(plan) = self.compute_from_sizes(Plan::new).await {
                         driver.planned(
                             plan.avoiding_broken_links(&self.contacts.links(), image.state()),
                         );
@@ -186,8 +186,8 @@ impl Rebalancer {
     }
 
     /// Asks every unfenced broker for its replicas' sizes. That includes brokers that were demoted
-    /// for a bad disk, which may hold a partition's only replica. If a broker gives no sizes, its
-    /// report is `None` if it is active, and empty otherwise.
+    /// for a bad disk, which may hold a partition's only replica. An active broker that gives no
+    /// sizes is reported as `None`, and an inactive one as an empty list.
     async fn size_reports(&self) -> Vec<Option<ReplicaSizes>> {
         let image = self.proposer.publisher.image();
         let mut calls = Vec::new();
@@ -201,7 +201,7 @@ impl Rebalancer {
     }
 
     /// Collects the sizes, then runs `work` off the async threads.
-    async fn with_sizes<T: Send + 'static>(&self, work: fn(&State, &Sizes) -> T) -> Option<T> {
+    async fn compute_from_sizes<T: Send + 'static>(&self, work: fn(&State, &Sizes) -> T) -> Option<T> {
         let reports = self.size_reports().await;
         let image = self.proposer.publisher.image();
         spawn::blocking("rebalance plan", move || {
@@ -262,7 +262,7 @@ impl Rebalancer {
                 let preview = |state: &State, sizes: &Sizes| {
                     Reply::Plan(Plan::new(state, sizes).preview(state, sizes))
                 };
-                let reply = self.with_sizes(preview).await;
+                let reply = self.compute_from_sizes(preview).await;
                 reply.unwrap_or_else(|| Reply::Refused("planning failed; see the log".to_owned()))
             }
         }

@@ -64,12 +64,12 @@ struct Inner {
     activity: WriteTimer,
     /// Which entries each member is known to have held, to detect members that lost some.
     progress: Mutex<Progress>,
-    /// Whether the vote file has the newer format, that of the module `vote_slots`.
+    /// Whether the vote file has the newer format, which the module `vote_slots` writes.
     has_slot_format: AtomicBool,
     member_context: OnceLock<MemberContext>,
 }
 
-/// Set once the store belongs to a running member, with a state machine beside it.
+/// What `LogStore::attach` provides once the store belongs to a running Raft member.
 #[derive(Debug)]
 struct MemberContext {
     /// Provides the metadata that the state machine has applied.
@@ -145,8 +145,9 @@ impl LogView {
         self.0.pointers.lock().last
     }
 
-    /// The last entry that is known to be committed, if this member still has the vote `leader`. An
-    /// entry that was committed under a later vote may be missing from the log of `leader`.
+    /// Returns the last entry that is known to be committed. It returns `None` unless this member's
+    /// vote is still `leader`, because that leader's log may lack an entry that was committed under
+    /// a later vote.
     pub(super) fn committed_under(&self, leader: Vote) -> Option<LogId> {
         let pointers = self.0.pointers.lock();
         pointers.committed.max(pointers.purged).filter(|_| pointers.vote == Some(leader))
@@ -174,7 +175,7 @@ pub(super) struct LogBounds {
     pub(super) last: Option<LogId>,
 }
 
-/// Makes a directory whose name survives a power cut, and those above it.
+/// Creates a directory and its ancestors, and syncs their names so that they survive a power cut.
 pub(super) fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     disk.create_dir_all(dir).map_err(Error::io(dir))?;
     // An earlier start may have been killed between making a directory and syncing its name, so
@@ -284,7 +285,8 @@ impl LogStore {
         Ok((Self { inner, writer }, LogBounds { purged, last }, thread))
     }
 
-    /// Makes the store part of a running member, whose writes are overdue after this long.
+    /// Makes the store part of a running member. A write counts as hung once it has taken longer
+    /// than `overdue`.
     pub(super) fn attach(&self, publisher: Arc<Publisher>, overdue: Duration) {
         self.inner.member_context.get_or_init(|| MemberContext { publisher, overdue });
     }
@@ -367,7 +369,7 @@ impl Inner {
         !self.has_slot_format.load(Ordering::Relaxed) && self.is_migrated()
     }
 
-    /// Whether the cluster's metadata version needs no migration any more. Until then, the
+    /// Whether the cluster's metadata version is new enough to need no migration. Until it is, the
     /// directory gets no file that the previous release may not know.
     fn is_migrated(&self) -> bool {
         let image =

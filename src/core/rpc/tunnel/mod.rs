@@ -46,16 +46,15 @@ pub trait Delegate: Send + Sync {
 }
 
 /// An attempt to open a tunnel, which all waiting callers share.
-type Dialling = Shared<BoxFuture<'static, Result<Arc<Tunnel>, String>>>;
+type SharedDialAttempt = Shared<BoxFuture<'static, Result<Arc<Tunnel>, String>>>;
 
 /// This node's tunnels to other nodes, and the server of the delegated connections to this node.
 #[derive(Debug, Default)]
 pub(super) struct Tunnels {
     /// Serves the delegated connections to this node, once it is set.
     pub(super) delegate: OnceLock<Weak<dyn Delegate>>,
-    /// For each other node, the signal that closes its tunnel, and the attempt that yields the
-    /// tunnel.
-    outgoing: Mutex<BTreeMap<NodeId, (CloseSignal, Dialling)>>,
+    /// The tunnel to each other node, as the signal that closes it and the future that opens it.
+    outgoing: Mutex<BTreeMap<NodeId, (CloseSignal, SharedDialAttempt)>>,
 }
 
 /// Whether a handshake asks for a tunnel. It does if it has the probe class and names a cluster and

@@ -1,10 +1,10 @@
 //! The ranges that this replica cannot serve, until they are repaired, and the marker that makes a
 //! replica copy the whole log again (decision 050).
 //!
-//! The log's `CorruptionLedger` records three things. A hole is a corrupt range whose bounds are
-//! known, and over which a placeholder batch may have been written. A reported offset is one at
-//! which a read found corruption that a scrub, which scans the segments, has yet to locate. The
-//! missing tail is a range beyond the log end offset that the log should have.
+//! The log's `CorruptionLedger` records three things. A *hole* is a corrupt range whose bounds are
+//! known. A placeholder batch may have been written over it. A *reported offset* is where a read
+//! found corruption. A scrub, which scans the segments, has yet to find its bounds. The *missing
+//! tail* is a range beyond the log end offset that the log should have.
 
 use crate::batch::placeholder::filler;
 use crate::config::Origin;
@@ -61,7 +61,7 @@ impl CorruptRanges<'_> {
         })
     }
 
-    /// Where the adjacent holes from `from` on end; `from` itself if it lies in none.
+    /// Returns the first offset at or after `from` that lies in no hole.
     #[must_use]
     pub fn end_of_holes(self, from: Offset) -> Offset {
         let extend = |upto: Offset, hole: CorruptRange| {

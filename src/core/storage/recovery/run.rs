@@ -35,8 +35,8 @@ impl Recovery {
     /// Finds the log's end, deals with its holes, and rebuilds the state that derives from its
     /// batches.
     pub(crate) fn recover(&mut self) -> Result<(), Error> {
-        let clean_end = if self.hints.clean_shutdown {
-            self.log.segments.clean_end(&self.evidence)?
+        let end_after_clean_stop = if self.hints.clean_shutdown {
+            self.log.segments.end_after_clean_stop(&self.evidence)?
         } else {
             None
         };
@@ -44,9 +44,9 @@ impl Recovery {
         let point =
             self.durable.map_or(checkpoint, |durable| durable.recovery_point.min(checkpoint));
         let corrupt_txn_index = self.load_txn_checksums()?;
-        let unclean = clean_end.is_none().then(|| self.log.segments.index_of(point));
+        let unclean = end_after_clean_stop.is_none().then(|| self.log.segments.index_of(point));
         let Some(first) = unclean.into_iter().chain(corrupt_txn_index).min() else {
-            self.log.segments.set_end(clean_end.unwrap_or(self.log.segments.end()));
+            self.log.segments.set_end(end_after_clean_stop.unwrap_or(self.log.segments.end()));
             self.load_epochs(self.log.segments.end())?;
             self.log.epochs.truncate_from_end(self.log.segments.end());
             return self.log.derived().rebuild_producers();
@@ -62,13 +62,13 @@ impl Recovery {
         // Recovery may resume at the checkpoint even if this segment's transaction index failed its
         // check, because the checkpoint has its own checksum of the aborted transactions before it.
         let may_resume = self.hints.flushed_checkpoint.is_some() && unclean == Some(first);
-        let resume = if may_resume { self.read_resume(first)? } else { None };
+        let resume = if may_resume { self.read_recovery_checkpoint(first)? } else { None };
         let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
         let verified_upto = self.load_epochs(from)?;
         let mut epochs = self.epoch_reader(self.log.epochs.clone(), verified_upto)?;
         let (scan, leftovers) = self.scan(first, resume.as_ref(), &mut epochs)?;
         let plan = scan.decide(&self.evidence);
-        self.check_readable(&plan)?;
+        self.refuse_removing_unreadable(&plan)?;
         self.log.segments.set_end(plan.end);
         self.log.epochs = epochs.finish(plan.end);
         self.log.unsynced.note_dir_change();
@@ -97,7 +97,7 @@ impl Recovery {
     /// Fails if the plan would remove bytes that the disk could not read, because a read error may
     /// be temporary. Only a replica with peers may remove them, and only if another file shows that
     /// the disk can be read at all.
-    fn check_readable(&self, plan: &Plan) -> Result<(), Error> {
+    fn refuse_removing_unreadable(&self, plan: &Plan) -> Result<(), Error> {
         let can_read = || matches!(read_topic_id(&self.log.dir.disk, &self.log.dir), Ok(Some(_)));
         let has_bad_blocks =
             self.log.segments.iter().any(|segment| !segment.files.bad_blocks.is_empty());
@@ -123,9 +123,9 @@ impl Recovery {
         Ok(())
     }
 
-    /// Reads the segments from `first` on, and rebuilds their indexes, which are only hints. Also
-    /// returns the list positions of the leftover segments, whose offsets an earlier segment
-    /// already covers.
+    /// Reads the segments from `first` on, and rebuilds their indexes, which are only hints. It
+    /// also returns the positions of leftover segments in the segment list. A segment is a leftover
+    /// if an earlier one already covers its offsets.
     fn scan(
         &mut self,
         first: usize,
@@ -262,7 +262,7 @@ impl Recovery {
     }
 
     /// The checkpoint in the segment at `segment_index`, if it can be trusted.
-    pub(crate) fn read_resume(
+    pub(crate) fn read_recovery_checkpoint(
         &self,
         segment_index: usize,
     ) -> Result<Option<RecoveryCheckpoint>, Error> {
@@ -282,7 +282,7 @@ fn reason_of(kind: CorruptionKind) -> Reason {
 
 impl Segments {
     /// The log end offset, if the end of the last segment is as a clean stop leaves it.
-    fn clean_end(&self, evidence: &Evidence) -> Result<Option<Offset>, Error> {
+    fn end_after_clean_stop(&self, evidence: &Evidence) -> Result<Option<Offset>, Error> {
         let Some(last) = self.back() else { return Ok(None) };
         let file = last.files.log().map_err(last.io())?;
         let start = last.scan_start(Offset(i64::MAX)).map_err(last.io())?;

@@ -1,5 +1,6 @@
 //! Checks the records of an HTTP write against their topic's settings, and divides them among
-//! partitions and batches. A part is the records of one batch, as a `BatchPlan`.
+//! partitions and batches. A `BatchPlan` lists the records of one batch, and is called a *part* in
+//! variable names.
 
 use super::{Fault, TopicRules};
 use crate::Error;
@@ -127,7 +128,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Fails for a record that the log would accept, and retention would delete within minutes.
+/// Refuses a record whose timestamp is already older than the topic's retention. The log would
+/// accept it, but retention would delete it within minutes.
 pub(super) fn refuse_expired(
     topic: &TopicRules,
     records: &[ProducerRecord],
@@ -187,7 +189,7 @@ pub(super) fn pack(
     parts
 }
 
-/// The parts of each partition.
+/// Groups the plans by partition. They must be ordered by partition.
 pub(super) fn by_partition(parts: &[BatchPlan]) -> impl Iterator<Item = &[BatchPlan]> {
     parts.chunk_by(|part, next| part.partition == next.partition)
 }

@@ -78,10 +78,10 @@ impl SourceTopics {
         let own_id = image.cluster_id().to_string();
         let mut cycle = None;
         let mut items = unmatched(task, source, &image, &selected);
-        items.extend(written_after_cutover(task, source, &image, &selected).await);
+        items.extend(gaps_for_writes_after_cutover(task, source, &image, &selected).await);
         let suspects =
-            [recreated(task, &image, &selected), retired_by_name(task, &image, &selected)];
-        items.extend(drop_empty_topics(source, &selected, suspects.concat()).await);
+            [recreated(task, &image, &selected), gaps_for_retired_names(task, &image, &selected)];
+        items.extend(without_empty_topics(source, &selected, suspects.concat()).await);
         selected.retain(|name, source_topic| {
             let local = image.topic_by_name(name);
             if let Some(link) = local
@@ -135,7 +135,7 @@ impl SourceTopics {
 
     /// The configs for a new copy: the source's or, if those are unreadable, ones that delete no
     /// records.
-    fn configs_of(&self, name: &str) -> ConfigMap {
+    fn configs_for_new_copy(&self, name: &str) -> ConfigMap {
         self.configs
             .get(name)
             .map_or_else(configs::keep_everything, |configs| configs.copied.clone())
@@ -219,7 +219,7 @@ impl SourceTopics {
                     replication_factor: -1,
                     assignments: Vec::new(),
                     configs: self
-                        .configs_of(&topic.name)
+                        .configs_for_new_copy(&topic.name)
                         .into_iter()
                         .map(|(key, value)| (key, Some(value)))
                         .collect(),
@@ -388,9 +388,9 @@ fn name_conflict(image: &Image, topic: &Topic, source: &str) -> Item {
     }
 }
 
-/// Returns the gaps for topics that were cut over early, as in a rehearsal, and whose source has
-/// got more records since.
-async fn written_after_cutover(
+/// Returns a gap for each topic whose source got more records after the cut-over. That happens if a
+/// topic is cut over early, as in a rehearsal.
+async fn gaps_for_writes_after_cutover(
     task: &Task,
     source: &Source,
     image: &Image,
@@ -429,7 +429,7 @@ async fn written_after_cutover(
     items
 }
 
-/// The topics that were cut over, and whose name has another id at the source now.
+/// Returns a gap for each topic that was recreated at the source after its cut-over.
 fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "the source has a new topic of this name, whose records are not copied; move its producers, send those records again and waive it";
     let recreated_topics = image.state().mirrored(&task.name).filter(|(topic, link)| {
@@ -443,7 +443,7 @@ fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
 
 /// The gaps for topics whose copy was deleted here, and which had no id at the source. Such a topic
 /// is remembered only by its name, which a new topic can have too.
-fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
+fn gaps_for_retired_names(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "its copy was deleted here after the cut-over, and the source may have a new topic of this name; waive it if its records are not needed, or create another mirror for it";
     let Ok(mirror) = task.mirror(image) else { return Vec::new() };
     let has_mirror = |name: &str| {
@@ -461,7 +461,7 @@ fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
 
 /// Drops the items whose topics are known to be empty at the source. Such a topic has nothing to
 /// lose, and a consumer may have created it automatically.
-async fn drop_empty_topics(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
+async fn without_empty_topics(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
     let names = items.iter().flat_map(|gap| &gap.topics);
     let suspect_topics: Topics =
         names.filter_map(|name| Some((name.clone(), Arc::clone(listed.get(name)?)))).collect_tree();
@@ -479,7 +479,7 @@ async fn drop_empty_topics(source: &Source, listed: &Topics, mut items: Vec<Item
 pub(crate) async fn new_source_topics(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let listed = source.topics(None).await?;
     let image = task.node.image();
-    let mut items = drop_empty_topics(source, &listed, recreated(task, &image, &listed)).await;
+    let mut items = without_empty_topics(source, &listed, recreated(task, &image, &listed)).await;
     let mirror = task.mirror(&image)?;
     let new = listed.values().filter(|topic| {
         mirror.settings.selects(&topic.name)
@@ -492,8 +492,8 @@ pub(crate) async fn new_source_topics(task: &Task, source: &Source) -> Result<Ve
     Ok(items)
 }
 
-/// The gaps for copies whose source topic is gone, for source topics whose copy was failed over and
-/// deleted, and for patterns that select no topic at all.
+/// Returns the gaps for three kinds of mismatch: a copy's source topic is gone, a source topic's
+/// copy was failed over and deleted, or the patterns select no topic at all.
 fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Vec<Item> {
     let mut items = Vec::new();
     let mirror = &task.name;

@@ -11,8 +11,8 @@ use crate::limits::{MESSAGES_MAX, NAME_BYTES_MAX};
 use crate::text::position;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Collects the types of the schemas that a schema refers to, and then its own. A *document* is the
-/// JSON text of one of these schemas.
+/// Collects the types of one schema and its references. The referenced schemas are added first, and
+/// the schema itself last. A *document* is the JSON text of one of them.
 #[derive(Default)]
 pub(super) struct Parser {
     avro: Avro,
@@ -23,7 +23,8 @@ pub(super) struct Parser {
     /// Whether invalid names and defaults are errors.
     strict: bool,
     warnings: Vec<ErrorAt>,
-    /// If present, unknown names are collected here, and are no error.
+    /// If this is `Some`, a reference to an undefined type is not an error, and its name is
+    /// collected here.
     undefined: Option<BTreeSet<String>>,
 }
 
@@ -68,6 +69,7 @@ impl Parser {
         self.avro.types.len() - 1
     }
 
+    /// Parses the type that `node` describes, and warns of a logical type that is ignored.
     fn schema(&mut self, node: &Node, namespace: &str) -> Result<TypeId, ErrorAt> {
         let id = self.kind(node, namespace)?;
         self.warnings.extend(
@@ -76,6 +78,7 @@ impl Parser {
         Ok(id)
     }
 
+    /// Parses the type that `node` describes, and returns its id in the table of types.
     fn kind(&mut self, node: &Node, namespace: &str) -> Result<TypeId, ErrorAt> {
         let keyword = match &node.value {
             Value::String(name) => return self.named(name, node, namespace),
@@ -94,7 +97,7 @@ impl Parser {
         Ok(self.push(kind))
     }
 
-    /// A primitive type, or one that was defined earlier.
+    /// Resolves `name` to a primitive type, or to a type that was defined earlier.
     fn named(&mut self, name: &str, node: &Node, namespace: &str) -> Result<TypeId, ErrorAt> {
         if let Some(primitive) = logical::primitive(name, node) {
             return Ok(self.push(primitive));
@@ -302,6 +305,7 @@ fn member<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a Node, ErrorA
     node.get(key).ok_or_else(|| (node.at, format!("{owner} needs \"{key}\"")))
 }
 
+/// Returns a required member of `node` that must be a string.
 fn text<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a str, ErrorAt> {
     let value = member(node, key, owner)?;
     value.as_str().ok_or_else(|| {

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Caching more record schemas than this forces a commit, after which the cache is cleared.
-const SOURCES_MAX: usize = 256;
+const CACHED_SCHEMAS_MAX: usize = 256;
 
 /// The schema of a record's value. `None` stands for the latest schema of the setting `subject`, or
 /// for plain JSON if that is not set.
@@ -71,7 +71,8 @@ pub(super) struct Mapper {
     registry: Option<Registry>,
     /// The latest schema of the setting `subject` when the sink opened, if that is set.
     subject: Source,
-    /// Whether jq replaces the values, which then need not have their source's columns.
+    /// Whether a jq transform replaces the values. They then need not have the columns of their
+    /// record schema.
     transforms: bool,
     /// The format of the rows so far. It is `None` until the table exists, or a batch was accepted.
     accepted: Option<Arc<Format>>,
@@ -80,7 +81,8 @@ pub(super) struct Mapper {
     last_column_id: i32,
     /// The columns that each record schema calls for.
     wanted: BTreeMap<Source, WantedColumns>,
-    /// A converter to the newest format for each record schema whose columns that format has.
+    /// The converters to the newest format, by record schema. A schema has one only if that format
+    /// has its columns.
     converters: Converters,
     /// Converts the keys of tombstones, which have no schema.
     key_converter: Option<Converter>,
@@ -198,7 +200,7 @@ impl Mapper {
         status: TruncationStatus<'_>,
     ) -> Result<(), WriteError> {
         self.discard();
-        let mut sources = sources_of(records);
+        let mut sources = distinct_value_schemas(records);
         if !self.options.is_upsert() {
             return self.draft_for(&sources, None).await;
         }
@@ -261,7 +263,7 @@ impl Mapper {
                 continue;
             }
             let source = &records[index].value_schema;
-            self.load_source_columns(index, source).await?;
+            self.load_wanted_columns(index, source).await?;
             let table = self.format().map(|format| format.schema());
             let is_described = self.wanted[source].is_described();
             alterations::check(&self.options, table, is_described, &alteration, row.as_ref())
@@ -271,8 +273,9 @@ impl Mapper {
         Ok(truncations)
     }
 
-    /// Fetches the columns of the source whose first record is at `index`.
-    async fn load_source_columns(
+    /// Caches in `wanted` the columns that the record schema `source` calls for. If no columns can
+    /// be derived, the error names the record at `index`.
+    async fn load_wanted_columns(
         &mut self,
         index: usize,
         source: &Source,
@@ -325,13 +328,14 @@ impl Mapper {
         schema
     }
 
-    /// Drafts a format for a source before any of its records is read.
+    /// Drafts a format for a record schema before any of its records is read.
     pub(super) async fn prepare_source(&mut self, source: &Source) -> Result<(), Error> {
         self.draft_for(&[(0, source)], None).await.map_err(into_pipeline_error)
     }
 
-    /// Drafts a format that holds `sources`, each of which comes with the index of its first
-    /// record. With `reload`, the schema starts from the columns after that truncation.
+    /// Drafts a format that has the columns of the record schemas in `sources`. Each comes with the
+    /// index of its first record. With `reload`, the schema starts from the columns after that
+    /// truncation.
     async fn draft_for(
         &mut self,
         sources: &[(usize, &Source)],
@@ -354,7 +358,7 @@ impl Mapper {
             if self.converters.contains_key(source) {
                 continue;
             }
-            self.load_source_columns(index, source).await?;
+            self.load_wanted_columns(index, source).await?;
             let wanted = &self.wanted[source];
             let base = changed.as_ref().map(|(_, schema)| schema);
             let next = match base.or(self.format().map(|format| format.schema())) {
@@ -416,7 +420,7 @@ impl Mapper {
 
     /// Whether so many record schemas are cached that the sink must commit.
     pub(super) fn is_full(&self) -> bool {
-        self.wanted.len() > SOURCES_MAX
+        self.wanted.len() > CACHED_SCHEMAS_MAX
     }
 
     /// Clears the caches of record schemas after a commit, if they are full.
@@ -478,7 +482,7 @@ impl Mapper {
         let Some(format) = self.format().cloned() else { return Ok(Vec::new()) };
         // The converters are created again if necessary, because a draft that was made after the
         // records were prepared has dropped them.
-        for (index, source) in sources_of(records) {
+        for (index, source) in distinct_value_schemas(records) {
             self.converter(source).map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
         }
         reject_misread_change_event(records, format.schema())?;
@@ -512,8 +516,8 @@ fn reject_misread_change_event(records: &[Record], schema: &Schema) -> Result<()
     Err(WriteError::Stopped(index, fatal(cause)))
 }
 
-/// Each source with the index of its first record.
-fn sources_of(records: &[Record]) -> Vec<(usize, &Source)> {
+/// Returns each distinct value schema in `records`, with the index of the first record that has it.
+fn distinct_value_schemas(records: &[Record]) -> Vec<(usize, &Source)> {
     let mut sources: Vec<(usize, &Source)> = Vec::new();
     for (index, record) in records.iter().enumerate() {
         if record.value.is_some()

@@ -35,7 +35,8 @@ const SEARCH_RETRY_MS: u64 = 2_000;
 /// A channel through which a request learns the outcome of the next call to the store.
 pub(super) type Ticket = oneshot::Sender<Result<(), Error>>;
 
-/// One group's delivery from one partition, while this node leads it without a break.
+/// A share-partition, which delivers one partition's records to one group. It closes when this
+/// node's leadership is interrupted.
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(super) key: Key,
@@ -85,10 +86,11 @@ pub(super) struct Inner {
     /// When the latest successful call to the store began.
     pub(super) confirmed_at: Instant,
     /// When a reader without a session last fetched.
-    pub(super) polled_at: Option<Instant>,
+    pub(super) sessionless_fetch_at: Option<Instant>,
     /// Why the queue was closed, if it was.
     pub(super) closed: Option<Error>,
-    /// The oldest unfinished offset when it was last read, and its batch's timestamp.
+    /// The offset of the oldest unfinished record, and the timestamp of its batch. It is a cached
+    /// value, which may be out of date.
     pub(super) oldest: Option<(Offset, TimestampMs)>,
     /// When `oldest` was last read from the bucket, unless a fetch has read since.
     pub(super) oldest_downloaded_at_ms: Option<i64>,
@@ -156,15 +158,16 @@ fn policy(settings: &ShareSettings, has_delays: bool, memory: &MemoryAccount) ->
 }
 
 /// Whether the topic is read-only, as while it is mirrored or restored. This cluster must not give
-/// up the topic's jobs during that time.
+/// up on delivering the topic's jobs during that time.
 pub(super) fn is_read_only(image: &purlin_metadata::Image, partition: &Partition) -> bool {
     let topic = &partition.topic_partition().topic;
     image.state().read_only_reason(topic.as_str()).is_some()
         || image.running_restore(topic).is_some()
 }
 
-/// The offset below which the log is the one that the leader of `epoch` had.
-fn epoch_end(partition: &Partition, epoch: LeaderEpoch) -> Offset {
+/// Returns the offset at which leader epoch `epoch` ends. Below it, this log matches the log of
+/// that epoch's leader.
+fn end_offset_of_epoch(partition: &Partition, epoch: LeaderEpoch) -> Offset {
     match partition.lookups().epoch_end_offset(LeaderEpoch::NONE, epoch) {
         // No later epoch has begun.
         Ok((_, end)) if end == Offset::NONE => Offset(i64::MAX),
@@ -269,7 +272,7 @@ impl Queue {
         let log = Arc::clone(&partition);
         let now_ms = handles.clock.monotonic_ms();
         let load = move || {
-            let end = |epoch| if is_copy { Offset::ZERO } else { epoch_end(&log, epoch) };
+            let end = |epoch| if is_copy { Offset::ZERO } else { end_offset_of_epoch(&log, epoch) };
             let pages = index.into_iter().map(|page| pages::decode(&page, seed, end));
             let stored = stored::from_claim(&claimed, start);
             SharePartition::load(stored, pages, policy, offsets.log_end, now_ms)
@@ -286,7 +289,7 @@ impl Queue {
             offsets,
             tickets: Vec::new(),
             confirmed_at: began,
-            polled_at: None,
+            sessionless_fetch_at: None,
             closed: None,
             oldest: None,
             oldest_downloaded_at_ms: None,
@@ -456,12 +459,12 @@ impl Queue {
     /// Notes the time of a fetch without a share session, which keeps the queue from counting as
     /// idle.
     pub(crate) fn record_poll(&self) {
-        self.lock().polled_at = Some(Instant::now());
+        self.lock().sessionless_fetch_at = Some(Instant::now());
     }
 
-    /// Checks that no other leader had taken over the share-partition at some time after `since`.
-    /// Any successful call to the store that began after `since` proves that, so it waits for a new
-    /// call only if there was none.
+    /// Confirms that this node still owned the share-partition at `since` or later. A successful
+    /// call to the store that began no earlier than `since` is the proof. If there has been no such
+    /// call, this waits for the next one.
     pub(crate) async fn confirm(&self, since: Instant) -> Result<(), Error> {
         let ticket = {
             let mut inner = self.lock();
@@ -491,13 +494,14 @@ impl Queue {
         }
     }
 
-    /// Ranks an idle queue by whether retention threatens its records, and then by its backlog. The
-    /// lowest is unloaded first. Returns `None` while the queue has readers, locks, dead letters,
-    /// pending acknowledgements or unwritten state.
+    /// Returns an idle queue's priority for staying loaded: whether retention threatens its
+    /// records, and then its backlog. The queue with the lowest priority is unloaded first. Returns
+    /// `None` while the queue has readers, locks, dead letters, pending acknowledgements or
+    /// unwritten state.
     pub(super) fn keep_priority_if_idle(&self) -> Option<(bool, u64)> {
         let inner = self.lock();
         if inner
-            .polled_at
+            .sessionless_fetch_at
             .is_some_and(|at| at.elapsed().as_millis() < u128::from(MEMBER_SESSION_MS))
         {
             return None;

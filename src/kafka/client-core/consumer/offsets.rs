@@ -130,7 +130,8 @@ impl Lookup<'_> {
         }
     }
 
-    /// Those of the partitions that have a leader, with their leader epochs.
+    /// Groups the partitions by leader, each with its leader epoch. Those without a leader are left
+    /// out.
     pub fn by_leader(
         self,
         partitions: impl Iterator<Item = i32>,
@@ -144,7 +145,8 @@ impl Lookup<'_> {
         led
     }
 
-    /// Asks one leader once, for partitions with their leader epochs.
+    /// Sends one ListOffsets request to `node`, without retrying. Each partition comes with its
+    /// leader epoch.
     pub async fn at_leader(
         self,
         node: NodeId,
@@ -161,7 +163,7 @@ impl Lookup<'_> {
         let mut ends = BTreeMap::new();
         for (partition, offset) in self.find(partitions, OffsetQuery::Latest).await? {
             let is_provisional = self.accepts_read_only && offset == Offset::NONE;
-            let offset = if is_provisional { self.fetched_end(partition).await? } else { offset };
+            let offset = if is_provisional { self.find_end_by_fetch(partition).await? } else { offset };
             ends.insert(partition, End { offset, is_provisional });
         }
         Ok(ends)
@@ -189,7 +191,7 @@ impl Lookup<'_> {
 
     /// Learns the high watermark or last stable offset from a minimal Fetch, for a read-only
     /// replica that refuses to give its end in ListOffsets.
-    async fn fetched_end(self, partition: i32) -> Result<Offset, Error> {
+    async fn find_end_by_fetch(self, partition: i32) -> Result<Offset, Error> {
         let Self { cluster, topic, isolation, .. } = self;
         let what = || format!("finding the end of {topic}-{partition}");
         let unavailable = || Error::refused(what(), ErrorCode::LeaderNotAvailable, None);

@@ -14,7 +14,7 @@ use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
-/// For how many leader epochs of a partition the highest watermark is tracked separately. Older
+/// The number of a partition's leader epochs whose highest watermarks are tracked separately. Older
 /// ones are merged.
 const EPOCHS_KEPT: usize = 8;
 
@@ -50,7 +50,7 @@ fn writes(ops: &[Op]) -> BTreeMap<&str, BTreeMap<u64, Write>> {
 
 /// The order of one register's values, as a graph. Node 0 is the unwritten state. The written
 /// values follow it, and then nodes for points in time, called moments.
-struct ValueOrder {
+struct PrecedenceGraph {
     /// The register's values in ascending order, indexed by graph node. `None` is the unwritten
     /// state.
     values: Vec<Option<u64>>,
@@ -60,10 +60,10 @@ struct ValueOrder {
     /// The graph node of the moment at which the latest operation ended.
     now: usize,
     /// For each broker, the moment at which the latest read from it ended.
-    on_node: BTreeMap<i32, usize>,
+    last_read_moment_by_broker: BTreeMap<i32, usize>,
 }
 
-impl ValueOrder {
+impl PrecedenceGraph {
     fn new(writes: &BTreeMap<u64, Write>) -> Self {
         let written = writes.iter().map(|(value, write)| (Some(*value), vec![write.begun]));
         let (values, evidence): (Vec<_>, Vec<_>) =
@@ -71,7 +71,7 @@ impl ValueOrder {
         let mut graph = Graph::new(values.len());
         let now = graph.node();
         graph.add(0, now);
-        Self { values, evidence, graph, now, on_node: BTreeMap::new() }
+        Self { values, evidence, graph, now, last_read_moment_by_broker: BTreeMap::new() }
     }
 
     /// The graph's node of a value.
@@ -96,7 +96,7 @@ impl ValueOrder {
         if let Some(node) = node {
             let moment = self.graph.node();
             self.graph.add(graph_node, moment);
-            if let Some(before) = self.on_node.insert(node, moment) {
+            if let Some(before) = self.last_read_moment_by_broker.insert(node, moment) {
                 self.graph.add(before, moment);
             }
         }
@@ -154,7 +154,7 @@ impl ValueOrder {
 
 fn check_registers(ops: &[Op], results: &mut CheckResults) {
     let writes = writes(ops);
-    let mut value_orders: BTreeMap<&str, ValueOrder> = BTreeMap::new();
+    let mut precedence_graphs: BTreeMap<&str, PrecedenceGraph> = BTreeMap::new();
     // The moment at which each open read began.
     let mut requested: BTreeMap<Process, Option<usize>> = BTreeMap::new();
     let no_writes = BTreeMap::new();
@@ -162,16 +162,16 @@ fn check_registers(ops: &[Op], results: &mut CheckResults) {
         let (Action::Write(register, _) | Action::Read(register, _)) = &op.action else { continue };
         let name = register.name.as_str();
         let writes = writes.get(name).unwrap_or(&no_writes);
-        let value_order = value_orders.entry(name).or_insert_with(|| ValueOrder::new(writes));
+        let precedence = precedence_graphs.entry(name).or_insert_with(|| PrecedenceGraph::new(writes));
         match (&op.action, op.kind) {
             (Action::Write(_, value), Kind::Invoke) => {
-                value_order.record_begin(Some(*value), Some(value_order.now));
+                precedence.record_begin(Some(*value), Some(precedence.now));
             }
-            (Action::Write(_, value), Kind::Ok) => value_order.record_end(Some(*value), None),
+            (Action::Write(_, value), Kind::Ok) => precedence.record_end(Some(*value), None),
             (Action::Read(..), Kind::Invoke) => {
                 let predecessor = match register.node {
-                    None => Some(value_order.now),
-                    Some(node) => value_order.on_node.get(&node).copied(),
+                    None => Some(precedence.now),
+                    Some(node) => precedence.last_read_moment_by_broker.get(&node).copied(),
                 };
                 requested.insert(op.process, predecessor);
             }
@@ -193,15 +193,15 @@ fn check_registers(ops: &[Op], results: &mut CheckResults) {
                         continue;
                     }
                 }
-                value_order.record_begin(*value, predecessor);
-                value_order.record_end(*value, register.node);
-                value_order.add_evidence(*value, op.index);
+                precedence.record_begin(*value, predecessor);
+                precedence.record_end(*value, register.node);
+                precedence.add_evidence(*value, op.index);
             }
             _ => {}
         }
     }
-    for (name, value_order) in value_orders {
-        value_order.validate(name, results);
+    for (name, precedence) in precedence_graphs {
+        precedence.validate(name, results);
     }
 }
 

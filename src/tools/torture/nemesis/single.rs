@@ -25,7 +25,7 @@ pub(super) struct ActiveFault {
     nodes: Vec<usize>,
 }
 
-/// Injects single faults, and remembers what has to be undone after a round.
+/// Injects single faults, and remembers which drains have to be undone after a round.
 #[derive(Debug, Default)]
 pub(super) struct SingleFaults {
     /// The drained nodes, whose drain has yet to be undone.
@@ -87,16 +87,16 @@ impl SingleFaults {
         };
         // Most faults are recorded before they are injected. These three may be refused or reduced
         // to a kill, so they are recorded only afterwards.
-        let cannot_be_refused =
+        let is_recorded_before_injection =
             !matches!(kind, FaultKind::Corrupt | FaultKind::Drain | FaultKind::Wipe);
-        if cannot_be_refused {
+        if is_recorded_before_injection {
             testbed.recorder.fault(kind.name(), &what, true);
         }
         let done = self.inject(testbed, kind, &nodes).await?;
         let Some(kind) = done else {
             return Ok(ActiveFault { kind, what: "left out: it was refused".to_owned(), nodes });
         };
-        if !cannot_be_refused {
+        if !is_recorded_before_injection {
             testbed.recorder.fault(kind.name(), &what, true);
         }
         Ok(ActiveFault { kind, what, nodes })

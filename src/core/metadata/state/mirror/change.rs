@@ -48,7 +48,8 @@ pub struct Origin {
     pub config_keys: BTreeSet<String>,
 }
 
-/// A local topic that a failback turns into a copy of the topic that replaced it.
+/// One topic of a failback. The local topic is truncated, and becomes a copy of the topic that
+/// replaced it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Return {
     /// The topic that replaced the local one, and that is now its source.
@@ -77,7 +78,8 @@ pub enum Step {
     Access(Vec<access::Change>),
     /// Records whether the mirror keeps the schema registry in import mode.
     HoldRegistry(bool),
-    /// Stores the progress that leaders report, each in its leader epoch.
+    /// Stores the copying progress of partitions. An item is skipped if its leader epoch is no
+    /// longer current.
     Checkpoint(Vec<(PartitionId, LeaderEpoch, Checkpoint)>),
     /// Truncates the partition, so that it is copied again from the start.
     CopyAfresh(PartitionId, LeaderEpoch),
@@ -171,7 +173,7 @@ impl MirrorEditor<'_> {
             Step::Delete => self.delete()?,
             Step::Link(origins, now) => {
                 self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
-                self.forget_old_links();
+                self.drop_excess_deleted_links();
                 origins.into_iter().for_each(|origin| self.link(origin, now));
             }
             Step::Access(changes) => self.copy_access(changes)?,
@@ -374,10 +376,10 @@ impl MirrorEditor<'_> {
         Some(())
     }
 
-    /// A link in the `Copying` phase. Its range of source epochs, which are the leader epochs that
-    /// copied batches may have, ends above both the source's epoch and `used_below`, the local
-    /// topic's lowest unused leader epoch.
-    fn new_link(&self, origin: Origin, since: TimestampMs, used_below: i32) -> Link {
+    /// Builds a link in the `Copying` phase. Its `source_epochs` are the leader epochs that copied
+    /// batches may have. That range ends above both the source's epoch and the local topic's
+    /// `first_unused_epoch`.
+    fn new_link(&self, origin: Origin, since: TimestampMs, first_unused_epoch: i32) -> Link {
         let Origin { source_id, lineage, leader_epoch, config_keys, .. } = origin;
         Link {
             mirror: Some(self.name.to_owned()),
@@ -386,7 +388,7 @@ impl MirrorEditor<'_> {
             lineage,
             config_keys,
             since,
-            source_epochs: 0..epoch_above(leader_epoch.0.max(used_below)),
+            source_epochs: 0..epoch_far_above(leader_epoch.0.max(first_unused_epoch)),
             ..Link::default()
         }
     }
@@ -523,13 +525,13 @@ impl MirrorEditor<'_> {
         link.config_keys = origin.config_keys;
         if origin.leader_epoch.0 >= link.source_epochs.end {
             link.source_epochs = unused_epoch_number.min(origin.leader_epoch.0)
-                ..epoch_above(origin.leader_epoch.0.max(unused_epoch_number));
+                ..epoch_far_above(origin.leader_epoch.0.max(unused_epoch_number));
             self.bump_leader_epochs(id);
         }
     }
 
     /// Drops the oldest links of deleted topics beyond `DELETED_LINKS_MAX`.
-    fn forget_old_links(&mut self) {
+    fn drop_excess_deleted_links(&mut self) {
         let deleted =
             self.state.mirrors.links().filter(|(id, link)| {
                 link.mirror.is_none() && self.state.topic_by_id(**id).is_none()
@@ -620,7 +622,7 @@ impl MirrorEditor<'_> {
 }
 
 /// A leader epoch far above `epoch`, which leaves room for further elections at the source.
-fn epoch_above(epoch: i32) -> i32 {
+fn epoch_far_above(epoch: i32) -> i32 {
     epoch.min(i32::MAX / 2) + EPOCH_GAP
 }
 

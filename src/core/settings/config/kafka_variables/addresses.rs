@@ -141,7 +141,7 @@ fn check_roles(layer: &mut Layer, problems: &mut Problems) {
     }
 }
 
-/// Kafka's voters, each with its id if that is given.
+/// The voters of Kafka's controller quorum, each with its node id if the setting gives one.
 struct Quorum {
     voters: Vec<(Option<i32>, HostPort)>,
     /// The setting that listed the voters.

@@ -3,9 +3,9 @@
 //! client's `GET records`. *Undoing* a poll moves the positions back, so that the next poll returns
 //! its records again.
 //!
-//! Invariant: an instance has at most one poll, which waits or whose response is in flight. No
-//! other request moves a position or commits its records until that response is delivered, or the
-//! poll is undone.
+//! Invariant: an instance has at most one poll at a time. That poll either waits for records, or
+//! its response is on the way to the client. No other request moves a position or commits its
+//! records until that response is delivered, or the poll is undone.
 
 use super::instance::Instance;
 use super::records;
@@ -45,7 +45,7 @@ const DELIVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// How long the empty response to a poll is delayed if a newer poll has ended it. Two threads that
 /// poll one instance would otherwise end each other's polls before either has fetched anything.
-const SUPERSEDED_PAUSE: Duration = Duration::from_millis(500);
+const SUPERSEDED_POLL_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct InstanceKey {
@@ -74,7 +74,7 @@ struct Request {
     reply: Reply,
 }
 
-/// The request channel of each instance. An entry counts until its task closes the channel.
+/// The request channel of each instance. An instance exists until its task closes the channel.
 #[derive(Default)]
 pub(super) struct Instances(Mutex<HashMap<InstanceKey, mpsc::Sender<Box<Request>>>>);
 
@@ -142,7 +142,7 @@ impl Instances {
             Outcome::Served(result) => result,
             Outcome::Superseded { format, by_poll } => {
                 if by_poll {
-                    sleep(SUPERSEDED_PAUSE).await;
+                    sleep(SUPERSEDED_POLL_DELAY).await;
                 }
                 Ok(records::none(format))
             }
@@ -151,14 +151,14 @@ impl Instances {
 }
 
 /// The response to a poll, until its delivery to the client is confirmed.
-struct InFlight {
+struct InFlightResponse {
     /// The positions at which the response's records begin.
     starts: Vec<ReadPosition>,
     /// Resolves once the response is delivered, and fails if it is not.
     delivered: oneshot::Receiver<()>,
 }
 
-impl InFlight {
+impl InFlightResponse {
     fn of(response: &mut Response, starts: Vec<ReadPosition>) -> Self {
         let (confirm, delivered) = oneshot::channel();
         Delivery::attach(response, move || _ = confirm.send(()));
@@ -167,7 +167,7 @@ impl InFlight {
 }
 
 /// Resolves to `true` when the response in flight is delivered, and to `false` if that fails.
-async fn wait_for_delivery(in_flight: &mut Option<InFlight>) -> bool {
+async fn wait_for_delivery(in_flight: &mut Option<InFlightResponse>) -> bool {
     match in_flight {
         Some(response) => (&mut response.delivered).await.is_ok(),
         None => pending().await,
@@ -181,7 +181,7 @@ struct Task {
     requests: mpsc::Receiver<Box<Request>>,
     /// The request whose arrival has ended a waiting poll. It is served next.
     superseding_request: Option<Box<Request>>,
-    in_flight: Option<InFlight>,
+    in_flight: Option<InFlightResponse>,
 }
 
 impl Task {
@@ -201,7 +201,7 @@ impl Task {
             let Request { caller, command, reply } = *request;
             match (&command, &self.in_flight) {
                 (Command::Poll(_), _) => self.poll(&caller, command, reply).await,
-                (Command::Commit(_), Some(InFlight { starts, .. })) => {
+                (Command::Commit(_), Some(InFlightResponse { starts, .. })) => {
                     let served = self.instance.serve_before_poll(&caller, command, starts.clone());
                     _ = reply.send(Outcome::Served(served.boxed().await));
                 }
@@ -273,7 +273,7 @@ impl Task {
         if let Ok(response) = &mut result
             && !starts.is_empty()
         {
-            self.in_flight = Some(InFlight::of(response, starts));
+            self.in_flight = Some(InFlightResponse::of(response, starts));
         }
         _ = reply.send(Outcome::Served(result));
     }

@@ -22,7 +22,8 @@ const QUOTAS_MAX: usize = 100_000;
 
 /// The wire value with which a filter matches every value.
 const ANY: i8 = 1;
-/// The pattern type with which a filter matches every pattern that selects the name.
+/// Kafka's pattern type MATCH. A filter with it finds the literal, prefixed and wildcard ACLs that
+/// apply to a name.
 const MATCH: i8 = 2;
 
 /// The code and message of a response row.
@@ -48,8 +49,8 @@ pub(super) fn applied(broker: &Broker) -> Arc<Rules> {
     Arc::clone(broker.context.metadata.image().state().access())
 }
 
-/// The ACLs, users and quotas with every change that was acknowledged so far, so that a removal
-/// misses nothing. It commits an empty change to catch up.
+/// Returns the ACLs, users and quotas, including every change that was acknowledged so far. A
+/// removal needs this in order to miss nothing. It commits an empty change to catch up.
 pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, ResourceError> {
     broker.context.metadata.alter_access(Vec::new()).await?;
     Ok(applied(broker))

@@ -200,9 +200,9 @@ pub(in crate::kafka) fn alter_client_quotas(
     })
 }
 
-/// Needs Describe on the cluster. A request for the stored credentials themselves (Purlin's own
-/// tagged field `CREDENTIAL_TAG`) needs Alter, so that only principals that could replace them can
-/// read them.
+/// Needs Describe on the cluster. With Purlin's own tagged field `CREDENTIAL_TAG`, a request asks
+/// for the stored credentials themselves. That needs Alter, so only a principal that could replace
+/// them can read them.
 pub(in crate::kafka) fn describe_credentials(
     call: &Call,
     request: &mut DescribeUserScramCredentialsRequest,

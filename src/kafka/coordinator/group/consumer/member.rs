@@ -55,14 +55,14 @@ impl CurrentAssignment {
                 State::Waiting => 2,
                 State::Unknown => 127,
             },
-            assigned: self.with_epochs(&self.assigned),
-            pending_revocation: self.with_epochs(&self.revoking),
+            assigned: self.to_rows_with_epochs(&self.assigned),
+            pending_revocation: self.to_rows_with_epochs(&self.revoking),
             ..Default::default()
         }
     }
 
     /// Converts `partitions` to their stored form, each with its epoch from `held_since`.
-    fn with_epochs(&self, partitions: &Partitions) -> Vec<TopicPartitions> {
+    fn to_rows_with_epochs(&self, partitions: &Partitions) -> Vec<TopicPartitions> {
         let mut rows = to_record(partitions);
         for row in &mut rows {
             let since = row

@@ -1,5 +1,5 @@
-//! Handles offset commits for a topic that was deleted and created again, whose offset is still a
-//! position in the deleted topic.
+//! Handles stale offset commits. After a topic was deleted and created again, a consumer may still
+//! commit its position in the deleted topic.
 //!
 //! Such a commit is refused, since the group would skip records of the new topic. A group without
 //! an offset there also gets offset 0, because after a restart it could otherwise begin at the end.
@@ -21,8 +21,8 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
-/// The error for such a commit. Group members get other codes, which make them recover (see
-/// `Committer::refusal`).
+/// The error for a commit of a position in a deleted topic. Group members get other codes, which
+/// make them recover (see `Committer::refusal`).
 pub(crate) const DELETED_TOPIC_ERROR: ErrorCode = ErrorCode::FencedLeaderEpoch;
 
 /// How long a position in a deleted topic is remembered. It is the default `max.poll.interval.ms`,
@@ -57,8 +57,8 @@ impl Committer {
     }
 }
 
-/// The last positions with epoch 0 in deleted topics, by group, topic and partition. They are kept
-/// only in memory.
+/// The last offsets that groups had committed in deleted topics, by group, topic and partition.
+/// Only commits with leader epoch 0 are kept, and only in memory.
 #[derive(Debug, Default)]
 pub(super) struct DeletedTopicPositions(BTreeMap<(Str, Str, PartitionIndex), LastPosition>);
 
@@ -150,8 +150,8 @@ impl Offsets {
 }
 
 impl Groups {
-    /// Stores offset 0, unless the group has an offset there, for each partition of a
-    /// TxnOffsetCommit that was refused with [`DELETED_TOPIC_ERROR`].
+    /// Stores offset 0 for each partition that a TxnOffsetCommit's `results` refuse with
+    /// [`DELETED_TOPIC_ERROR`]. A partition in which the group has an offset is skipped.
     pub(crate) fn reset_refused_offsets(
         &mut self,
         now: Now,

@@ -5,7 +5,8 @@ use purlin_base::protocol::Str;
 use purlin_base::protocol::schema::{request, schema};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
-/// Which version of a value is written, and up to which one is read.
+/// A record value that has several versions. It says which version to write, and the newest one
+/// that can be read.
 pub(super) trait VersionedValue {
     /// The newest version whose fields are known.
     const VERSION_MAX: i16;

@@ -117,8 +117,9 @@ impl TxnVerification {
         self.results.get(&TopicPartition::new(topic.clone(), index)).cloned().transpose().map(drop)
     }
 
-    /// The guard that lets the partition check, as it appends the batch, that the verified
-    /// transaction has not ended since. It is `None` for a batch that is not transactional.
+    /// Returns the guard with which to append the batch. The partition uses it to check that the
+    /// verified transaction has not ended since. The result is `None` for a batch that is not
+    /// transactional.
     pub(super) fn guard(
         &self,
         partition: &Partition,
@@ -169,8 +170,9 @@ fn transactional_batches(
     batches
 }
 
-/// The error for a batch that may belong to the producer's previous, aborted transaction, or whose
-/// transaction such a delayed batch has joined.
+/// Builds the error for two cases. Either this batch may be a delayed one from the producer's
+/// previous, aborted transaction, or such a delayed batch has already joined the current
+/// transaction.
 fn late_batch_failure(why: LateRequest) -> ProduceFailure {
     match why {
         LateRequest::Contradicted => failure(

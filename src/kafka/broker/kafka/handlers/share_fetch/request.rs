@@ -111,7 +111,7 @@ pub(in crate::kafka::handlers) fn admit<'a>(
 }
 
 /// Decodes an acknowledgement type. `may_renew` says whether the request may renew records' locks.
-fn kind_of(number: i8, may_renew: bool) -> Result<AckKind, Refusal> {
+fn decode_ack_kind(number: i8, may_renew: bool) -> Result<AckKind, Refusal> {
     match number {
         0 => Ok(AckKind::Gap),
         1 => Ok(AckKind::Accept),
@@ -144,7 +144,7 @@ fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, 
         let mut at = first;
         for same in types.chunk_by(|a, b| a == b) {
             let end = if types.len() == 1 { last.next() } else { at.plus(same.len() as i64) };
-            let kind = kind_of(same[0], may_renew)?;
+            let kind = decode_ack_kind(same[0], may_renew)?;
             match acks.last_mut() {
                 Some((offsets, known)) if (offsets.end, *known) == (at, kind) => offsets.end = end,
                 _ => acks.push((at..end, kind)),
@@ -179,7 +179,8 @@ impl ShareRequest<'_> {
         Ok(TopicPartition::new(topic.name.clone(), id.partition))
     }
 
-    /// The share partition, which is the delivery state of the member's group for partition `id`.
+    /// Returns the share-partition, which tracks the delivery of partition `id` to the member's
+    /// group.
     pub(super) async fn queue(&self, id: PartitionId) -> Result<Arc<Queue>, delivery::Error> {
         let key = Key {
             group: Arc::clone(&self.member.group),
@@ -229,7 +230,8 @@ impl ShareRequest<'_> {
         i32::try_from(self.delivery.lock_duration_ms(&self.member.group)).unwrap_or(i32::MAX)
     }
 
-    /// The leader to try after `code`, whose address is added to `endpoints` (KIP-951).
+    /// Returns the partition's current leader if `code` is NOT_LEADER_OR_FOLLOWER (KIP-951). It
+    /// also adds that leader's address to `endpoints`.
     pub(in crate::kafka::handlers) fn leader_hint_for(
         &self,
         id: PartitionId,
