@@ -17,7 +17,8 @@ pub(super) struct Calls<H> {
     pub(super) caller: Caller,
     /// This node's identity, which is the response to `identify`.
     pub(super) local: Arc<Identity>,
-    /// Issues the one-time tickets with which a caller has this node relay a connection.
+    /// Issues one-time tickets. A caller presents such a ticket to have this node relay a
+    /// connection.
     pub(super) relay: Arc<Relay>,
 }
 

@@ -194,9 +194,10 @@ pub struct NodeConfig {
     pub advertise_rpc: Option<HostPort>,
     /// The failure domain that this node is in.
     pub rack: Option<String>,
-    /// The rpc addresses of nodes of the cluster to join. For `node init`, they are the other nodes
-    /// of the new cluster. None of them may be in a cluster yet, and those that confirm this must
-    /// form a majority together with this node.
+    /// The rpc addresses of nodes of the cluster to join.
+    ///
+    /// For `node init`, they are the other nodes of the new cluster, and none may be in a cluster
+    /// yet. This node and the seeds that confirm being in no cluster must form a majority.
     pub seeds: Vec<HostPort>,
     /// Settings under Kafka's broker config names.
     pub broker: BrokerConfig,

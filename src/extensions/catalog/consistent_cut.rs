@@ -23,9 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most calls that read the ties from one partition of `__transaction_state`. A tie lists the
-/// topics and the partitions of `__consumer_offsets` that one transaction committed to.
-const TIE_PAGES_MAX: usize = 1_024;
+/// The most calls that read the `Tie`s from one partition of `__transaction_state`. A `Tie` lists
+/// what one transaction committed to: its topics, and its partitions of `__consumer_offsets`.
+const TIE_CALLS_MAX: usize = 1_024;
 
 /// The partitions that each node leads.
 type PartitionsByLeader = BTreeMap<NodeId, Vec<LedPartition>>;
@@ -59,8 +59,8 @@ pub(super) struct Leaders {
     /// The topics that cannot be saved for now. The cut leaves them out, and they keep their
     /// offsets from an earlier restore point.
     lag: Lag,
-    /// Topics whose uploads take too long to wait for, and that no restore point has included yet.
-    /// The cut leaves them out, like topics that do not use the bucket.
+    /// Topics that no restore point has included yet, and whose uploads would take too long. The
+    /// cut leaves them out, like topics that do not use the bucket.
     unsaved: BTreeSet<TopicId>,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn saved_topics(image: &Image) -> impl Iterator<Item = &Topic> {
         .filter(|topic| image.uses_bucket(topic) && image.running_restore(&topic.name).is_none())
 }
 
-fn by_leader<'a>(
+fn partitions_by_leader<'a>(
     topics: impl IntoIterator<Item = &'a Topic>,
 ) -> Result<PartitionsByLeader, String> {
     let mut partitions = PartitionsByLeader::new();
@@ -93,8 +93,8 @@ fn by_leader<'a>(
 impl Leaders {
     pub(super) fn of(image: &Image, lag: Lag, unsaved: BTreeSet<TopicId>) -> Result<Self, String> {
         let is_included = |topic: &&Topic| !lag.has_topic(topic.id) && !unsaved.contains(&topic.id);
-        let partitions = by_leader(saved_topics(image).filter(is_included))?;
-        let shards = |name| by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()));
+        let partitions = partitions_by_leader(saved_topics(image).filter(is_included))?;
+        let shards = |name| partitions_by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()));
         Ok(Self {
             transactions: shards(TRANSACTIONS_TOPIC)?,
             groups: shards(OFFSETS_TOPIC)?,
@@ -128,7 +128,7 @@ impl Leaders {
 
     /// Pauses transaction commits, and returns the end offset of each shard. It waits for all
     /// responses even after an error, so that the call to resume cannot overtake a call to pause.
-    async fn pause(
+    async fn pause_commits(
         &self,
         service: &Arc<CatalogService>,
         point: u64,
@@ -180,7 +180,7 @@ impl Leaders {
             return Ok(Default::default());
         }
         let read = async {
-            let transaction_ends = self.pause(service, point).await?;
+            let transaction_ends = self.pause_commits(service, point).await?;
             let groups = service
                 .coordinators
                 .export_offsets()
@@ -194,7 +194,7 @@ impl Leaders {
         };
         let read: Result<_, Failure> = read.await;
         let resumed =
-            notify(service, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
+            call_all_nodes(service, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
         read.and_then(|read| resumed.map(|()| read).map_err(Failure::Other))
     }
 
@@ -209,12 +209,12 @@ impl Leaders {
     /// Tells the leaders that the restore point is given up, so that they resume the compaction
     /// that they suspended for it. A leader that misses the call resumes after a timeout.
     pub(super) async fn abandon(&self, service: &Arc<CatalogService>, point: u64) {
-        let _ = notify(service, &self.partitions, |reply| Call::Abandon(point, reply)).await;
+        let _ = call_all_nodes(service, &self.partitions, |reply| Call::Abandon(point, reply)).await;
     }
 }
 
 /// Sends a call to each node, and waits for all responses, so that no later call overtakes it.
-async fn notify(
+async fn call_all_nodes(
     service: &Arc<CatalogService>,
     nodes: &PartitionsByLeader,
     message: impl Fn(Reply) -> Call,
@@ -230,7 +230,7 @@ async fn read_ties(
     mut offsets: Range<Offset>,
     ties: &mut BTreeSet<Tie>,
 ) -> Result<(), String> {
-    let mut pages = 0..TIE_PAGES_MAX;
+    let mut pages = 0..TIE_CALLS_MAX;
     while offsets.start != offsets.end {
         if pages.next().is_none() || ties.len() > TIES_MAX {
             return Err("they are too many".to_owned());

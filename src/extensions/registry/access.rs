@@ -13,10 +13,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The name of the request in the audit line of a denial.
-const REQUEST: &str = "schema registry";
+const AUDITED_REQUEST_NAME: &str = "schema registry";
 
-/// Who sent a request. It is forwarded to the registry's leader, which leaves out of listings the
-/// subjects that the caller may not see.
+/// The sender of a request. It is forwarded with the request to the registry's leader, so that the
+/// leader lists only the subjects that the sender may see.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Caller {
     /// The policy of the node that received the request, or `None` if no ACL applies to the caller.
@@ -45,7 +45,7 @@ struct AclContext {
 }
 
 impl AclContext {
-    fn enforced(&self) -> EnforcedRules<'_> {
+    fn enforced_rules(&self) -> EnforcedRules<'_> {
         EnforcedRules { rules: &self.rules, applies_groups: self.applies_groups }
     }
 }
@@ -138,7 +138,7 @@ impl Rights {
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
         self.0.as_ref().is_none_or(|context| {
             context.policy.allows(
-                context.enforced(),
+                context.enforced_rules(),
                 &context.session,
                 operation,
                 Resource::subject(subject),
@@ -153,7 +153,7 @@ impl Rights {
         resource: Resource<'_>,
     ) -> Result<(), Error> {
         let Some(context @ AclContext { policy, session, .. }) = &self.0 else { return Ok(()) };
-        if policy.authorize(context.enforced(), session, operation, resource, REQUEST) {
+        if policy.authorize(context.enforced_rules(), session, operation, resource, AUDITED_REQUEST_NAME) {
             return Ok(());
         }
         let user = &session.principal;
@@ -188,8 +188,8 @@ impl Rights {
 /// The audit line of a change. It is written on drop, so a client cannot avoid it by disconnecting.
 pub(super) struct Audit<'a> {
     session: &'a Session,
-    /// The request's name and the subject or registry that it changes, or `None` for a read, which
-    /// is not audited.
+    /// The request's name, and a description of what it changes. It is `None` for a read, because
+    /// reads are not audited.
     change: Option<(&'static str, String)>,
     /// The result that the audit line reports. It is unknown until `finish` is called.
     outcome: String,

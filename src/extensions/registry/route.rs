@@ -93,22 +93,22 @@ pub(super) enum Verb {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallKind {
     Read,
-    /// A read for the validation of a produced batch, which must not queue behind clients'
+    /// A read that is needed to validate a produced batch. It must not queue behind clients'
     /// requests.
     Lookup,
     /// A write, which creates `__purlin_schemas` if needed and may be retried.
     Write,
-    /// A deletion, which is retried only if it surely did nothing, because a repetition would give
+    /// A deletion. It is retried only if it surely did nothing, because a second deletion would get
     /// another response.
     Deletion,
 }
 
-fn decode(text: &str) -> Result<String, Error> {
+fn percent_decode(text: &str) -> Result<String, Error> {
     let invalid = |_| Error::new(code::BAD_REQUEST, "The URL is not percent-encoded UTF-8.");
     Ok(percent_decode_str(text).decode_utf8().map_err(invalid)?.into_owned())
 }
 
-fn selector(text: &str) -> Result<Selector, Error> {
+fn parse_selector(text: &str) -> Result<Selector, Error> {
     match text.parse() {
         Ok(number @ 1..) => Ok(Selector::Number(number)),
         Ok(-1) => Ok(Selector::Latest),
@@ -121,7 +121,7 @@ fn selector(text: &str) -> Result<Selector, Error> {
 }
 
 /// Finds the operation of a method and a path, or `None` if no route matches.
-fn operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, Error> {
+fn parse_operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, Error> {
     let scope = |text: &str| {
         let scope = subject::qualify(context, text);
         subject::check_scope(&scope).map(|()| scope)
@@ -165,16 +165,16 @@ fn operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, E
         ("GET", ["subjects", s, "versions", v, rest @ ..]) => match rest {
             [] | ["schema"] => Op::Version {
                 subject: name(s)?,
-                version: selector(v)?,
+                version: parse_selector(v)?,
                 is_text_only: !rest.is_empty(),
             },
-            ["referencedby"] => Op::List(Listing::ReferencedBy(name(s)?, selector(v)?)),
+            ["referencedby"] => Op::List(Listing::ReferencedBy(name(s)?, parse_selector(v)?)),
             _ => return Ok(None),
         },
-        ("DELETE", ["subjects", s, "versions", v]) => Op::DeleteVersion(name(s)?, selector(v)?),
+        ("DELETE", ["subjects", s, "versions", v]) => Op::DeleteVersion(name(s)?, parse_selector(v)?),
         ("POST", ["compatibility", "subjects", s, "versions"]) => Op::Check(name(s)?, None),
         ("POST", ["compatibility", "subjects", s, "versions", v]) => {
-            Op::Check(name(s)?, Some(selector(v)?))
+            Op::Check(name(s)?, Some(parse_selector(v)?))
         }
         (_, [kind @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
             let Some(verb) = verb else { return Ok(None) };
@@ -189,7 +189,7 @@ impl Route {
     pub(super) fn parse(method: &str, target: &str) -> Result<Self, Error> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let path = path.trim_start_matches('/');
-        let segments = path.strip_suffix('/').unwrap_or(path).split('/').take(16).map(decode);
+        let segments = path.strip_suffix('/').unwrap_or(path).split('/').take(16).map(percent_decode);
         let segments = segments.collect::<Result<Vec<_>, _>>()?;
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let (context, segments) = match &segments[..] {
@@ -200,7 +200,7 @@ impl Route {
             }
             all => (None, all),
         };
-        let find = |method: &str| operation(method, segments, context.as_deref().unwrap_or(""));
+        let find = |method: &str| parse_operation(method, segments, context.as_deref().unwrap_or(""));
         let Some(op) = find(method)? else {
             // The status is 405 only if another method matches the path. Serializers ask for
             // `/associations`, which is not implemented, and need a 404 to fall back to the topic's
@@ -213,7 +213,7 @@ impl Route {
         };
         let pair = |pair: &str| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            Ok((decode(name)?, decode(&value.replace('+', " "))?))
+            Ok((percent_decode(name)?, percent_decode(&value.replace('+', " "))?))
         };
         let query = query.split('&').take(64).map(pair).collect::<Result<_, Error>>()?;
         Ok(Self { op, context, query })

@@ -1,10 +1,12 @@
 //! Reads of the remote tier. They never wait: what is not cached is downloaded in the background.
 //!
-//! Read-ahead for a partition is limited to what its readers consumed in the last seconds, plus a
-//! small budget that all partitions share. Beyond that, readers get *slices*: parts of a block.
+//! A *block* is an uploaded run of record batches, and a *slice* is a part of a block. A
+//! partition's *manifest* lists its blocks, directly or through index *pages*. A read of something
+//! that is not cached returns a `Miss`.
 //!
-//! A *block* is an uploaded run of record batches. A partition's *manifest* lists its blocks,
-//! directly or through index *pages*. A read of something that is not cached returns a `Miss`.
+//! Read-ahead for a partition is limited to what its readers consumed in the last seconds, plus a
+//! small budget that all partitions share. If a whole block exceeds that limit, only a slice of it
+//! is downloaded.
 
 use super::block::Block;
 use super::cache::{Cache, Key, PendingDownload};
@@ -40,7 +42,7 @@ pub(super) struct CachedBlock {
     read_ahead_blocks: usize,
     /// Where the next slice begins. `None` for a whole block, and for a slice that could not be
     /// verified and is therefore empty.
-    next: Option<BatchPosition>,
+    next_slice: Option<BatchPosition>,
 }
 
 /// A node's access to the remote tier.
@@ -48,7 +50,7 @@ pub(super) struct CachedBlock {
 pub struct Remote {
     /// The store, and the runtime for downloads. `None` until the node has connected.
     link: Mutex<Option<(Store, Handle)>>,
-    /// The node's request counters and rate limits.
+    /// The counters and rate limits of the node's requests to the bucket.
     usage: Arc<Usage>,
     /// Pages have their own cache, so that blocks cannot evict the pages that lead to them.
     pages: Arc<Cache<Manifest>>,
@@ -81,7 +83,7 @@ impl Remote {
         self.usage.count(|counts| Counts { cache_bytes, ..*counts })
     }
 
-    /// Reads `tier` through this node's caches.
+    /// Returns a view of one partition's remote tier, which reads through this node's caches.
     pub fn source(self: &Arc<Self>, tier: TierRef) -> Source {
         let TierRef { topic, index, pointer, reader } = tier;
         Source { remote: Arc::clone(self), topic, index, pointer, reader }
@@ -118,7 +120,7 @@ impl Source {
     }
 
     /// Returns the item from `cache`, or starts `download` in the background and returns a miss.
-    fn cached<T: Send + Sync + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+    fn get_or_download<T: Send + Sync + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &self,
         cache: &Arc<Cache<T>>,
         key: Key,
@@ -144,7 +146,7 @@ impl Source {
     pub(super) fn page(&self, entry: &Entry) -> Result<Arc<Manifest>, Miss> {
         let cache = &self.remote.pages;
         let bytes = u64::from(entry.length) * DECODED_PAGE_FACTOR;
-        let page = self.cached(cache, self.key(entry), bytes, |store, home, index| {
+        let page = self.get_or_download(cache, self.key(entry), bytes, |store, home, index| {
             let entry = entry.clone();
             async move { store.page(&home, index, &entry).await }
         })?;
@@ -173,7 +175,7 @@ impl Source {
         entry: &Entry,
         read_ahead_blocks: usize,
     ) -> Result<Arc<CachedBlock>, Miss> {
-        self.cached(
+        self.get_or_download(
             &self.remote.blocks,
             self.key(entry),
             entry.length.into(),
@@ -181,7 +183,7 @@ impl Source {
                 let entry = entry.clone();
                 async move {
                     let block = Objects { store: &store, home: &home, index }.block(&entry).await?;
-                    Ok(CachedBlock { block, read_ahead_blocks, next: None })
+                    Ok(CachedBlock { block, read_ahead_blocks, next_slice: None })
                 }
             },
         )
@@ -197,7 +199,7 @@ impl Source {
         let manifest = self.manifest()?;
         let key = self.slice_key(entry, from);
         let bytes = bytes.min(entry.bytes - u64::from(from.position));
-        self.cached(&self.remote.blocks, key, bytes, |store, home, index| {
+        self.get_or_download(&self.remote.blocks, key, bytes, |store, home, index| {
             let entry = entry.clone();
             async move {
                 let objects = Objects { store: &store, home: &home, index };
@@ -208,10 +210,10 @@ impl Source {
                     is_restored
                         || manifest.epoch_at(header.base_offset) == Some(header.leader_epoch)
                 };
-                let (block, next) =
+                let (block, next_slice) =
                     slice::download(objects, &entry, (from, bytes), fits).await?.unzip();
                 let block = block.map(|block| if is_restored { block.restored() } else { block });
-                Ok(CachedBlock { block: block.unwrap_or_default(), read_ahead_blocks: 1, next })
+                Ok(CachedBlock { block: block.unwrap_or_default(), read_ahead_blocks: 1, next_slice })
             }
         })
     }
@@ -259,7 +261,7 @@ impl Source {
         while !reads_whole_block && u64::from(from.position) < entry.bytes {
             let key = self.slice_key(entry, from);
             let slice = self.slice(entry, from, bytes)?;
-            let Some(next) = slice.next else {
+            let Some(next) = slice.next_slice else {
                 cache.remove(&key);
                 break;
             };
@@ -309,7 +311,7 @@ impl Source {
         let entry = self.locate(offsets.start)?;
         let (key, cached) = self.block_or_slice(&entry, offsets.start, bytes_max)?;
         let end =
-            cached.next.map_or(entry.end, |batch_position| batch_position.offset.min(entry.end));
+            cached.next_slice.map_or(entry.end, |batch_position| batch_position.offset.min(entry.end));
         let block = &cached.block;
         let upto = offsets.end.min(end);
         let mut selected = 0..0;
@@ -331,7 +333,7 @@ impl Source {
         if is_finished {
             next = next.max(upto);
             self.remote.blocks.release(key);
-        } else if cached.next.is_none() && !selected.is_empty() {
+        } else if cached.next_slice.is_none() && !selected.is_empty() {
             // The reader's position is recorded, so that only the rest of the block has to be
             // downloaded again if the block is evicted.
             self.record_position(

@@ -16,7 +16,7 @@ pub(super) const DATA_DIR: &str = "/var/lib/purlin";
 
 /// Data directories of other images, which count only if a volume is mounted exactly there. Nested
 /// directories come before their parents.
-const MOUNT_POINTS: [&str; 7] = [
+const EXACT_MOUNT_DATA_DIRS: [&str; 7] = [
     "/bitnami/kafka/data",
     "/kafka/data",
     "/tmp/kraft-combined-logs",
@@ -26,13 +26,15 @@ const MOUNT_POINTS: [&str; 7] = [
     "/var/lib/redpanda/data",
 ];
 
-/// The volumes of Apache's, Confluent's and Bitnami's images, which may also be mounted further up.
-const KAFKA_DIRS: [&str; 3] = ["/var/lib/kafka/data", "/bitnami/kafka", "/kafka"];
+/// The volumes of Apache's, Confluent's and Bitnami's images. Each also counts if a volume is
+/// mounted at one of its parent directories.
+const KAFKA_VOLUME_DIRS: [&str; 3] = ["/var/lib/kafka/data", "/bitnami/kafka", "/kafka"];
 
 /// The subdirectory that a node uses within a volume that was mounted for Kafka.
 const SUBDIRECTORY: &str = "purlin";
 
-/// What a volume may hold without being in use: Bitnami's image takes its settings from `config`.
+/// Directory entries that do not show that Kafka has used a volume. Bitnami's image reads its
+/// settings from `config`.
 const IGNORED_ENTRIES: [&str; 3] = [SUBDIRECTORY, "lost+found", "config"];
 
 /// The volumes that outlast the container.
@@ -44,8 +46,8 @@ pub(super) struct Volumes {
     is_default_persistent: bool,
     /// Kafka's data directories, the likeliest first.
     kafka: Vec<PathBuf>,
-    /// Every mount point.
-    all: Vec<PathBuf>,
+    /// The mount points of all volumes that outlast the container.
+    mount_points: Vec<PathBuf>,
 }
 
 /// The data directory.
@@ -60,13 +62,13 @@ impl Volumes {
     /// Finds the mounted volumes. `configured` are the data directories in Kafka's settings.
     pub(super) fn find(configured: Vec<PathBuf>) -> Self {
         let mounts = Mounts::read();
-        let all = mounts.lasting_points();
-        let exact = MOUNT_POINTS.into_iter().map(PathBuf::from).filter(|dir| all.contains(dir));
+        let mount_points = mounts.lasting_points();
+        let exact = EXACT_MOUNT_DATA_DIRS.into_iter().map(PathBuf::from).filter(|dir| mount_points.contains(dir));
         let mut kafka = configured;
-        kafka.extend(exact.chain(KAFKA_DIRS.map(PathBuf::from)));
+        kafka.extend(exact.chain(KAFKA_VOLUME_DIRS.map(PathBuf::from)));
         kafka.retain(|dir| mounts.is_lasting(dir));
         let default_dir = PathBuf::from(DATA_DIR);
-        Self { is_default_persistent: mounts.is_lasting(&default_dir), default_dir, kafka, all }
+        Self { is_default_persistent: mounts.is_lasting(&default_dir), default_dir, kafka, mount_points }
     }
 
     /// Chooses the data directory. `given` is the directory that the node's settings name, if any.
@@ -112,7 +114,7 @@ impl Volumes {
                 Some(problem) => (volume, problem),
                 None => return plain(volume.join(SUBDIRECTORY)),
             },
-            None => match self.all.iter().find(|volume| seems_meant_for_data(volume)) {
+            None => match self.mount_points.iter().find(|volume| seems_meant_for_data(volume)) {
                 Some(volume) => {
                     let dir = volume.join(SUBDIRECTORY);
                     (
@@ -157,7 +159,7 @@ fn unusable_reason(volume: &Path) -> Option<String> {
     })
 }
 
-/// Whether a volume at a path that no image defines holds a broker's data, or waits for it.
+/// Guesses whether a volume is meant for a broker's data, although no image uses its path.
 fn seems_meant_for_data(volume: &Path) -> bool {
     let path = volume.to_string_lossy();
     let has_data_name =
@@ -183,7 +185,7 @@ mod tests {
             default_dir: at("own"),
             is_default_persistent: false,
             kafka: vec![at("kafka")],
-            all: vec![at("kafka")],
+            mount_points: vec![at("kafka")],
         };
         change(&mut volumes);
         match volumes.choose(given.map(at)) {

@@ -1,10 +1,12 @@
 //! The node's wall clock, checked against those of the other nodes.
 //!
-//! A reading of another node's clock is stored as an *origin*: that node's wall time minus this
-//! node's elapsed time, which does not jump. This node's own clock has an origin too, and clocks
-//! agree if their origins are close. A jump of this node's wall clock therefore shows at once,
-//! without another call. The others may have jumped too, as when their host has slept, so the
-//! readings are unverified until one is taken again.
+//! Each clock is described by its *origin*, which is its wall time minus this node's elapsed time.
+//! Elapsed time never jumps, so an origin stays the same while its clock runs steadily. Two clocks
+//! agree if their origins are close.
+//!
+//! A jump of this node's wall clock changes its origin, and so shows without a call to another
+//! node. The other clocks may have jumped too, as when their host has slept. Their readings
+//! therefore count as unverified until one of them is read again.
 //!
 //! Invariant: with one wrong clock, no timestamp is early, and nothing expires early. A node uses
 //! the time of a majority. Without a majority, it takes timestamps from the latest clock, and
@@ -37,7 +39,7 @@ const CLOCK_REFRESH_MS: i64 = 5_000;
 const CLOCK_READING_MS_MAX: i64 = 3_600_000;
 /// After this many milliseconds without any reading, the clock's status becomes `Unverified`. If
 /// all other nodes are fenced, the node trusts its own clock instead.
-const CLOCK_ALONE_MS: i64 = 30_000;
+const NO_READINGS_MS_MAX: i64 = 30_000;
 
 /// The value in `extremes_ms` while there are no readings.
 const NO_ORIGIN: i64 = i64::MIN;
@@ -69,19 +71,20 @@ pub(crate) struct CheckedClock {
     /// agrees with both, reading the time takes no lock, which matters for appends.
     extremes_ms: [AtomicI64; 2],
     /// Whether the first comparison with other clocks is over, which the node's start waits for.
-    is_compared: watch::Sender<bool>,
+    is_first_comparison_done: watch::Sender<bool>,
     /// Notified when this node's clock has jumped, so that the other clocks are read again at once.
     jumped: Notify,
 }
 
-/// The readings of the other nodes' clocks. Times named `at` are on the monotonic clock.
+/// The readings of the other nodes' clocks. Fields that end in `_at_ms` or `_since_ms` are on the
+/// monotonic clock.
 #[derive(Debug, Default)]
 struct Readings {
     by_node: BTreeMap<NodeId, Reading>,
     /// Whether other nodes exist and are alive. `None` until the metadata has been seen.
     others: Option<PeerLiveness>,
-    /// Since when there are other nodes but no readings.
-    empty_at_ms: Option<i64>,
+    /// The time since which there have been other nodes, but no readings of their clocks.
+    no_readings_since_ms: Option<i64>,
     /// This node's origin at the latest reading.
     own_origin_ms: i64,
     /// When a jump was noticed that made the readings unverified.
@@ -173,17 +176,17 @@ impl Readings {
 
     /// The earliest and the latest origin that can be right.
     fn bounds(&self, own_origin_ms: i64) -> [i64; 2] {
-        let if_jumped_alone = self.vote(own_origin_ms);
+        let if_jumped_alone = self.bounds_if_others_unchanged(own_origin_ms);
         let Some(jump_ms) = self.unverified_since_ms.and(self.jump_ms(own_origin_ms)) else {
             return if_jumped_alone;
         };
         let if_all_jumped =
-            self.vote(self.own_origin_ms).map(|origin_ms| origin_ms.saturating_add(jump_ms));
+            self.bounds_if_others_unchanged(self.own_origin_ms).map(|origin_ms| origin_ms.saturating_add(jump_ms));
         [if_jumped_alone[0].min(if_all_jumped[0]), if_jumped_alone[1].max(if_all_jumped[1])]
     }
 
     /// As [`Self::bounds`], if the other clocks are still as they were read.
-    fn vote(&self, own_origin_ms: i64) -> [i64; 2] {
+    fn bounds_if_others_unchanged(&self, own_origin_ms: i64) -> [i64; 2] {
         let Some([low, high]) = self.extremes().filter(|_| self.is_outvoted(own_origin_ms)) else {
             return [own_origin_ms; 2];
         };
@@ -201,8 +204,8 @@ impl Readings {
                 false => ClockStatus::Trusted,
             };
         }
-        let unread_at_ms = self.unverified_since_ms.or(self.empty_at_ms);
-        let is_overdue = unread_at_ms.is_some_and(|since| at_ms - since >= CLOCK_ALONE_MS);
+        let unread_at_ms = self.unverified_since_ms.or(self.no_readings_since_ms);
+        let is_overdue = unread_at_ms.is_some_and(|since| at_ms - since >= NO_READINGS_MS_MAX);
         match self.others {
             Some(PeerLiveness::None) => ClockStatus::Trusted,
             Some(PeerLiveness::AllFenced) if is_overdue => ClockStatus::Trusted,
@@ -219,7 +222,7 @@ impl CheckedClock {
             own,
             readings: Mutex::default(),
             extremes_ms: [NO_ORIGIN; 2].map(AtomicI64::new),
-            is_compared: watch::Sender::new(false),
+            is_first_comparison_done: watch::Sender::new(false),
             jumped: Notify::new(),
         }
     }
@@ -227,7 +230,7 @@ impl CheckedClock {
     /// Returns once another clock has confirmed this one, or all have been asked and one has responded.
     pub(crate) async fn compared(&self) {
         // The sender lives in `self`.
-        let _ = self.is_compared.subscribe().wait_for(|is_compared| *is_compared).await;
+        let _ = self.is_first_comparison_done.subscribe().wait_for(|is_done| *is_done).await;
     }
 
     /// The earliest and the latest possible current time, according to the readings.
@@ -265,15 +268,15 @@ impl CheckedClock {
     }
 
     /// Whether the current time is known well enough to expire data by it.
-    fn is_known(&self) -> bool {
+    fn is_time_known(&self) -> bool {
         let (readings, origin_ms) = self.lock_and_detect_jump();
-        let is_known = match readings.status(origin_ms, self.own.monotonic_ms()) {
+        let is_time_known = match readings.status(origin_ms, self.own.monotonic_ms()) {
             ClockStatus::Trusted | ClockStatus::Wrong { .. } => true,
             // Readings that are unverified still bound the time.
             ClockStatus::Pending => !readings.by_node.is_empty(),
             ClockStatus::Unverified => false,
         };
-        is_known || Mutant::WrongClockExpires.is_active()
+        is_time_known || Mutant::WrongClockExpires.is_active()
     }
 
     /// The machine's time, which is what other nodes compare with.
@@ -305,7 +308,7 @@ impl CheckedClock {
             false => PeerLiveness::AllFenced,
         });
         let is_waiting = readings.by_node.is_empty() && !others.is_empty();
-        readings.empty_at_ms = is_waiting.then_some(readings.empty_at_ms.unwrap_or(at_ms));
+        readings.no_readings_since_ms = is_waiting.then_some(readings.no_readings_since_ms.unwrap_or(at_ms));
         self.publish_extremes(&readings);
         let is_settled = is_trusted && readings.jump_ms(self.own_origin_ms()).is_none();
         let is_fresh = |entry: &Reading| is_settled && age_ms(entry) < CLOCK_REFRESH_MS;
@@ -358,11 +361,11 @@ impl Clock for CheckedClock {
 
     fn is_trusted(&self) -> bool {
         let [earliest, latest] = self.bounds();
-        self.is_known() && earliest == latest
+        self.is_time_known() && earliest == latest
     }
 
     fn expiry_time(&self, now: TimestampMs) -> Option<TimestampMs> {
-        self.is_known().then(|| now.min(self.bounds()[0]))
+        self.is_time_known().then(|| now.min(self.bounds()[0]))
     }
 }
 
@@ -388,7 +391,7 @@ pub(crate) async fn compare(
             let image = broker.metadata.image();
             let due = clock.due(&image, pool.own().node_id);
             let mut calls: FuturesUnordered<_> =
-                due.into_iter().map(|node| read(&clock, &image, &pool, node)).collect();
+                due.into_iter().map(|node| read_peer_clock(&clock, &image, &pool, node)).collect();
             while !calls.is_empty() {
                 tokio::select! {
                     _ = calls.next() => {}
@@ -397,7 +400,7 @@ pub(crate) async fn compare(
                 // The node's start goes on as soon as the clock is trusted, without waiting for
                 // calls to dead nodes.
                 if clock.is_trusted() {
-                    clock.is_compared.send_replace(true);
+                    clock.is_first_comparison_done.send_replace(true);
                 }
             }
             // The node's start also goes on without any reading if this node is the sole voter,
@@ -405,7 +408,7 @@ pub(crate) async fn compare(
             if clock.status() != ClockStatus::Pending
                 || broker.metadata.status().voters == [broker.node_id()]
             {
-                clock.is_compared.send_replace(true);
+                clock.is_first_comparison_done.send_replace(true);
             }
             match (clock.status(), was_wrong) {
                 (ClockStatus::Wrong { ahead_ms }, false) => {
@@ -418,7 +421,7 @@ pub(crate) async fn compare(
                 }
                 _ => {}
             }
-            let is_settled = *clock.is_compared.borrow() && !clock.is_settling();
+            let is_settled = *clock.is_first_comparison_done.borrow() && !clock.is_settling();
             let pause_ms = if is_settled { CLOCK_CHECK_MS } else { CONTROL_RETRY_MS };
             let _ = tokio::time::timeout(Duration::from_millis(pause_ms), clock.jumped.notified())
                 .await;
@@ -431,7 +434,7 @@ pub(crate) async fn compare(
 }
 
 /// Asks `node` for its time, and records the response.
-async fn read(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
+async fn read_peer_clock(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
     let Some(peer) = image.broker(node).map(|peer| pool.control(node, &peer.rpc)) else { return };
     let requested_at = clock.own_time();
     let requested_at_ms = clock.monotonic_ms();
@@ -518,7 +521,7 @@ mod tests {
         assert!(clock.is_settling());
         own.advance(CLOCK_CALL_MS.cast_signed());
         assert!(!clock.is_settling() && !clock.is_trusted());
-        own.advance(CLOCK_ALONE_MS);
+        own.advance(NO_READINGS_MS_MAX);
         assert_eq!((clock.status(), clock.expiry_time(own.now())), (ClockStatus::Unverified, None));
     }
 
@@ -555,8 +558,8 @@ mod tests {
     fn without_readings_a_node_trusts_itself_only_when_it_stays_alone() {
         let statuses = |others| {
             let readings =
-                Readings { others: Some(others), empty_at_ms: Some(0), ..Readings::default() };
-            [0, CLOCK_ALONE_MS].map(|at_ms| readings.status(NOW_MS, at_ms))
+                Readings { others: Some(others), no_readings_since_ms: Some(0), ..Readings::default() };
+            [0, NO_READINGS_MS_MAX].map(|at_ms| readings.status(NOW_MS, at_ms))
         };
         assert_eq!(statuses(PeerLiveness::None), [ClockStatus::Trusted; 2]);
         assert_eq!(statuses(PeerLiveness::AllFenced), [ClockStatus::Pending, ClockStatus::Trusted]);

@@ -36,7 +36,7 @@ use tokio::runtime::Handle;
 
 /// How long a TLS handshake on the admin port may take.
 const ADMIN_HANDSHAKE_MS_MAX: u64 = 5_000;
-/// Bytes of a request's line and headers on a secure admin port.
+/// The largest size of a request's line and headers on a secure admin port.
 const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 /// How long the data runtime may take to run an empty task before the node counts as stuck.
@@ -49,7 +49,8 @@ pub(crate) struct Probes {
     pub(crate) started: Instant,
     /// The data runtime, which `/livez` tests with an empty task.
     pub(crate) data: Handle,
-    /// The reason that probes give for not being ready while `sources` is unset.
+    /// The stage of the node's start. While `sources` is unset, it is given as the reason why the
+    /// node is not ready.
     pub(crate) stage: &'static str,
     /// The running node's components. They are set once the metadata is loaded.
     pub(crate) sources: OnceLock<Arc<Sources>>,
@@ -72,7 +73,7 @@ pub(crate) struct Sources {
 
 impl Probes {
     /// The health findings to report while `sources` is unset.
-    fn starting(&self) -> Vec<Finding> {
+    fn startup_findings(&self) -> Vec<Finding> {
         vec![not_serving(self.stage)]
     }
 }
@@ -102,9 +103,9 @@ pub(crate) async fn serve(
 
 fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>, shutdown: &Shutdown) -> Router {
     // Orchestrators call these without a login.
-    let open = Router::new().route("/livez", get(live)).route("/readyz", get(ready));
+    let open = Router::new().route("/livez", get(respond_livez)).route("/readyz", get(respond_readyz));
     let protected = Router::new()
-        .route("/healthz", get(assess))
+        .route("/healthz", get(respond_healthz))
         .route("/can-stop", get(can_stop::respond))
         .route("/metrics", get(show_metrics))
         .merge(super::console::start(&probes, shutdown).with_state(()));
@@ -116,8 +117,7 @@ fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>, shutdown: &Shutdown) -
     open.merge(protected).with_state(probes)
 }
 
-/// Responds to `/livez`.
-async fn live(State(probes): State<Arc<Probes>>) -> Response {
+async fn respond_livez(State(probes): State<Arc<Probes>>) -> Response {
     let empty_task = {
         let _runtime_guard = probes.data.enter();
         spawn::spawn("liveliness", async {})
@@ -129,9 +129,10 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
 }
 
 /// Whether an orchestrator may rely on this node while it stops another. That holds if the node's
-/// replicas are in sync, and it has the vote in the metadata quorum that it should have. If no node
-/// meets that test, the controller alone passes it, so that clients still find the cluster. The
-/// other nodes' failing probes then keep the orchestrator from evicting a node.
+/// replicas are in sync, and it is a voter of the metadata quorum if it should be one.
+///
+/// If no node meets that test, the controller alone passes it, so that clients still find the
+/// cluster. The other nodes' failing probes then keep the orchestrator from evicting a node.
 fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
     let image = metadata.image();
     let status = metadata.status();
@@ -141,11 +142,10 @@ fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
             && !image.brokers().any(|broker| is_in_sync(broker.id)))
 }
 
-/// Responds to `/readyz`.
-async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> Response {
+async fn respond_readyz(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> Response {
     let sources = probes.sources.get();
     let mut findings =
-        sources.map_or_else(|| probes.starting(), |sources| sources.health.readiness.findings());
+        sources.map_or_else(|| probes.startup_findings(), |sources| sources.health.readiness.findings());
     if let Some(sources) = sources.filter(|_| query.as_deref() == Some("in-sync")) {
         // A full disk is ignored for `?in-sync`, because the node still serves reads, and the
         // deletions that free its disk.
@@ -180,11 +180,10 @@ struct HealthResponse {
     findings: Vec<Finding>,
 }
 
-/// Responds to `/healthz`.
-async fn assess(State(probes): State<Arc<Probes>>) -> Response {
+async fn respond_healthz(State(probes): State<Arc<Probes>>) -> Response {
     let (node, mut findings) = match probes.sources.get() {
         Some(sources) => (Some(sources.broker.node_id()), sources.health.findings().await),
-        None => (None, probes.starting()),
+        None => (None, probes.startup_findings()),
     };
     findings.sort_dyn_by_key(|finding| Reverse(finding.impact));
     let status = match findings.first().map(|worst| worst.impact) {
@@ -203,7 +202,7 @@ async fn assess(State(probes): State<Arc<Probes>>) -> Response {
 async fn show_metrics(State(probes): State<Arc<Probes>>) -> Response {
     let content_type = [(header::CONTENT_TYPE, purlin_base::metrics::CONTENT_TYPE)];
     let Some(sources) = probes.sources.get().cloned() else {
-        let text = metrics::render_starting(probes.started, &probes.starting());
+        let text = metrics::render_starting(probes.started, &probes.startup_findings());
         return (content_type, text).into_response();
     };
     let findings = sources.health.findings().await;

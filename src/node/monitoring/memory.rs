@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Bytes by which a node may grow before it looks for free memory to give back.
-const MEMORY_GROWTH_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const TRIM_AFTER_GROWTH_BYTES: u64 = 16 * 1024 * 1024;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,7 +38,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A node that used more CPU than this since the last sweep is busy, and will need its free pages.
-const QUIET_CPU_MS_MAX: u64 = 6_000;
+const IDLE_CPU_MS_PER_SWEEP_MAX: u64 = 6_000;
 
 /// The longest time between two returns of free pages, even on a busy node that does not grow.
 const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(300);
@@ -79,7 +79,7 @@ impl MemoryMonitor {
 
     /// Returns free memory to the system and limits stored state, until the shutdown.
     pub(crate) async fn watch(self: Arc<Self>, mut shutdown: Shutdown) {
-        let half = self.reconciler.config.memory_budget().bytes() / 2;
+        let half_budget = self.reconciler.config.memory_budget().bytes() / 2;
         let mut baseline_bytes = 0;
         let mut trimmed = Instant::now();
         let mut was_high = false;
@@ -90,15 +90,15 @@ impl MemoryMonitor {
         let mut was_growing = false;
         while sleep(CHECK_INTERVAL, &mut shutdown).await {
             let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
-            let has_grown = resident > baseline_bytes + MEMORY_GROWTH_BYTES_MAX;
-            let mut should_trim = resident > half && has_grown;
+            let has_grown = resident > baseline_bytes + TRIM_AFTER_GROWTH_BYTES;
+            let mut should_trim = resident > half_budget && has_grown;
             if swept.elapsed() >= SWEEP_INTERVAL {
                 forget_deleted_topics(&self.handles.metadata);
                 let logs = Arc::clone(&self.reconciler.shared);
                 spawn::blocking("memory", move || logs.age_caches()).await;
-                let is_due = cpu_ms < swept_cpu_ms + QUIET_CPU_MS_MAX
+                let is_due = cpu_ms < swept_cpu_ms + IDLE_CPU_MS_PER_SWEEP_MAX
                     || trimmed.elapsed() >= TRIM_INTERVAL_MAX;
-                should_trim = is_due || has_grown || was_growing || resident > half;
+                should_trim = is_due || has_grown || was_growing || resident > half_budget;
                 (swept, swept_cpu_ms) = (Instant::now(), cpu_ms);
             }
             if should_trim {
@@ -107,10 +107,10 @@ impl MemoryMonitor {
                 (baseline_bytes, trimmed, was_growing) = (resident, Instant::now(), has_grown);
             }
             baseline_bytes = baseline_bytes.min(resident);
-            let is_high = resident > half;
+            let is_high = resident > half_budget;
             if std::mem::replace(&mut was_high, is_high) || is_high {
                 let monitor = Arc::clone(&self);
-                spawn::blocking("memory", move || monitor.limit_state(resident)).await;
+                spawn::blocking("memory", move || monitor.update_state_limits(resident)).await;
             }
         }
     }
@@ -121,7 +121,7 @@ impl MemoryMonitor {
 
     /// Sets or lifts the limits on coordinator state and on producers, given the process's resident
     /// bytes.
-    fn limit_state(&self, resident: u64) {
+    fn update_state_limits(&self, resident: u64) {
         let budget = self.reconciler.config.memory_budget();
         let partitions = self.reconciler.table.all();
         if producer_bytes(&self.handles.table) > budget.share(Pool::PRODUCERS) {
@@ -195,7 +195,7 @@ impl MemoryMonitor {
     }
 }
 
-/// The holders of the memory pools, whose use the metrics show.
+/// The components that use the memory pools. The metrics read each pool's usage from them.
 #[derive(Debug)]
 pub(crate) struct PoolGauges {
     pub(crate) monitor: Arc<MemoryMonitor>,

@@ -1,8 +1,7 @@
 //! What `/metrics` shows: the recorded counters, and gauges that are computed for each scrape.
 //!
 //! Metrics use base units (seconds and bytes). Values of partitions are summed per topic, to keep
-//! the number of series low. A *finding* is one item of the node's health report. Each function
-//! that takes a `Page` writes one family of metrics to it.
+//! the number of series low. A *finding* is one item of the node's health report.
 
 use super::memory::{PoolGauges, forget_deleted_topics};
 use crate::background::lag::{GroupLag, Lags};
@@ -56,17 +55,17 @@ impl Exporter {
     /// Renders all metrics as text.
     pub(crate) fn render(&self, findings: &[Finding]) -> String {
         let mut out = Page::default();
-        process(&mut out, self.vitals.started);
-        clients(&mut out, &self.kafka);
+        export_process(&mut out, self.vitals.started);
+        export_clients(&mut out, &self.kafka);
         self.extensions.mirrors.export_metrics(&mut out);
-        health(&mut out, findings);
+        export_health(&mut out, findings);
         // These metrics are skipped while the disk hangs, because partition locks may then be held
         // indefinitely, and the scrape must still report the hang.
         if !self.vitals.conditions.is_disk_hung() {
-            partitions(&mut out, &self.reconciler, &self.handles.metadata);
-            follower_lag(&mut out, &self.reconciler);
-            integrity(&mut out, &self.reconciler);
-            storage(&mut out, &self.reconciler);
+            export_partitions(&mut out, &self.reconciler, &self.handles.metadata);
+            export_follower_lag(&mut out, &self.reconciler);
+            export_integrity(&mut out, &self.reconciler);
+            export_storage(&mut out, &self.reconciler);
             self.memory.export(&mut out);
             self.http.export_metrics(&mut out);
             self.extensions.registry.export_metrics(&mut out);
@@ -81,13 +80,13 @@ impl Exporter {
             forget_deleted_topics(&self.handles.metadata);
             recorder.export(&mut out);
         }
-        compaction(&mut out, &self.reconciler);
-        audit(&mut out, &self.auditor);
-        groups(&mut out, &self.lags);
-        share_groups(&mut out, &self.delivery);
+        export_compaction(&mut out, &self.reconciler);
+        export_audit(&mut out, &self.auditor);
+        export_groups(&mut out, &self.lags);
+        export_share_groups(&mut out, &self.delivery);
         self.extensions.tiering.export_metrics(&mut out);
-        replication(&mut out, &self.broker, &self.reconciler, &self.quorum, &self.handles.metadata);
-        metadata(&mut out, &self.handles.metadata, &self.quorum);
+        export_replication(&mut out, &self.broker, &self.reconciler, &self.quorum, &self.handles.metadata);
+        export_metadata(&mut out, &self.handles.metadata, &self.quorum);
         crate::background::rebalance::metrics(&mut out, &self.handles.metadata);
         out.finish()
     }
@@ -96,12 +95,12 @@ impl Exporter {
 /// The metrics of a node that has not loaded its metadata yet.
 pub(crate) fn render_starting(started: Instant, findings: &[Finding]) -> String {
     let mut out = Page::default();
-    process(&mut out, started);
-    health(&mut out, findings);
+    export_process(&mut out, started);
+    export_health(&mut out, findings);
     out.finish()
 }
 
-fn process(out: &mut Page, started: Instant) {
+fn export_process(out: &mut Page, started: Instant) {
     let version = [env!("CARGO_PKG_VERSION").to_owned()];
     out.gauges(
         "purlin_build_info",
@@ -133,7 +132,7 @@ fn process(out: &mut Page, started: Instant) {
     out.counter("purlin_log_file_reopens", help, files.reopens());
 }
 
-fn storage(out: &mut Page, reconciler: &Reconciler) {
+fn export_storage(out: &mut Page, reconciler: &Reconciler) {
     if let Ok(space) = reconciler.disk.space(&reconciler.logs_dir) {
         out.gauge("purlin_disk_size_bytes", "Size of the data disk.", space.total_bytes);
         out.gauge("purlin_disk_free_bytes", "Free space of the data disk.", space.available_bytes);
@@ -144,7 +143,7 @@ fn storage(out: &mut Page, reconciler: &Reconciler) {
     out.counter("purlin_wal_rejections", help, rejections);
 }
 
-fn health(out: &mut Page, findings: &[Finding]) {
+fn export_health(out: &mut Page, findings: &[Finding]) {
     out.flag("purlin_ready", "Whether /readyz reports ready.", is_ready(findings));
     let healthy = findings.iter().all(|finding| finding.impact == Impact::Notice);
     out.flag("purlin_healthy", "Whether /healthz returns 200.", healthy);
@@ -154,7 +153,7 @@ fn health(out: &mut Page, findings: &[Finding]) {
 }
 
 /// What the scrub, which verifies stored logs in the background, has found and what was repaired.
-fn integrity(out: &mut Page, reconciler: &Reconciler) {
+fn export_integrity(out: &mut Page, reconciler: &Reconciler) {
     let counts = reconciler.shared.integrity();
     out.counter("purlin_scrub_bytes", "Bytes verified by the scrub.", counts.scrubbed_bytes);
     out.counter("purlin_scrub_passes", "Completed scrubs of all logs.", counts.scrub_passes);
@@ -164,7 +163,7 @@ fn integrity(out: &mut Page, reconciler: &Reconciler) {
     out.gauge("purlin_quarantine_bytes", "Size of the quarantine directory.", bytes);
 }
 
-fn clients(out: &mut Page, kafka: &kafka::Metrics) {
+fn export_clients(out: &mut Page, kafka: &kafka::Metrics) {
     let get = kafka::Metrics::get;
     out.gauge(
         "purlin_kafka_connections",
@@ -199,7 +198,7 @@ fn clients(out: &mut Page, kafka: &kafka::Metrics) {
     );
 }
 
-fn partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
+fn export_partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
     let replicas = reconciler.table.all();
     let count = |predicate: &dyn Fn(&purlin_replication::partition::Partition) -> bool| {
         replicas.iter().filter(|partition| predicate(partition)).count()
@@ -236,7 +235,7 @@ fn partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadat
 }
 
 /// The lag of the groups that this node coordinates.
-fn groups(out: &mut Page, lags: &Lags) {
+fn export_groups(out: &mut Page, lags: &Lags) {
     let readings = lags.readings();
     let rows = |figure: fn(&GroupLag) -> Option<i64>| {
         let rows = readings
@@ -274,7 +273,7 @@ fn groups(out: &mut Page, lags: &Lags) {
 }
 
 /// The share-partitions that this node leads, by group and topic.
-fn share_groups(out: &mut Page, delivery: &Delivery) {
+fn export_share_groups(out: &mut Page, delivery: &Delivery) {
     let queues = delivery.figures();
     out.gauge("purlin_share_sessions", "Open share sessions.", delivery.session_count());
     out.gauge(
@@ -333,7 +332,7 @@ fn share_groups(out: &mut Page, delivery: &Delivery) {
 }
 
 /// What the background cleaner has done.
-fn compaction(out: &mut Page, reconciler: &Reconciler) {
+fn export_compaction(out: &mut Page, reconciler: &Reconciler) {
     let counts = &reconciler.controller_requests.counts;
     out.counter(
         "purlin_compaction_rounds",
@@ -357,7 +356,7 @@ fn compaction(out: &mut Page, reconciler: &Reconciler) {
     );
 }
 
-fn audit(out: &mut Page, auditor: &Auditor) {
+fn export_audit(out: &mut Page, auditor: &Auditor) {
     let counts = &auditor.counts;
     out.counter("purlin_audit_bytes", "Bytes read to compare replicas.", counts.bytes.get());
     let help = "Completed background audits of all partitions that this node leads.";
@@ -372,7 +371,7 @@ fn audit(out: &mut Page, auditor: &Auditor) {
 
 /// The broker's registration, its ISR changes, and the partitions that are offline or short of
 /// in-sync replicas.
-fn replication(
+fn export_replication(
     out: &mut Page,
     broker: &Broker,
     reconciler: &Reconciler,
@@ -426,7 +425,7 @@ fn replication(
     );
 }
 
-fn follower_lag(out: &mut Page, reconciler: &Reconciler) {
+fn export_follower_lag(out: &mut Page, reconciler: &Reconciler) {
     let mut lags: BTreeMap<NodeId, i64> = BTreeMap::new();
     for partition in reconciler.table.all() {
         for (follower, lag) in partition.followers().lags() {
@@ -446,7 +445,7 @@ fn follower_lag(out: &mut Page, reconciler: &Reconciler) {
     );
 }
 
-fn metadata(out: &mut Page, metadata: &purlin_metadata::Handle, quorum: &QuorumMonitor) {
+fn export_metadata(out: &mut Page, metadata: &purlin_metadata::Handle, quorum: &QuorumMonitor) {
     let status = metadata.status();
     out.flag(
         "purlin_metadata_is_controller",

@@ -44,7 +44,8 @@ pub trait Clock: Send + Sync + fmt::Debug {
         self.is_trusted().then_some(now)
     }
 
-    /// As [`Self::now`], but the earliest time that it can be while the nodes' clocks disagree.
+    /// The earliest that the current time can be. It differs from [`Self::now`] only while the
+    /// nodes' clocks disagree.
     fn earliest(&self) -> TimestampMs {
         let now = self.now();
         self.expiry_time(now).unwrap_or(now)
@@ -52,12 +53,12 @@ pub trait Clock: Send + Sync + fmt::Debug {
 }
 
 /// When this process first read the monotonic time.
-static ORIGIN: LazyLock<Instant> = LazyLock::new(running_now);
+static MONOTONIC_ORIGIN: LazyLock<Instant> = LazyLock::new(now_without_pauses);
 /// The time since boot when this process first called `elapsed_ms`, which counts from here.
-static ORIGIN_SINCE_BOOT: LazyLock<Duration> = LazyLock::new(since_boot);
+static ELAPSED_ORIGIN: LazyLock<Duration> = LazyLock::new(since_boot);
 
-/// The monotonic time, less the time for which this process was paused, if pauses are tracked.
-fn running_now() -> Instant {
+/// The monotonic time. If this process tracks its pauses, their duration is left out.
+fn now_without_pauses() -> Instant {
     running::watched_now().unwrap_or_else(Instant::now)
 }
 
@@ -84,12 +85,12 @@ impl Clock for SystemClock {
     }
 
     fn monotonic_ms(&self) -> i64 {
-        i64::try_from(running_now().saturating_duration_since(*ORIGIN).as_millis())
+        i64::try_from(now_without_pauses().saturating_duration_since(*MONOTONIC_ORIGIN).as_millis())
             .unwrap_or(i64::MAX)
     }
 
     fn elapsed_ms(&self) -> i64 {
-        i64::try_from(since_boot().saturating_sub(*ORIGIN_SINCE_BOOT).as_millis())
+        i64::try_from(since_boot().saturating_sub(*ELAPSED_ORIGIN).as_millis())
             .unwrap_or(i64::MAX)
     }
 }

@@ -13,7 +13,7 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// Milliseconds for which a controller that misses most voters' heartbeats lets no session expire.
+/// If the heartbeats of most voters are missing, no session expires for this many milliseconds.
 /// That is enough time to learn whether the voters can still connect to the controller.
 pub(crate) const FENCING_HOLD_MS_MAX: u64 = 6_000;
 
@@ -25,7 +25,7 @@ pub struct Liveness {
     /// The sessions, or `None` while this node is not the controller.
     sessions: Option<BTreeMap<NodeId, Session>>,
     /// When the last input came.
-    last_ms: u64,
+    last_input_ms: u64,
     /// Since when the heartbeats of most voters are missing.
     voters_missed_since_ms: Option<u64>,
 }
@@ -38,16 +38,16 @@ struct Session {
     /// When its last heartbeat arrived, or when its session began.
     last_heartbeat_ms: u64,
     /// How much shorter its session is, until its next heartbeat.
-    reduction_ms: u64,
+    shortened_by_ms: u64,
     /// Its last heartbeat under this registration.
     beat: Option<SessionHeartbeat>,
     /// Set when a probe finds the process gone, which fences the broker before its session ends. A
     /// later heartbeat clears it.
     gone_reason: Option<FenceReason>,
     /// The last output for this broker and its time, so that it is not repeated too soon.
-    proposed: Option<(Output, u64)>,
+    last_proposal: Option<(Output, u64)>,
     /// When the probe that is in flight was requested.
-    probed_ms: Option<u64>,
+    probe_requested_ms: Option<u64>,
 }
 
 /// The settings by which a session expires.
@@ -63,19 +63,19 @@ impl Session {
         Self {
             view,
             last_heartbeat_ms: now_ms,
-            reduction_ms: 0,
+            shortened_by_ms: 0,
             beat: None,
             gone_reason: None,
-            proposed: None,
-            probed_ms: None,
+            last_proposal: None,
+            probe_requested_ms: None,
         }
     }
 
     /// The fencing change that is due for the broker, if any.
-    fn due(&self, now_ms: u64, rules: &ExpiryRules) -> Option<Output> {
+    fn due_output(&self, now_ms: u64, rules: &ExpiryRules) -> Option<Output> {
         let BrokerView { node_id, broker_epoch, fenced, in_controlled_shutdown, index, .. } =
             self.view;
-        let expired = now_ms.saturating_sub(self.last_heartbeat_ms) + self.reduction_ms
+        let expired = now_ms.saturating_sub(self.last_heartbeat_ms) + self.shortened_by_ms
             >= rules.config.session_ms;
         let fence_reason = self.gone_reason.or(expired.then_some(FenceReason::SessionExpired));
         if let Some(reason) = fence_reason {
@@ -100,14 +100,14 @@ impl Liveness {
     /// Creates a tracker that knows no broker until a term starts.
     #[must_use]
     pub fn new(config: LivenessConfig) -> Self {
-        Self { config, sessions: None, last_ms: 0, voters_missed_since_ms: None }
+        Self { config, sessions: None, last_input_ms: 0, voters_missed_since_ms: None }
     }
 
     /// Takes one input at a monotonic time, and returns the actions for the controller.
     pub fn step(&mut self, now_ms: u64, input: Input) -> Vec<Output> {
-        let now_ms = now_ms.max(self.last_ms);
+        let now_ms = now_ms.max(self.last_input_ms);
         self.extend_sessions_by_pause(now_ms);
-        self.last_ms = now_ms;
+        self.last_input_ms = now_ms;
         match input {
             Input::TermStarted(brokers) => {
                 let session = |view: BrokerView| (view.node_id, Session::new(view, now_ms));
@@ -118,15 +118,15 @@ impl Liveness {
                 self.sessions = None;
                 Vec::new()
             }
-            Input::Registered(view) => self.registered(now_ms, view),
+            Input::Registered(view) => self.on_registered(now_ms, view),
             Input::Unregistered(node_id) => {
                 self.sessions.as_mut().map(|sessions| sessions.remove(&node_id));
                 Vec::new()
             }
-            Input::Heartbeat(beat) => self.heartbeat(now_ms, beat),
-            Input::Suspected(node_id) => self.suspected(now_ms, node_id),
+            Input::Heartbeat(beat) => self.on_heartbeat(now_ms, beat),
+            Input::Suspected(node_id) => self.on_suspected(now_ms, node_id),
             Input::Probed { node_id, broker_epoch, outcome } => {
-                self.probed(now_ms, node_id, broker_epoch, outcome)
+                self.on_probed(now_ms, node_id, broker_epoch, outcome)
             }
             Input::Tick => {
                 let rules = self.rules();
@@ -152,18 +152,18 @@ impl Liveness {
     }
 
     fn rules(&self) -> ExpiryRules {
-        let is_recent = |since_ms| self.last_ms.saturating_sub(since_ms) < FENCING_HOLD_MS_MAX;
+        let is_recent = |since_ms| self.last_input_ms.saturating_sub(since_ms) < FENCING_HOLD_MS_MAX;
         ExpiryRules {
             config: self.config,
             suspends_expiry: self.voters_missed_since_ms.is_some_and(is_recent),
         }
     }
 
-    /// Shortens a broker's session by `reduction_ms`, until its next heartbeat. This is for the
+    /// Shortens a broker's session by `shortened_by_ms`, until its next heartbeat. This is for the
     /// previous controller, which gave itself a shorter lease than other brokers get.
-    pub(crate) fn shorten(&mut self, node_id: NodeId, reduction_ms: u64) {
+    pub(crate) fn shorten(&mut self, node_id: NodeId, shortened_by_ms: u64) {
         if let Some(session) = self.session(node_id) {
-            session.reduction_ms = reduction_ms;
+            session.shortened_by_ms = shortened_by_ms;
         }
     }
 
@@ -171,7 +171,7 @@ impl Liveness {
     /// waited unread.
     fn extend_sessions_by_pause(&mut self, now_ms: u64) {
         // Inputs come at least with every tick, so only a gap of more than two ticks is a stall.
-        let stalled_ms = (now_ms - self.last_ms).saturating_sub(2 * self.config.heartbeat_ms);
+        let stalled_ms = (now_ms - self.last_input_ms).saturating_sub(2 * self.config.heartbeat_ms);
         for session in self.sessions.iter_mut().flat_map(BTreeMap::values_mut) {
             session.last_heartbeat_ms = (session.last_heartbeat_ms + stalled_ms).min(now_ms);
         }
@@ -182,7 +182,7 @@ impl Liveness {
     }
 
     /// Handles a broker's new registration, or a change of its status in the metadata.
-    fn registered(&mut self, now_ms: u64, view: BrokerView) -> Vec<Output> {
+    fn on_registered(&mut self, now_ms: u64, view: BrokerView) -> Vec<Output> {
         let rules = self.rules();
         let Some(sessions) = self.sessions.as_mut() else { return Vec::new() };
         let node_id = view.node_id;
@@ -197,7 +197,7 @@ impl Liveness {
                 }
                 session.view = view;
                 // The status changed, so the last output is either applied or obsolete.
-                session.proposed = None;
+                session.last_proposal = None;
                 propose(session, now_ms, &rules).into_iter().collect()
             }
             _ => {
@@ -208,14 +208,14 @@ impl Liveness {
         }
     }
 
-    fn heartbeat(&mut self, now_ms: u64, beat: SessionHeartbeat) -> Vec<Output> {
+    fn on_heartbeat(&mut self, now_ms: u64, beat: SessionHeartbeat) -> Vec<Output> {
         let rules = self.rules();
         let Some(session) = self.session(beat.node_id) else { return Vec::new() };
         let view = &session.view;
         if (view.broker_epoch, view.incarnation) != (beat.broker_epoch, beat.incarnation) {
             return Vec::new();
         }
-        (session.last_heartbeat_ms, session.reduction_ms) = (now_ms, 0);
+        (session.last_heartbeat_ms, session.shortened_by_ms) = (now_ms, 0);
         session.gone_reason = None;
         session.beat = Some(beat);
         propose(session, now_ms, &rules).into_iter().collect()
@@ -223,19 +223,19 @@ impl Liveness {
 
     /// Requests a probe of a broker whose connections have closed, unless it is fenced, known to be
     /// gone, or being probed.
-    fn suspected(&mut self, now_ms: u64, node_id: NodeId) -> Vec<Output> {
+    fn on_suspected(&mut self, now_ms: u64, node_id: NodeId) -> Vec<Output> {
         let repeat_ms = self.config.repeat_ms;
         let Some(session) = self.session(node_id) else { return Vec::new() };
-        let probing = session.probed_ms.is_some_and(|probed| now_ms - probed < repeat_ms);
+        let probing = session.probe_requested_ms.is_some_and(|probed| now_ms - probed < repeat_ms);
         if session.view.fenced || session.gone_reason.is_some() || probing {
             return Vec::new();
         }
-        session.probed_ms = Some(now_ms);
+        session.probe_requested_ms = Some(now_ms);
         vec![Output::Probe { node_id, broker_epoch: session.view.broker_epoch }]
     }
 
     /// Handles the outcome of a probe, and proposes fencing if the process is gone.
-    fn probed(
+    fn on_probed(
         &mut self,
         now_ms: u64,
         node_id: NodeId,
@@ -247,7 +247,7 @@ impl Liveness {
         if session.view.broker_epoch != broker_epoch {
             return Vec::new();
         }
-        session.probed_ms = None;
+        session.probe_requested_ms = None;
         session.gone_reason = match outcome {
             ProbeOutcome::Refused => Some(FenceReason::Refused),
             ProbeOutcome::Alive(incarnation) if incarnation != session.view.incarnation => {
@@ -294,7 +294,7 @@ impl Liveness {
         let fenced = self.sessions.iter().flatten().filter(|(_, session)| session.view.fenced);
         fenced.map(move |(id, session)| {
             let silence = Silence {
-                quiet_ms: self.last_ms.saturating_sub(session.last_heartbeat_ms),
+                quiet_ms: self.last_input_ms.saturating_sub(session.last_heartbeat_ms),
                 stop_requested: session.beat.as_ref().map(|beat| beat.wants_shutdown),
                 in_controlled_shutdown: session.view.in_controlled_shutdown,
             };
@@ -310,7 +310,7 @@ impl Liveness {
         let unfenced = sessions.filter(|session| !session.view.fenced);
         unfenced
             .map(|session| {
-                session.last_heartbeat_ms + self.config.session_ms - session.reduction_ms
+                session.last_heartbeat_ms + self.config.session_ms - session.shortened_by_ms
             })
             .min()
     }
@@ -328,15 +328,16 @@ fn same_status(first: &BrokerView, second: &BrokerView) -> bool {
     first.fenced == second.fenced && first.in_controlled_shutdown == second.in_controlled_shutdown
 }
 
-/// The output that is due, unless the same one was given a moment ago.
+/// Returns the output that is due, and notes it in the session. Returns `None` if the same output
+/// was given a moment ago.
 fn propose(session: &mut Session, now_ms: u64, rules: &ExpiryRules) -> Option<Output> {
-    let due = session.due(now_ms, rules)?;
-    let last_output = session.proposed.as_ref();
+    let due = session.due_output(now_ms, rules)?;
+    let last_output = session.last_proposal.as_ref();
     if last_output
         .is_some_and(|(last, at_ms)| *last == due && now_ms - at_ms < rules.config.repeat_ms)
     {
         return None;
     }
-    session.proposed = Some((due.clone(), now_ms));
+    session.last_proposal = Some((due.clone(), now_ms));
     Some(due)
 }

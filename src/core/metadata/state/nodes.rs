@@ -69,7 +69,7 @@ fn refuse<T>(kind: RefusalKind, message: String) -> Result<T, Refusal> {
 fn check_readmission(node: &Node, wanted: Option<NodeId>) -> Result<NodeId, Refusal> {
     let id = node.id;
     if node.removed {
-        return Err(removed(id));
+        return Err(removal_refusal(id));
     }
     match wanted {
         Some(wanted) if wanted != id => refuse(
@@ -111,20 +111,20 @@ fn check_requested_id(state: &State, id: NodeId) -> Result<NodeId, Refusal> {
 /// The words by which `Refusal::is_removal` recognises the refusal of a removed node. On the wire
 /// that refusal has the same kind as that of an unknown node, so every release must keep these
 /// words.
-const REMOVED: &str = "was removed from this cluster";
+const REMOVAL_PHRASE: &str = "was removed from this cluster";
 
 impl Refusal {
     /// Whether it says that the node was removed from the cluster.
     pub fn is_removal(&self) -> bool {
-        self.kind == RefusalKind::BrokerNotRegistered && self.message.contains(REMOVED)
+        self.kind == RefusalKind::BrokerNotRegistered && self.message.contains(REMOVAL_PHRASE)
     }
 }
 
-fn removed(id: NodeId) -> Refusal {
+fn removal_refusal(id: NodeId) -> Refusal {
     Refusal::new(
         RefusalKind::BrokerNotRegistered,
         format!(
-            "node {id} {REMOVED}, and its data directory cannot come back: \
+            "node {id} {REMOVAL_PHRASE}, and its data directory cannot come back: \
              join with an empty one"
         ),
     )
@@ -141,7 +141,7 @@ pub(super) fn check_admitted(
             RefusalKind::BrokerNotRegistered,
             format!("node id {id} was never given out: the node has to join the cluster first"),
         ),
-        Some(node) if node.removed => Err(removed(id)),
+        Some(node) if node.removed => Err(removal_refusal(id)),
         Some(node) if !directories.contains(&node.directory) => refuse(
             RefusalKind::DuplicateBroker,
             format!(

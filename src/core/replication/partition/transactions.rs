@@ -1,9 +1,10 @@
 //! Transactional appends and markers.
 //!
 //! A leader asks the coordinator whether a batch belongs to an open transaction, without holding
-//! the partition's lock. A [`TxnGuard`] taken before that, and checked with the append, detects a
-//! marker that landed in between. A write is *late* if the network has delayed it behind later
-//! requests of its producer.
+//! the partition's lock. A marker may end the transaction meanwhile. To detect that, the leader
+//! takes a [`TxnGuard`] before it asks, and checks the guard with the append.
+//!
+//! A write is *late* if the network has delayed it behind later requests of its producer.
 
 use super::late::{
     COMPARED_BYTES_MAX, Connection, LastTransaction, LateRequest, Moment, Sender, Write,
@@ -52,7 +53,7 @@ pub struct TxnGuard {
     /// The log end when the guard was taken. A marker from there on has landed in between.
     log_end: Offset,
     is_open: bool,
-    /// Whether `trust_opening` was called.
+    /// Whether `screen` skips the comparison with the write that opened the transaction.
     trusts_opening: bool,
     /// The write's connection. It is set by [`Transactions::screen`].
     sender: Option<Sender>,
@@ -65,8 +66,8 @@ impl TxnGuard {
         self.is_open
     }
 
-    /// Declares that no late write can have opened the transaction, so this write is not compared
-    /// with the opening one.
+    /// Declares that the write which opened the transaction was not late. `screen` then does not
+    /// compare this write with that one.
     pub fn trust_opening(&mut self) {
         self.trusts_opening = true;
     }
@@ -120,14 +121,14 @@ impl Transactions<'_> {
         })
     }
 
-    /// Fails if a write that the coordinator has verified may belong to an earlier transaction, or
-    /// may undo a later write. `repeats` tells whether the write has the contents of a stored
-    /// batch.
+    /// Rejects a write that may be late, although the coordinator has verified it. Such a write may
+    /// belong to an earlier transaction, or may undo a later write. `has_same_contents` compares
+    /// the write with a stored batch.
     pub fn screen(
         &self,
         guard: &mut TxnGuard,
         connection: &Connection,
-        repeats: &dyn Fn(&Bytes) -> bool,
+        has_same_contents: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), LateRequest> {
         // A batch of transaction version 2 needs no check, because its epoch and sequence order it.
         // Offset commits have no sequence, so they are checked in both versions.
@@ -147,8 +148,8 @@ impl Transactions<'_> {
             Some(_) if log.producer_state().is_in_transaction(id, epoch) => {
                 LastTransaction::Open { opening: opening.map(|(sequence, _)| sequence) }
             }
-            // In version 2 a marker bumps the epoch, so the last marker has this epoch although it
-            // ended a transaction of an older one.
+            // In version 2 a marker bumps the epoch. The last marker thus has this epoch, but it
+            // ended a transaction of an older epoch.
             Some(_) if guard.is_version_2 => LastTransaction::Nothing,
             Some(false) => LastTransaction::Committed,
             Some(true) => LastTransaction::Aborted {
@@ -160,7 +161,7 @@ impl Transactions<'_> {
         let differs = || {
             let plan = opening.and_then(|(_, at)| log.read(at, log.log_end_offset(), 0, true).ok());
             let read = || plan?.execute_within(COMPARED_BYTES_MAX, ReadPlan::execute).ok()?.ok();
-            spawn::in_place(|| read().filter(repeats)).is_none()
+            spawn::in_place(|| read().filter(has_same_contents)).is_none()
         };
         let write = Write { sender: connection.sender(), sequence: guard.sequence };
         guard.sender = Some(write.sender);

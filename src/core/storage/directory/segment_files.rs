@@ -42,9 +42,8 @@ pub(crate) struct SegmentFiles {
     disk: Arc<dyn Disk>,
     /// The resources that all logs of the data directory share.
     shared: Arc<SharedResources>,
-    /// The log file while it is pinned, which means held open outside the cache of open files. It
-    /// is pinned from the first write until the segment is sealed and flushed, and again once the
-    /// file is removed.
+    /// A handle that keeps the log file open, outside the cache of open files. It is set from the
+    /// first write until the segment is sealed and flushed, and again once the file is removed.
     pinned: Mutex<Option<Arc<StagedFile>>>,
     /// Whether the files were removed.
     is_removed: AtomicBool,
@@ -58,7 +57,7 @@ pub(crate) struct SegmentFiles {
     /// Whether a streamed response met a batch that it could not send.
     is_unstreamable: AtomicBool,
     /// How many more reads will skip the probe of the page cache, because a probe has missed.
-    probes_skipped: AtomicU32,
+    probes_to_skip: AtomicU32,
     /// Whether a lookup met corrupt or missing bytes that the log has not recorded yet.
     pub(crate) needs_scrub: AtomicBool,
     /// The ranges of the log file that could not be read.
@@ -66,7 +65,7 @@ pub(crate) struct SegmentFiles {
     /// Whether the log file was written or read since the last call of [`Self::is_cold`].
     was_used: AtomicBool,
     /// The last time at which `is_cold` found `was_used` set.
-    used_ms: AtomicI64,
+    last_seen_used_at_ms: AtomicI64,
 }
 
 impl Drop for SegmentFiles {
@@ -94,7 +93,7 @@ impl SegmentFiles {
             txn_index_suspect: AtomicBool::new(false),
             has_gap_index: AtomicBool::new(false),
             is_unstreamable: AtomicBool::new(false),
-            probes_skipped: AtomicU32::new(0),
+            probes_to_skip: AtomicU32::new(0),
             needs_scrub: AtomicBool::new(false),
             base,
             dir: dir.to_path_buf(),
@@ -105,7 +104,7 @@ impl SegmentFiles {
             is_being_removed: AtomicBool::new(false),
             has_suspect_indexes: AtomicBool::new(false),
             was_used: AtomicBool::new(false),
-            used_ms: AtomicI64::new(i64::MIN),
+            last_seen_used_at_ms: AtomicI64::new(i64::MIN),
         }
     }
 
@@ -128,7 +127,7 @@ impl SegmentFiles {
     pub(crate) fn log(&self) -> io::Result<Arc<dyn DiskFile>> {
         self.bad_blocks.mask_opened(match self.pinned() {
             Some(file) => Ok(file),
-            None => self.cached(FileKind::Log, OpenMode::Read),
+            None => self.open_cached(FileKind::Log, OpenMode::Read),
         })
     }
 
@@ -147,13 +146,14 @@ impl SegmentFiles {
 
     /// Notes that bytes of the log file were not in the page cache.
     pub(crate) fn note_page_cache_miss(&self) {
-        self.probes_skipped.store(PROBES_SKIPPED_AFTER_MISS, Ordering::Relaxed);
+        self.probes_to_skip.store(PROBES_SKIPPED_AFTER_MISS, Ordering::Relaxed);
     }
 
-    /// Whether this read should look for its bytes in the page cache. It counts the read.
+    /// Whether this read should look for its bytes in the page cache. If not, the read is deducted
+    /// from `probes_to_skip`.
     pub(crate) fn may_probe_page_cache(&self) -> bool {
         let skip = |left: u32| left.checked_sub(1);
-        self.probes_skipped.try_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
+        self.probes_to_skip.try_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
     }
 
     /// Notes that a streamed response met a batch that it could not send, so no later read of this
@@ -185,13 +185,14 @@ impl SegmentFiles {
         }
     }
 
-    /// Whether its pages can be evicted from the page cache without slowing readers.
+    /// Whether the segment's pages can be evicted from the page cache without slowing readers. If
+    /// the segment was used since the previous call, `now` is noted as its last use.
     pub(crate) fn is_cold(&self, now: TimestampMs) -> bool {
         if self.was_used.swap(false, Ordering::Relaxed) {
-            self.used_ms.store(now.0, Ordering::Relaxed);
+            self.last_seen_used_at_ms.store(now.0, Ordering::Relaxed);
         }
         self.shared.pages.is_enabled()
-            || now.0.saturating_sub(self.used_ms.load(Ordering::Relaxed)) > SCRUB_KEEPS_CACHE_MS
+            || now.0.saturating_sub(self.last_seen_used_at_ms.load(Ordering::Relaxed)) > SCRUB_KEEPS_CACHE_MS
     }
 
     /// Lets the system drop bytes of the log file from its cache.
@@ -203,7 +204,8 @@ impl SegmentFiles {
         }
     }
 
-    /// Whether the disk can spare `bytes` for an optional write.
+    /// Deducts `bytes` for an optional write from what may be written before the next check of the
+    /// free disk space. Returns whether that amount covered them.
     pub(crate) fn try_deduct_space(&self, bytes: u64) -> bool {
         self.shared.space.try_deduct_space(bytes)
     }
@@ -254,24 +256,24 @@ impl SegmentFiles {
     }
 
     /// Returns the file from the cache of open files, and opens it with `mode` if it is not there.
-    fn cached(&self, kind: FileKind, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+    fn open_cached(&self, kind: FileKind, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.shared.open_files.get((self.id, kind), || self.disk.open(&self.path(kind), mode))
     }
 
     /// An index file, for reading.
     pub(crate) fn index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
-        self.cached(kind, OpenMode::Write)
+        self.open_cached(kind, OpenMode::Write)
     }
 
     /// An index file, for writing; made if it is not there.
     pub(crate) fn index_for_writing(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
-        self.cached(kind, OpenMode::CreateOrWrite)
+        self.open_cached(kind, OpenMode::CreateOrWrite)
     }
 
     /// An empty index file in place of the old one, which may have been deleted while it was open.
     pub(crate) fn recreate_index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         self.shared.open_files.forget(self.id);
-        self.cached(kind, OpenMode::CreateOrTruncate)
+        self.open_cached(kind, OpenMode::CreateOrTruncate)
     }
 
     pub(crate) fn has_gap_index(&self) -> bool {

@@ -4,8 +4,8 @@
 //! neither a batch nor preallocated space. The checksums then fail, so the range counts as corrupt,
 //! and can be repaired from another replica.
 //!
-//! Invariant: the error may be temporary, so an unreadable range is never overwritten with the
-//! placeholder batch that otherwise replaces corrupt bytes.
+//! Invariant: an unreadable range is never overwritten with a placeholder batch, as other corrupt
+//! bytes can be, because the error may be temporary.
 
 use super::read_only::{ReadOnly, View};
 use crate::error::is_shortage;
@@ -23,8 +23,8 @@ const BAD_BLOCK_BYTES: u64 = 4096;
 /// The most unreadable ranges that are remembered for one file. Beyond that, the last range is
 /// widened to cover each new one.
 const BAD_RANGES_MAX: usize = 64;
-/// The most logs whose read errors are remembered for the health report.
-const READ_ERROR_LOGS_MAX: usize = 1024;
+/// The most directories whose read errors are remembered for the health report.
+const READ_ERROR_DIRS_MAX: usize = 1024;
 
 /// The directories in which a read has failed since the node started.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl ReadErrors {
     pub(crate) fn note(&self, file: &Path, error: &io::Error) {
         let dir = file.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
         let mut dirs = self.0.lock();
-        if dirs.len() < READ_ERROR_LOGS_MAX && dirs.insert(dir.into_owned()) {
+        if dirs.len() < READ_ERROR_DIRS_MAX && dirs.insert(dir.into_owned()) {
             purlin_base::error!(path = %file.display(), %error, "a read failed; check the disk");
         }
     }
@@ -66,9 +66,10 @@ impl BadBlocks {
         })
     }
 
-    /// A read-only view of `file` that records its bad blocks here.
+    /// Returns a read-only view of `file` in which bad blocks read as `0xff`. The view adds those
+    /// blocks to `self`.
     pub(crate) fn mask(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(ReadOnly(BadBlockMask { file: Some(file), bad: Arc::clone(self) }))
+        Arc::new(ReadOnly(BadBlockMask { file: Some(file), bad_blocks: Arc::clone(self) }))
     }
 
     /// As [`Self::mask`], for the result of opening a file. If the open failed with `EIO`, every
@@ -79,7 +80,7 @@ impl BadBlocks {
     ) -> io::Result<Arc<dyn DiskFile>> {
         match opened {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
-                Ok(Arc::new(ReadOnly(BadBlockMask { file: None, bad: Arc::clone(self) })))
+                Ok(Arc::new(ReadOnly(BadBlockMask { file: None, bad_blocks: Arc::clone(self) })))
             }
             opened => Ok(self.mask(opened?)),
         }
@@ -140,7 +141,7 @@ struct BadBlockMask {
     /// `None` if it could not be opened.
     file: Option<Arc<dyn DiskFile>>,
     /// Where the unreadable ranges are recorded.
-    bad: Arc<BadBlocks>,
+    bad_blocks: Arc<BadBlocks>,
 }
 
 impl BadBlockMask {
@@ -149,7 +150,7 @@ impl BadBlockMask {
     }
 
     /// Repeats a failed read block by block, and fills the unreadable blocks with `0xff`.
-    fn read_blocks(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    fn reread_block_by_block(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let length = self.file.as_ref().map_or(Ok(u64::MAX), |file| file.len())?;
         let end = length.clamp(position, position + buffer.len() as u64);
         let mut at = position;
@@ -162,7 +163,7 @@ impl BadBlockMask {
                 Err(error) if !is_bad_block(&error) => return Err(error),
                 Err(_) => {
                     block.fill(0xff);
-                    self.bad.add(at..upto);
+                    self.bad_blocks.add(at..upto);
                 }
             }
             at = upto;
@@ -180,8 +181,8 @@ impl View for BadBlockMask {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         match self.file().and_then(|file| file.read_at(buffer, position)) {
             Err(error) if is_bad_block(&error) => {
-                self.bad.errors.note(&self.bad.path, &error);
-                self.read_blocks(buffer, position)
+                self.bad_blocks.errors.note(&self.bad_blocks.path, &error);
+                self.reread_block_by_block(buffer, position)
             }
             read => read,
         }

@@ -43,7 +43,7 @@ pub struct Inspection {
     /// Whether the directory is gone.
     pub is_missing: bool,
     /// The segments that have disk blocks which cannot be read.
-    unreadable: Vec<PathBuf>,
+    unreadable_segments: Vec<PathBuf>,
 }
 
 /// The partition logs of a stopped node.
@@ -58,7 +58,8 @@ pub struct OfflineLogs {
     partitions: Vec<TopicPartition>,
     /// The partitions without a directory, each with its topic id if that is known.
     missing: BTreeMap<TopicPartition, Option<TopicId>>,
-    /// The partitions that `durable-offsets` lists, but whose directory and topic name are unknown.
+    /// The partitions without a directory whose topic name is unknown. `durable-offsets` lists them
+    /// by topic id.
     unnamed: Vec<PartitionId>,
     /// For each partition, the offset below which the checkpoint files say that it was flushed.
     flushed: BTreeMap<TopicPartition, Offset>,
@@ -100,7 +101,7 @@ impl OfflineLogs {
     /// from `durable-offsets` before it removes the directory on purpose, so a replica that is
     /// still listed there should have one.
     fn find_missing(&mut self) -> Result<(), Error> {
-        let id_of = |name: &TopicPartition| Some((self.locate(name).1.topic_id?, name.clone()));
+        let id_of = |name: &TopicPartition| Some((self.dir_and_hints(name).1.topic_id?, name.clone()));
         let identified: Vec<_> = self.partitions.iter().filter_map(id_of).collect();
         let mut topics: BTreeMap<_, _> =
             identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect_tree();
@@ -183,7 +184,7 @@ impl OfflineLogs {
     }
 
     /// The directory of a partition's log, and the hints with which to open it.
-    fn locate(&self, name: &TopicPartition) -> (PathBuf, OpenHints) {
+    fn dir_and_hints(&self, name: &TopicPartition) -> (PathBuf, OpenHints) {
         let dir = self.dir.join(name.to_string());
         let hints = OpenHints {
             topic_id: match self.missing.get(name) {
@@ -203,7 +204,7 @@ impl OfflineLogs {
 
     /// Reads every batch of a log, as it will be after replay. Changes no file.
     pub fn inspect(&self, name: &TopicPartition) -> Result<Inspection, Error> {
-        let (dir, hints) = self.locate(name);
+        let (dir, hints) = self.dir_and_hints(name);
         let mut durable = self.shared.durable.get(partition_id_of(hints.topic_id, &dir))?;
         let overlay = match self.wal.lock().entries_by_log.get(&name.to_string()) {
             Some(log_entries) => wal::overlaid(&self.disk, &dir, log_entries, &mut durable)?,
@@ -235,10 +236,10 @@ impl OfflineLogs {
     /// Records the corrupt ranges of a log as lost, so that readers skip them.
     pub fn repair(&self, name: &TopicPartition, clock: Arc<dyn Clock>) -> Result<(), Error> {
         self.replay_wal(Arc::clone(&clock))?;
-        for path in self.inspect(name)?.unreadable {
-            self.rewrite(&path).map_err(Error::io(&path))?;
+        for path in self.inspect(name)?.unreadable_segments {
+            self.replace_with_readable_copy(&path).map_err(Error::io(&path))?;
         }
-        let (dir, hints) = self.locate(name);
+        let (dir, hints) = self.dir_and_hints(name);
         // The topic's settings are unknown, so the log is opened as compacted. That allows gaps in
         // its offsets, as `inspect` does.
         let config = LogConfig { compact: true, ..LogConfig::default() };
@@ -249,7 +250,7 @@ impl OfflineLogs {
 
     /// Replaces a segment that has unreadable disk blocks with a readable copy. Those blocks hold
     /// `0xff` in the copy, and so count as ordinary corruption.
-    fn rewrite(&self, path: &Path) -> io::Result<()> {
+    fn replace_with_readable_copy(&self, path: &Path) -> io::Result<()> {
         let source = self.disk.open(path, OpenMode::Read)?;
         let source = BadBlocks::new(path.to_owned(), Arc::default()).mask(source);
         let temporary = path.with_extension("tmp");
@@ -284,7 +285,7 @@ fn inspect(
     }
     let overlay = overlay
         .map(|overlay| (overlay.path.clone(), Arc::new(ReadOnly(overlay)) as Arc<dyn DiskFile>));
-    let mut unreadable = Vec::new();
+    let mut unreadable_segments = Vec::new();
     let recorded_start = crate::recovery::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);
     let start = recorded_start.max(listing.missing_first(hints, durable, false).unwrap_or(first));
@@ -302,7 +303,7 @@ fn inspect(
             let gaps = disk.open(&path_of(dir, base, FileKind::GapIndex), OpenMode::Read);
             scan.read(&*bad_blocks.mask(file), GapIndex::new(gaps.ok()), extent, None, |_| {})
                 .map_err(Error::io(&path))?;
-            unreadable.extend((!bad_blocks.is_empty()).then_some(path));
+            unreadable_segments.extend((!bad_blocks.is_empty()).then_some(path));
         }
     }
     let intact_bytes = scan.intact_bytes;
@@ -326,13 +327,13 @@ fn inspect(
     let end = plan.end.max(start);
     corruption.extend(ledger.missing().map(|missing| CorruptRange { from: end, ..missing }));
     corruption.retain(|corruption| corruption.from < corruption.upto);
-    Ok(Inspection { start, end, intact_bytes, corruption, is_missing: false, unreadable })
+    Ok(Inspection { start, end, intact_bytes, corruption, is_missing: false, unreadable_segments })
 }
 
 impl Inspection {
     /// Whether a repair would change nothing.
     pub fn is_intact(&self) -> bool {
-        self.corruption.is_empty() && !self.is_missing && self.unreadable.is_empty()
+        self.corruption.is_empty() && !self.is_missing && self.unreadable_segments.is_empty()
     }
 }
 

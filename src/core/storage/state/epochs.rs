@@ -57,7 +57,7 @@ pub struct Epochs {
     unsaved_from: Option<Offset>,
     /// Counts the changes, so that `saved` notices a change that happened while the file was
     /// written.
-    changes: u64,
+    change_count: u64,
 }
 
 impl Epochs {
@@ -83,25 +83,25 @@ impl Epochs {
 
     /// A number that changes whenever the entries do.
     pub(crate) fn version(&self) -> u64 {
-        self.changes
+        self.change_count
     }
 
     /// Notes that the file now holds the entries of `version`.
     pub(crate) fn saved(&mut self, version: u64) {
-        if version == self.changes {
+        if version == self.change_count {
             self.dirty = false;
             self.unsaved_from = None;
         }
     }
 
-    fn changed_from(&mut self, offset: Offset) {
+    fn note_changed_from(&mut self, offset: Offset) {
         self.unsaved_from = Some(self.unsaved_from.map_or(offset, |from| from.min(offset)));
-        self.changed();
+        self.note_changed();
     }
 
-    fn changed(&mut self) {
+    fn note_changed(&mut self) {
         self.dirty = true;
-        self.changes += 1;
+        self.change_count += 1;
     }
 
     /// The file's text.
@@ -147,10 +147,11 @@ impl Epochs {
             self.entries.pop();
         }
         self.entries.push((epoch, start));
-        self.changed_from(start);
+        self.note_changed_from(start);
     }
 
-    /// Records that `epoch` holds `offsets`, as repaired batches show.
+    /// Notes that the batches at `offsets` belong to `epoch`. The caller has learned that from
+    /// repaired batches.
     pub(crate) fn record_repaired_range(
         &mut self,
         epoch: LeaderEpoch,
@@ -170,7 +171,7 @@ impl Epochs {
         for (newer, from) in later {
             self.assign(newer, from.max(offsets.end));
         }
-        self.changed_from(start);
+        self.note_changed_from(start);
     }
 
     /// Where the first epoch that is newer than `newest` begins.
@@ -216,7 +217,7 @@ impl Epochs {
         }
         while self.entries.last().is_some_and(|last| last.1 >= end) {
             self.entries.pop();
-            self.changed_from(end);
+            self.note_changed_from(end);
         }
     }
 
@@ -228,13 +229,13 @@ impl Epochs {
         if later > 1 {
             self.entries.drain(..later - 1);
             // Surplus entries in the file do no harm, because they are dropped when it is read.
-            self.changed();
+            self.note_changed();
         }
         if let Some(first) = self.entries.first_mut()
             && first.1 != start
         {
             first.1 = start;
-            self.changed();
+            self.note_changed();
         }
     }
 
@@ -246,20 +247,20 @@ impl Epochs {
         }
     }
 
-    /// Forgets the epochs that are newer than `newest`, which can only come from corruption, so
-    /// that their records count as part of the epoch before. It is meant for a leader that has no
-    /// follower from which to learn the right epochs.
+    /// Forgets the epochs that are newer than `newest`, which can only come from corruption. Their
+    /// records then count as part of the epoch before. This is for a leader that cannot learn the
+    /// right epochs from a follower.
     pub fn forget_after(&mut self, newest: LeaderEpoch) {
         if let Some(from) = self.first_after(newest) {
             self.entries.retain(|entry| entry.0 <= newest);
-            self.changed_from(from);
+            self.note_changed_from(from);
         }
     }
 
     /// Forgets everything; the log then begins at `offset`.
     pub(crate) fn clear(&mut self, offset: Offset) {
         self.entries.clear();
-        self.changed_from(offset);
+        self.note_changed_from(offset);
     }
 }
 

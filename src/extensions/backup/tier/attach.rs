@@ -62,13 +62,13 @@ impl Origin for Attachments<'_> {
         _partition: &Partition,
         restored: Offset,
     ) -> Result<LoadStats, Error> {
-        self.load(&loader, restored).await.inspect(|_| loader.session.meter.advance(1, 0))
+        self.attach_partition(&loader, restored).await.inspect(|_| loader.session.meter.advance(1, 0))
     }
 }
 
 impl Attachments<'_> {
     /// Attaches one partition. `restored` is the end of the target's log.
-    async fn load(&self, loader: &Loader<'_>, restored: Offset) -> Result<LoadStats, Error> {
+    async fn attach_partition(&self, loader: &Loader<'_>, restored: Offset) -> Result<LoadStats, Error> {
         let Contents { url, cluster, extents, .. } = self.contents;
         let partition_id = PartitionId::new(loader.topic.id, PartitionIndex(loader.index));
         let Some(extent) = extents
@@ -88,9 +88,9 @@ impl Attachments<'_> {
         let last = if has_grown { batch_before(loader, restored).await? } else { None };
         let marker = last.filter(BatchHeader::is_control);
         let mut sent_bytes =
-            self.copy_keys(loader, partition_id, start..attached, &mut rewriter).await?;
+            self.copy_idempotency_keys(loader, partition_id, start..attached, &mut rewriter).await?;
         rewriter.fill(attached);
-        sent_bytes += self.copy(loader, extent, &mut rewriter, marker).await?;
+        sent_bytes += self.copy_blocks(loader, extent, &mut rewriter, marker).await?;
         rewriter.fill(end);
         append_markers(&mut rewriter, &extent.markers);
         let aborted_transactions = rewriter.finish(end);
@@ -117,7 +117,7 @@ impl Attachments<'_> {
 
     /// Passes the unexpired idempotency keys in `offsets` on to the target, so that it recognises a
     /// producer's retry. Downloads only blocks that may have such keys. Returns the bytes sent.
-    async fn copy_keys(
+    async fn copy_idempotency_keys(
         &self,
         loader: &Loader<'_>,
         partition_id: PartitionId,
@@ -134,15 +134,15 @@ impl Attachments<'_> {
         if !loader.keeps_keys || spans(TimestampMs::NONE).is_empty() {
             return Ok(0);
         }
-        let age_max = key_lifetime_ms(loader).await?.saturating_add(CLOCK_SLACK_MS);
+        let age_max = idempotency_key_lifetime_ms(loader).await?.saturating_add(CLOCK_SLACK_MS);
         let home = Home::new(tier.head.pointer.cluster, partition_id.topic_id);
         let objects =
             Objects { store: self.contents.store, home: &home, index: partition_id.partition };
         let mut sent_bytes = 0;
         for span in spans(TimestampMs(SystemClock.now().0.saturating_sub(age_max))) {
             let listing = objects.within(tier.manifest.entries(), span).await;
-            for block in &self.ignore_lost(listing)?.blocks {
-                let batches = self.ignore_lost(objects.batches(block).await)?;
+            for block in &self.empty_if_lost(listing)?.blocks {
+                let batches = self.empty_if_lost(objects.batches(block).await)?;
                 // A manifest may use only a part of a block.
                 let end = block.end.min(offsets.end);
                 for (header, _) in BatchIter::new(&batches).flatten() {
@@ -160,7 +160,7 @@ impl Attachments<'_> {
 
     /// Treats an object that the bucket has lost as empty. Its idempotency keys are not needed: its
     /// records are gone, so a producer's retry must be stored and not dropped as a duplicate.
-    fn ignore_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
+    fn empty_if_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
         result.or_else(|error| {
             if error.is_loss() { Ok(T::default()) } else { Err(self.bucket_error(error)) }
         })
@@ -170,10 +170,12 @@ impl Attachments<'_> {
         Error::io(self.contents.url.as_ref())(std::io::Error::other(error))
     }
 
-    /// Copies the extent's blocks, and returns the bytes sent. `marker` is the transaction marker
-    /// at the end of the target's log, if there is one. The copy fails unless the source has the
-    /// same marker, because an earlier run may have added it to end its own copy.
-    async fn copy(
+    /// Copies the extent's blocks, and returns the bytes sent.
+    ///
+    /// `marker` is the transaction marker at the end of the target's log, if there is one. An
+    /// earlier run of the restore may have added it to end an open transaction. The copy therefore
+    /// fails unless the source has the same marker.
+    async fn copy_blocks(
         &self,
         loader: &Loader<'_>,
         extent: &Extent,
@@ -222,7 +224,7 @@ impl Attachments<'_> {
 
 /// How long the partition's leader in the target keeps idempotency keys, or the default if the user
 /// may not read that setting.
-async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
+async fn idempotency_key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
     let session = loader.session;
     let topic = &loader.topic.name;
     let name = HTTP_IDEMPOTENCY_MS.name;
@@ -245,7 +247,7 @@ fn append_markers(rewriter: &mut Rewriter, markers: &[(UnfinishedTransaction, Ti
     }
 }
 
-/// The target's batch that has the offset before `end`.
+/// Fetches the header of the target's batch that contains the offset `end - 1`.
 async fn batch_before(loader: &Loader<'_>, end: Offset) -> Result<Option<BatchHeader>, Error> {
     let topic = Topic { id: loader.target_id, ..loader.topic.clone() };
     let mut log = Source::new(loader.session, &topic, loader.index);

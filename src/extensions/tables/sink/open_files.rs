@@ -19,16 +19,17 @@ const MEMORY_BYTES_MAX: usize = 96 << 20;
 const OPEN_FILES_MAX: usize = 4_096;
 /// To free memory, a file with less than this is closed, and a larger one ends its row group.
 const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
-/// When a file is chosen to free memory, its size counts once more for every `IDLE_BYTES` that
-/// other files have received since its last row. If only size counted, then while a backlog is
-/// written to daily partitions, the idle files of past days would keep the memory that the current
-/// day's file needs.
-const IDLE_BYTES: u64 = 8 << 20;
+/// Memory is freed from the file with the highest product of size and weight. A file's weight
+/// starts at 1, and grows by 1 whenever other files receive this many bytes after its last row.
+///
+/// The weight matters when a backlog is written to daily partitions. Without it, the idle files of
+/// past days would keep the memory that the current day's file needs.
+const IDLE_WEIGHT_STEP_BYTES: u64 = 8 << 20;
 /// A file is closed to free memory if other files have received this many bytes since its last row.
 /// Ending only its row group would keep its footer in memory, and such footers would fill the
 /// budget. Footers also add to the process's memory, because the allocator cannot place them in
 /// memory that rows have freed on another thread.
-const CLOSE_AFTER_IDLE_BYTES: u64 = 4 * IDLE_BYTES;
+const CLOSE_AFTER_IDLE_BYTES: u64 = 4 * IDLE_WEIGHT_STEP_BYTES;
 /// The most bytes of closed files that wait to be uploaded together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// This many closed files force a commit.
@@ -77,13 +78,13 @@ pub(super) struct OpenFile {
     /// The id of the Iceberg partition spec that the file is written for.
     spec_id: i32,
     /// The value that [`OpenFiles::pushed_bytes`] had after this file's last row.
-    used_at: u64,
+    pushed_bytes_at_last_row: u64,
 }
 
 impl OpenFile {
     pub(super) fn new(to: &dyn Destination, writer: FileWriter, label: &str, spec_id: i32) -> Self {
         let url = to.new_url(label);
-        Self { writer, encoding: None, upload: to.store().upload(&url), url, spec_id, used_at: 0 }
+        Self { writer, encoding: None, upload: to.store().upload(&url), url, spec_id, pushed_bytes_at_last_row: 0 }
     }
 
     fn encoding_bytes(&self) -> usize {
@@ -94,7 +95,7 @@ impl OpenFile {
         self.writer.memory_bytes() + 2 * self.encoding_bytes() + self.upload.buffered()
     }
 
-    /// Ends the open row group, unless `bytes` more bytes of cells (column values) fit it.
+    /// Makes room for `bytes` of column values, by ending the open row group if they do not fit.
     pub(super) async fn ensure_capacity(&mut self, bytes: usize) -> Result<(), Error> {
         if !self.writer.has_capacity(bytes) {
             Box::pin(self.end_row_group()).await?;
@@ -105,18 +106,18 @@ impl OpenFile {
     /// Starts to encode the open row group, and waits for the one before.
     async fn end_row_group(&mut self) -> Result<(), Error> {
         let next = Encoding::start(self.writer.take_row_group())?;
-        self.flush().await?;
+        self.upload_encoded_row_group().await?;
         self.encoding = next;
         // If this group may fill the file, it is awaited now, so that the file's real size is known
         // before more rows arrive.
         if self.writer.written_bytes() + self.encoding_bytes() as u64 >= FILE_BYTES {
-            self.flush().await?;
+            self.upload_encoded_row_group().await?;
         }
         Ok(())
     }
 
-    /// Waits for the ended row group, and passes it to the upload.
-    async fn flush(&mut self) -> Result<(), Error> {
+    /// Waits until the previous row group is encoded, and passes it to the upload.
+    async fn upload_encoded_row_group(&mut self) -> Result<(), Error> {
         let Some(encoding) = self.encoding.take() else { return Ok(()) };
         // The pipeline reports its status and notices signals only when this task yields.
         tokio::task::yield_now().await;
@@ -170,7 +171,7 @@ impl OpenFiles {
         file.ensure_capacity(run.cells.len()).await?;
         file.writer.push(run.cells, run.rows);
         self.pushed_bytes += run.cells.len() as u64;
-        file.used_at = self.pushed_bytes;
+        file.pushed_bytes_at_last_row = self.pushed_bytes;
         self.memory_bytes += file.memory_bytes();
         if file.writer.written_bytes() >= FILE_BYTES {
             Box::pin(self.close(run.partition)).await?;
@@ -185,16 +186,16 @@ impl OpenFiles {
     /// it.
     async fn free_memory(&mut self) -> Result<(), Error> {
         let largest = self.open.iter_mut().max_by_key(|(_, file)| {
-            file.memory_bytes() as u64 * (1 + (self.pushed_bytes - file.used_at) / IDLE_BYTES)
+            file.memory_bytes() as u64 * (1 + (self.pushed_bytes - file.pushed_bytes_at_last_row) / IDLE_WEIGHT_STEP_BYTES)
         });
         let (partition, file) = largest.expect("invariant: only open files take memory");
         let before = file.memory_bytes();
         if file.encoding.is_none() && file.writer.memory_bytes() >= ROW_GROUP_BYTES_MIN {
             file.end_row_group().await?;
         }
-        file.flush().await?;
+        file.upload_encoded_row_group().await?;
         self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
-        if file.memory_bytes() < before && self.pushed_bytes - file.used_at < CLOSE_AFTER_IDLE_BYTES
+        if file.memory_bytes() < before && self.pushed_bytes - file.pushed_bytes_at_last_row < CLOSE_AFTER_IDLE_BYTES
         {
             return Ok(());
         }
@@ -227,7 +228,7 @@ impl OpenFiles {
         partition: Partition,
     ) -> Result<(), Error> {
         file.end_row_group().await?;
-        file.flush().await?;
+        file.upload_encoded_row_group().await?;
         let OpenFile { writer, upload, url: path, spec_id, .. } = file;
         let (rest, mut metrics) = writer.finish().map_err(fatal)?;
         self.column_metrics += metrics.columns.len();
@@ -238,7 +239,8 @@ impl OpenFiles {
         self.add_encoded(file, upload, rest).await
     }
 
-    /// Makes an encoded file a part of the commit. Its upload lacks only `rest`.
+    /// Makes an encoded file a part of the commit. `rest` is the end of the file, which `upload`
+    /// has not received yet.
     pub(super) async fn add_encoded(
         &mut self,
         file: DataFile,
@@ -251,13 +253,13 @@ impl OpenFiles {
         self.unsent.push(upload);
         let unsent_bytes: usize = self.unsent.iter().map(Upload::buffered).sum();
         if self.unsent.len() >= REQUESTS_MAX || unsent_bytes >= UNSENT_BYTES_MAX {
-            self.send().await?;
+            self.finish_uploads().await?;
         }
         Ok(())
     }
 
     /// Completes the uploads in `unsent`.
-    async fn send(&mut self) -> Result<(), Error> {
+    async fn finish_uploads(&mut self) -> Result<(), Error> {
         try_join_all(self.unsent.drain(..).map(Upload::finish)).await.map(drop)
     }
 
@@ -268,7 +270,7 @@ impl OpenFiles {
     /// Ends and stores all files, and returns them.
     pub(super) async fn finish(&mut self) -> Result<Vec<DataFile>, Error> {
         self.close_all().await?;
-        self.send().await?;
+        self.finish_uploads().await?;
         Ok(std::mem::take(self).closed)
     }
 }

@@ -82,7 +82,7 @@ pub(super) trait Audited {
 }
 
 /// The first `CHANGES_PER_REQUEST_MAX` items, or none if the request is not carried out.
-fn list(is_carried_out: bool, items: impl Iterator<Item = String>) -> Vec<String> {
+fn limited_subjects(is_carried_out: bool, items: impl Iterator<Item = String>) -> Vec<String> {
     let mut items = items.take_while(|_| is_carried_out);
     let mut listed: Vec<String> = items.by_ref().take(CHANGES_PER_REQUEST_MAX).collect();
     listed.extend(items.next().map(|_| "further items".to_owned()));
@@ -90,7 +90,7 @@ fn list(is_carried_out: bool, items: impl Iterator<Item = String>) -> Vec<String
 }
 
 /// Describes a config change by the resource's type and name, and the keys that it changes.
-fn configs<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &'a Str>) -> String {
+fn describe_config_change<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &'a Str>) -> String {
     let kind = match kind {
         resources::TOPIC => "topic",
         resources::GROUP => "group",
@@ -104,7 +104,7 @@ fn configs<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &'a Str>) -> Str
 
 impl Audited for CreateTopicsRequest {
     fn subjects(&self) -> Vec<String> {
-        list(!self.validate_only, self.topics.iter().map(|topic| format!("topic {}", topic.name)))
+        limited_subjects(!self.validate_only, self.topics.iter().map(|topic| format!("topic {}", topic.name)))
     }
 }
 
@@ -114,7 +114,7 @@ impl Audited for CreatePartitionsRequest {
             .topics
             .iter()
             .map(|topic| format!("topic {}: {} partitions", topic.name, topic.count));
-        list(!self.validate_only, items)
+        limited_subjects(!self.validate_only, items)
     }
 }
 
@@ -124,7 +124,7 @@ impl Audited for DeleteTopicsRequest {
         let newer = self.topics.iter().map(|topic| {
             topic.name.as_ref().map_or_else(|| format!("topic id {}", topic.topic_id), by_name)
         });
-        list(true, newer.chain(self.topic_names.iter().map(by_name)))
+        limited_subjects(true, newer.chain(self.topic_names.iter().map(by_name)))
     }
 }
 
@@ -136,45 +136,45 @@ impl Audited for DeleteRecordsRequest {
                 format!("{}-{} before {}", topic.name, partition.partition_index, partition.offset)
             })
         });
-        list(true, items)
+        limited_subjects(true, items)
     }
 }
 
 impl Audited for AlterConfigsRequest {
     fn subjects(&self) -> Vec<String> {
         let items = self.resources.iter().map(|resource| {
-            configs(
+            describe_config_change(
                 resource.resource_type,
                 &resource.resource_name,
                 resource.configs.iter().map(|key| &key.name),
             )
         });
-        list(!self.validate_only, items)
+        limited_subjects(!self.validate_only, items)
     }
 }
 
 impl Audited for IncrementalAlterConfigsRequest {
     fn subjects(&self) -> Vec<String> {
         let items = self.resources.iter().map(|resource| {
-            configs(
+            describe_config_change(
                 resource.resource_type,
                 &resource.resource_name,
                 resource.configs.iter().map(|key| &key.name),
             )
         });
-        list(!self.validate_only, items)
+        limited_subjects(!self.validate_only, items)
     }
 }
 
 impl Audited for DeleteGroupsRequest {
     fn subjects(&self) -> Vec<String> {
-        list(true, self.groups_names.iter().map(|group| format!("group {group}")))
+        limited_subjects(true, self.groups_names.iter().map(|group| format!("group {group}")))
     }
 }
 
 impl Audited for OffsetDeleteRequest {
     fn subjects(&self) -> Vec<String> {
-        list(
+        limited_subjects(
             true,
             self.topics
                 .iter()
@@ -193,7 +193,7 @@ impl Audited for WriteTxnMarkersRequest {
                 .iter()
                 .map(move |topic| format!("{end} producer {producer} in {}", topic.name))
         });
-        list(true, items)
+        limited_subjects(true, items)
     }
 }
 
@@ -204,7 +204,7 @@ impl Audited for AlterPartitionReassignmentsRequest {
         let topics = self.topics.iter();
         let moves = topics
             .map(|topic| format!("topic {}: {} partitions", topic.name, topic.partitions.len()));
-        list(true, order.into_iter().chain(moves))
+        limited_subjects(true, order.into_iter().chain(moves))
     }
 }
 
@@ -214,7 +214,7 @@ impl Audited for ElectLeadersRequest {
         match &self.topic_partitions {
             None => vec![format!("{kind} election in all topics")],
             Some(all) => {
-                list(true, all.iter().map(|topic| format!("{kind} election in {}", topic.topic)))
+                limited_subjects(true, all.iter().map(|topic| format!("{kind} election in {}", topic.topic)))
             }
         }
     }
@@ -240,7 +240,7 @@ impl Audited for UpdateFeaturesRequest {
             Some(to) => format!("the controller: to node {to}"),
             None => "the controller: to another voter".to_owned(),
         });
-        list(!self.validate_only, items.chain(choice).chain(order).chain(role))
+        limited_subjects(!self.validate_only, items.chain(choice).chain(order).chain(role))
     }
 }
 

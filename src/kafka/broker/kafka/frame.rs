@@ -1,7 +1,7 @@
 //! Reads request frames, each a 32-bit length and then that many bytes, within memory budgets.
 //!
-//! A *lease* is a reservation in a budget. A request is *estimated* if its API waits for the
-//! estimated memory of its response before it is handled.
+//! A *lease* is a reservation in a budget. Some APIs reserve memory for their response, from an
+//! estimate, before they are handled. Names with `estimated` refer to their requests.
 //!
 //! Invariants:
 //! - A peer costs no more than [`limits::FRAME_BYTES_FREE`] outside the budgets. A larger frame is
@@ -32,15 +32,17 @@ use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::protocol::ApiKey;
 use purlin_base::types::mutant::Mutant;
 
-/// Bytes a second that a frame must average, beyond a grace of [`FrameOptions::stall_max`].
+/// The lowest average rate at which a large frame must arrive. The frame gets
+/// [`FrameOptions::stall_max`] as extra time.
 const FRAME_BYTES_PER_SECOND_MIN: usize = 32 * 1024;
 /// First capacity of a large request's buffer; typical produce requests never outgrow it.
 const FRAME_CAPACITY_BYTES_MIN: usize = 2 * 1024 * 1024;
 
 /// The fewest bytes that a read asks for, so that small frames share a system call.
 const READ_BYTES_MIN: usize = 4096;
-/// A large frame reserves nothing until this fraction of it (at most a small frame's size) has
-/// arrived, so that a length prefix alone cannot take memory.
+/// A large frame reserves no memory until its first bytes have arrived, so that a length prefix
+/// alone cannot take any. Their number is the length divided by this, but at most the size of a
+/// small frame.
 const UNRESERVED_FRACTION_DIVISOR: usize = 32;
 const LENGTH_BYTES: usize = 4;
 
@@ -89,8 +91,8 @@ pub(super) struct Frame {
     pub(super) bytes: Bytes,
     /// The request's leases, which are held until the response is written.
     pub(super) leases: Leases,
-    /// The lease from [`RequestAdmission::admit_estimated`], which is held until the request is
-    /// handled.
+    /// The permit of a large request to queue for the memory of its response. It comes from
+    /// [`RequestAdmission::admit_estimated`], and is held until the request is handled.
     pub(super) admission: Option<Lease>,
 }
 
@@ -145,7 +147,7 @@ pub(super) struct FrameReader<R> {
     idle: Alarm,
     /// The size of the last large frame. A similar frame gets its whole buffer at once, without
     /// regrowing.
-    last_large: usize,
+    last_large_frame_bytes: usize,
     budgets: FrameBudgets,
     options: FrameOptions,
 }
@@ -157,7 +159,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             socket,
             buffer: BytesMut::new(),
             idle: Alarm::default(),
-            last_large: 0,
+            last_large_frame_bytes: 0,
             budgets,
             options,
         }
@@ -183,22 +185,22 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             first_read = self.buffer.len();
         }
         let stalled_at = Instant::now() + self.options.stall_max;
-        self.fill(LENGTH_BYTES, stalled_at).await?;
+        self.fill_buffer(LENGTH_BYTES, stalled_at).await?;
         // A length that no API may have is refused before the API is known: the peer may wait for
         // us to hang up and never send a byte more.
         self.check_length(purlin_base::limits::REQUEST_BYTES_MAX)?;
-        self.fill(LENGTH_BYTES + 2, stalled_at).await?;
+        self.fill_buffer(LENGTH_BYTES + 2, stalled_at).await?;
         let api = ApiKey::from_i16((&self.buffer[LENGTH_BYTES..]).get_i16());
         let (length, weight) = self.check_length_for_api(api)?;
         // The length itself is not part of the frame.
         self.buffer.advance(LENGTH_BYTES);
-        let is_free = length <= limits::FRAME_BYTES_FREE;
-        let first = if is_free {
+        let is_small = length <= limits::FRAME_BYTES_FREE;
+        let first = if is_small {
             length
         } else {
             (length / UNRESERVED_FRACTION_DIVISOR).min(limits::FRAME_BYTES_FREE)
         };
-        self.fill(first, stalled_at).await?;
+        self.fill_buffer(first, stalled_at).await?;
 
         let admission = match api {
             Some(api) if apis::is_estimated(api) => {
@@ -207,7 +209,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             _ => None,
         };
         let connection = self.budgets.connection.take(length * weight).await;
-        let (bytes, node, oversize) = if is_free {
+        let (bytes, node, oversize) = if is_small {
             let node = self
                 .budgets
                 .request_admission
@@ -273,7 +275,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             let end = frame.len() + step;
             if end > frame.capacity() {
                 // Capacity that is not written yet takes address space, but no memory.
-                let expected_bytes = end.max(self.last_large);
+                let expected_bytes = end.max(self.last_large_frame_bytes);
                 let capacity = (4 * expected_bytes).max(FRAME_CAPACITY_BYTES_MIN);
                 // A buffer that would exceed a quarter of the frame gets the full length at once,
                 // because growing it later would copy most of the frame and nearly double its
@@ -314,7 +316,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             // discarded batch touched.
             frame = BytesMut::from(&frame[..]);
         }
-        self.last_large = length;
+        self.last_large_frame_bytes = length;
         Ok((frame, lease, partial_request.oversize))
     }
 
@@ -351,7 +353,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Reads until the buffer holds `bytes`, which are few.
-    async fn fill(&mut self, bytes: usize, deadline: Instant) -> Result<(), FrameError> {
+    async fn fill_buffer(&mut self, bytes: usize, deadline: Instant) -> Result<(), FrameError> {
         while self.buffer.len() < bytes {
             let ahead = (bytes - self.buffer.len()).max(READ_BYTES_MIN);
             let until = deadline.min(Instant::now() + self.options.stall_max);

@@ -28,8 +28,8 @@ pub(super) struct Session {
     /// The acknowledgements that wait for the next request.
     pub(super) pending: Pending,
     in_flight: Option<InFlightRequest>,
-    /// No fetch starts before this.
-    not_before: Instant,
+    /// The earliest time at which the next fetch may start.
+    next_fetch_at: Instant,
 }
 
 /// A request that awaits its response.
@@ -52,7 +52,7 @@ impl Session {
             partitions: BTreeSet::new(),
             pending: Pending::default(),
             in_flight: None,
-            not_before: Instant::now(),
+            next_fetch_at: Instant::now(),
         }
     }
 
@@ -75,17 +75,18 @@ impl Session {
             || self.in_flight.as_ref().is_some_and(|request| !request.acks.is_empty())
     }
 
-    /// Whether a fetch may start. It would carry the pending acknowledgements, so these must
-    /// include no renewals of record locks, and no partition that should not be fetched from.
+    /// Whether a fetch of the partitions in `wanted` may start. It would carry the pending
+    /// acknowledgements. So they must all be for those partitions, and none may renew a record
+    /// lock.
     pub(super) fn can_fetch(&self, wanted: &BTreeSet<Partition>, now: Instant) -> bool {
         self.is_idle()
-            && now >= self.not_before
+            && now >= self.next_fetch_at
             && !self.pending.has_renewals()
             && self.pending.partitions().all(|partition| wanted.contains(partition))
     }
 
     pub(super) fn back_off(&mut self, wait: Duration) {
-        self.not_before = self.not_before.max(Instant::now() + wait);
+        self.next_fetch_at = self.next_fetch_at.max(Instant::now() + wait);
     }
 
     /// Builds the next request, which takes the pending acknowledgements. [`Self::finish`] or
@@ -123,7 +124,7 @@ impl Session {
     ) -> InFlightRequest {
         self.connection = (self.epoch != EPOCH_CLOSE).then_some(connection);
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        self.not_before = self.not_before.max(not_before);
+        self.next_fetch_at = self.next_fetch_at.max(not_before);
         self.in_flight.take().expect("invariant: a response follows a request")
     }
 

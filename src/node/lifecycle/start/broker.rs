@@ -34,8 +34,8 @@ pub(super) fn create_broker(
     membership: &Membership,
 ) -> Result<Arc<Broker>, Error> {
     let _runtime_guard = startup.control.enter();
-    // The clean-shutdown mark is read and removed here, before any partition opens. It is not
-    // removed earlier, because a start that the metadata's checks refuse would then lose it.
+    // The clean-shutdown mark is read and removed here, before any partition opens. If it were
+    // removed earlier, it would be lost whenever the checks of the metadata refuse the start.
     let clean_shutdown = checkpoint::take_clean_shutdown(&startup.disk, &startup.dir.logs_dir())
         .map_err(|error| Error::Corrupt(error.to_string()))?;
     let registration = registration(startup, clean_shutdown);

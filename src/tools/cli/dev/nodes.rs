@@ -34,9 +34,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// How long a node may take to start or to stop.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const START_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the last reports of a dead node may take to be read.
-const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
+const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The running nodes of the cluster. A node's index is one less than its id.
 pub(super) struct Nodes {
@@ -62,9 +62,9 @@ pub(super) struct Nodes {
     started: Vec<StartedNode>,
     /// For each node's index, the task that reads its reports and returns how many connections it
     /// left open.
-    readers: BTreeMap<usize, JoinHandle<Option<usize>>>,
+    report_readers: BTreeMap<usize, JoinHandle<Option<usize>>>,
     /// Sockets that keep the nodes' ports bound while `--chaos` has a node down.
-    reservations: Vec<TcpSocket>,
+    port_reservations: Vec<TcpSocket>,
 }
 
 impl Nodes {
@@ -92,8 +92,8 @@ impl Nodes {
                 || args.output.format != Format::Table,
             children: Vec::new(),
             started: Vec::new(),
-            readers: BTreeMap::new(),
-            reservations: Vec::new(),
+            report_readers: BTreeMap::new(),
+            port_reservations: Vec::new(),
         })
     }
 
@@ -146,7 +146,7 @@ impl Nodes {
             let all = [kafka, rpc, admin].into_iter().chain(registry).chain(http);
             // A failed reservation is ignored, since it matters only if another program takes the
             // port.
-            self.reservations.extend(all.flat_map(reserve_port));
+            self.port_reservations.extend(all.flat_map(reserve_port));
         }
         self.started.push(started);
         Ok(())
@@ -202,10 +202,10 @@ impl Nodes {
                 pipe::Receiver::from_owned_fd(self.children[index].stdout.take()?.into()).ok()?;
             let (ready, reply) = oneshot::channel();
             let reading = read_reports(stdout, index + 1, ready, self.tracker.clone());
-            self.readers.insert(index, spawn::spawn("reports", reading));
+            self.report_readers.insert(index, spawn::spawn("reports", reading));
             reply.await.ok()
         };
-        timeout(TIMEOUT, reply)
+        timeout(START_STOP_TIMEOUT, reply)
             .await
             .ok()
             .flatten()
@@ -221,13 +221,13 @@ impl Nodes {
         downtime: Duration,
     ) -> Result<(), Failure> {
         if is_clean && self.send_line(index, "stop").is_ok() {
-            let _ = timeout(TIMEOUT, super::command::first_exit(&mut self.children[index..=index]))
+            let _ = timeout(START_STOP_TIMEOUT, super::command::first_exit(&mut self.children[index..=index]))
                 .await;
         }
         self.children[index].kill()?;
         self.children[index].wait()?;
-        if let Some(reader) = self.readers.remove(&index)
-            && let Ok(Ok(Some(open_connections))) = timeout(REPORTS_TIMEOUT, reader).await
+        if let Some(reader) = self.report_readers.remove(&index)
+            && let Ok(Ok(Some(open_connections))) = timeout(LAST_REPORTS_TIMEOUT, reader).await
         {
             self.tracker.add_broken_connections(open_connections);
         }
@@ -238,9 +238,9 @@ impl Nodes {
 
     /// Removes the cluster, and reads its last reports.
     pub(super) async fn finish(mut self) {
-        let readers = std::mem::take(&mut self.readers);
+        let report_readers = std::mem::take(&mut self.report_readers);
         drop(self);
-        let _ = timeout(REPORTS_TIMEOUT, futures::future::join_all(readers.into_values())).await;
+        let _ = timeout(LAST_REPORTS_TIMEOUT, futures::future::join_all(report_readers.into_values())).await;
     }
 
     /// Fails when a node ends by itself.

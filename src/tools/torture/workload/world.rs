@@ -51,7 +51,7 @@ impl Workload {
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
     pub(crate) workloads: Vec<Workload>,
-    /// Whether the workload `txn` runs beside those.
+    /// Whether the workload `txn` runs in addition to `workloads`.
     pub(crate) has_txn: bool,
     /// Whether the workload `pipelined` runs too.
     pub(crate) has_pipelined: bool,
@@ -95,7 +95,7 @@ pub(crate) struct World {
     pub(super) name: String,
     seed: u64,
     /// For each key, the next unique value to send to its partition.
-    values: Vec<AtomicU64>,
+    next_values: Vec<AtomicU64>,
     /// Pauses the writer of the workload `metadata` while every node is checked.
     pub(super) write_gate: WriteGate,
     /// The number of the last topic that the workload `metadata` has tried to create.
@@ -103,14 +103,14 @@ pub(crate) struct World {
     /// The number of the last topic that the workload `metadata` has begun to delete.
     pub(super) topics_deleted: AtomicU64,
     /// The next unused process number.
-    processes: AtomicU32,
+    next_process: AtomicU32,
     /// Whether any operation of each workload has succeeded.
     pub(super) has_succeeded: [AtomicBool; Workload::ALL.len()],
     /// Whether a transaction of the workload `txn` committed.
     pub(super) has_committed: AtomicBool,
     /// Whether a burst of the workload `pipelined` was acknowledged.
     pub(super) has_delivered_burst: AtomicBool,
-    /// The cluster's error because of which the workload `txn` was left out, if it was.
+    /// Set if the workload `txn` was left out. It holds the cluster's error that caused this.
     pub(crate) txn_unsupported_error: Option<Error>,
     stopped: AtomicBool,
 }
@@ -130,18 +130,18 @@ impl World {
             name: format!("torture-{seed}-{:x}", rng::positive_i32()),
             load,
             seed,
-            values: Vec::new(),
+            next_values: Vec::new(),
             write_gate: WriteGate::default(),
             topics_created: AtomicU64::new(0),
             topics_deleted: AtomicU64::new(0),
-            processes: AtomicU32::new(0),
+            next_process: AtomicU32::new(0),
             has_succeeded: Default::default(),
             has_committed: AtomicBool::new(false),
             has_delivered_burst: AtomicBool::new(false),
             txn_unsupported_error: None,
             stopped: AtomicBool::new(false),
         };
-        world.values = world.all_keys().iter().map(|_| AtomicU64::new(1)).collect();
+        world.next_values = world.all_keys().iter().map(|_| AtomicU64::new(1)).collect();
         world
     }
 
@@ -313,8 +313,8 @@ impl World {
         (0..self.load.topics).map(|number| self.topic(number)).collect()
     }
 
-    /// The names of the main topics and of [`Self::pair_topics`], which have other pairs of
-    /// replication factor and minimum ISR.
+    /// The names of the main topics and of [`Self::pair_topics`]. The latter test other
+    /// combinations of replication factor and minimum ISR.
     pub(super) fn all_topics(&self) -> Vec<String> {
         self.topics()
             .into_iter()
@@ -349,13 +349,13 @@ impl World {
 
     /// A value that nobody has sent to the key.
     pub(super) fn next_value(&self, key: Key) -> Value {
-        let counter = usize::try_from(key.0).ok().and_then(|at| self.values.get(at));
+        let counter = usize::try_from(key.0).ok().and_then(|at| self.next_values.get(at));
         counter.map_or(0, |counter| counter.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Allocates an unused process number.
     pub(super) fn new_process(&self) -> Process {
-        Process::Client(self.processes.fetch_add(1, Ordering::Relaxed))
+        Process::Client(self.next_process.fetch_add(1, Ordering::Relaxed))
     }
 
     /// A random generator for this process, derived from the run's seed.

@@ -36,13 +36,13 @@ fn without_prefix(name: &str) -> Option<&str> {
 }
 
 /// The broker setting that a variable names, if there is one.
-fn known_key(unprefixed: &str, names: &[&str]) -> Option<String> {
-    let key = names.iter().find(|key| variable_of(key) == unprefixed);
+fn known_key(unprefixed: &str, broker_keys: &[&str]) -> Option<String> {
+    let key = broker_keys.iter().find(|key| variable_of(key) == unprefixed);
     key.map(|key| (*key).to_owned()).or_else(|| listener_key_of_variable(unprefixed))
 }
 
 /// Whether Kubernetes sets this variable for a Service whose name begins with `kafka`.
-fn is_service_link(name: &str, value: &str) -> bool {
+fn is_kubernetes_service_variable(name: &str, value: &str) -> bool {
     let is_port = |(_, rest): (&str, &str)| rest.starts_with(|first: char| first.is_ascii_digit());
     name.contains("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
@@ -56,7 +56,7 @@ impl KafkaVariables {
     pub(super) fn add_if_kafka_variable(&mut self, name: &str, value: &str) {
         if (without_prefix(name).is_some() || name == CLUSTER_ID)
             && !value.trim().is_empty()
-            && !is_service_link(name, value)
+            && !is_kubernetes_service_variable(name, value)
         {
             self.0.push((name.to_owned(), value.trim().to_owned()));
         }
@@ -72,14 +72,14 @@ impl KafkaVariables {
     pub(super) fn warn_of_ignored_settings(
         &self,
         overrides: &Layer,
-        names: &[&str],
+        broker_keys: &[&str],
         problems: &mut Problems,
     ) {
         for (name, _) in &self.0 {
             let Some(unprefixed) = without_prefix(name) else { continue };
             let renamed =
                 || kafka_names::purlin_key_of(&unprefixed.to_lowercase().replace('_', "."));
-            let key = known_key(unprefixed, names).or_else(|| renamed().map(str::to_owned));
+            let key = known_key(unprefixed, broker_keys).or_else(|| renamed().map(str::to_owned));
             if let Some(key) = key.filter(|key| !overrides.contains_key(key)) {
                 let variable = excerpt(&variable_of(&key));
                 let name = excerpt(name);
@@ -90,12 +90,12 @@ impl KafkaVariables {
         }
     }
 
-    /// Translates the variables and the `properties` file into settings. `names` are the broker
-    /// settings that exist.
+    /// Translates the variables and the `properties` file into settings. `broker_keys` are the
+    /// names of all broker settings.
     pub(super) fn translate(
         &self,
         properties: Option<&Setting>,
-        names: &[&str],
+        broker_keys: &[&str],
         provisions: &mut ClusterProvisioning,
         problems: &mut Problems,
     ) -> Layer {
@@ -105,7 +105,7 @@ impl KafkaVariables {
             let dotted = || {
                 unprefixed.to_lowercase().replace("___", "-").replace('_', ".").replace("..", "_")
             };
-            let key = known_key(unprefixed, names).unwrap_or_else(dotted);
+            let key = known_key(unprefixed, broker_keys).unwrap_or_else(dotted);
             if name.starts_with(PREFIXES[0]) || !layer.contains_key(&key) {
                 layer.insert(
                     key,
@@ -123,18 +123,18 @@ impl KafkaVariables {
         }
         // Kafka's log directories are dropped, because Purlin's image sets the data directory.
         layer.retain(|key, _| kafka_names::purlin_key_of(key) != Some("data-dir"));
-        provisions.preferred_id = take_id(&mut layer, problems);
+        provisions.preferred_id = take_node_id(&mut layer, problems);
         provisions.topics = take_topics(&mut layer, problems);
         provisions.secured_by = security::inter_node_security_source(&layer);
         let rpc_settings = addresses::translate(&mut layer, provisions, problems);
-        drop_unknown(&mut layer, names, problems);
+        drop_unknown(&mut layer, broker_keys, problems);
         layer.extend(rpc_settings);
         layer
     }
 }
 
 /// Removes `node.id` and `broker.id` from `layer`, and returns the node id that they give.
-fn take_id(layer: &mut Layer, problems: &mut Problems) -> Option<NodeId> {
+fn take_node_id(layer: &mut Layer, problems: &mut Problems) -> Option<NodeId> {
     let [node, broker] = ["node.id", "broker.id"].map(|key| layer.remove(key));
     let setting = node.or(broker)?;
     let id: Option<i32> = setting.value.parse().ok();
@@ -153,7 +153,7 @@ fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<TopicToCreate>
     let entries = setting.value.split(&separator).flat_map(str::lines).map(str::trim);
     let mut topics = Vec::new();
     for entry in entries.filter(|entry| !entry.is_empty()) {
-        match topic(entry) {
+        match parse_topic(entry) {
             Some(topic) => topics.push(topic),
             None => {
                 let reason = format!(
@@ -168,7 +168,7 @@ fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<TopicToCreate>
 }
 
 /// Parses `NAME:PARTITIONS:REPLICAS`, which a colon and a cleanup policy may follow.
-fn topic(entry: &str) -> Option<TopicToCreate> {
+fn parse_topic(entry: &str) -> Option<TopicToCreate> {
     let mut parts = entry.splitn(4, ':').map(str::trim);
     let name = TopicName::new(parts.next()?).ok()?.to_string();
     let partitions = parts.next()?.parse().ok().filter(|count| *count > 0)?;
@@ -183,17 +183,17 @@ fn topic(entry: &str) -> Option<TopicToCreate> {
 
 /// Removes unknown keys. Kafka ignores them, but here a security key, a retention key or a
 /// misspelled key is an error, because ignoring it could lose or expose data.
-fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
+fn drop_unknown(layer: &mut Layer, broker_keys: &[&str], problems: &mut Problems) {
     let mut ignored = Vec::new();
     layer.retain(|key, setting| {
-        if is_known(key, names) {
+        if is_known(key, broker_keys) {
             return true;
         }
-        let names = || names.iter().copied();
+        let broker_keys = || broker_keys.iter().copied();
         if let Some(error) = security::refusal(key, setting) {
             problems.errors.push(error);
-        } else if key.starts_with("log.retention") || misspelled(key, names()).is_some() {
-            problems.errors.push(unknown(key, &setting.source_name, names()));
+        } else if key.starts_with("log.retention") || misspelled(key, broker_keys()).is_some() {
+            problems.errors.push(unknown(key, &setting.source_name, broker_keys()));
         } else {
             let variable = setting.source_name.strip_prefix("variable ");
             ignored.push(variable.map_or_else(|| excerpt(key), str::to_owned));

@@ -1,6 +1,6 @@
 //! The idempotency keys of HTTP writes, by which their retries are recognised. In the log, a key
-//! looks like a producer that sends one batch, with a digest of the request as its epoch and
-//! sequence.
+//! looks like a producer that sends one batch. That producer's epoch and sequence hold a digest of
+//! the request.
 //!
 //! Keys are many and short-lived, so their table, lifetime and memory limit are separate from those
 //! of real producers.
@@ -70,7 +70,8 @@ impl Keys {
     /// the same key share it.
     pub const INDEX_BYTES_EACH: usize = 24;
 
-    /// Whether a client's batch only asks about its key. It has no records, and is never appended.
+    /// Whether a client's batch only asks if its key is known. Such a batch has no records, and is
+    /// never appended.
     pub fn is_probe(header: &BatchHeader) -> bool {
         header.record_count == 0 && header.has_idempotency_key()
     }
@@ -88,17 +89,18 @@ impl Keys {
     pub(crate) fn blocking_age_ms(&self, now: TimestampMs, count_max: usize) -> u32 {
         let index = self.count().saturating_sub(count_max.min(KEYS_PER_LOG_MAX));
         let Some(entry) = self.entries.iter_from(index).next() else { return 0 };
-        let since = now.0.saturating_sub(self.created_at(index, &entry, count_max).0);
+        let since = now.0.saturating_sub(self.lifetime_start(index, &entry, count_max).0);
         u32::try_from(since.max(0)).unwrap_or(u32::MAX)
     }
 
-    /// When the lifetime of the `index`th entry began, once those before it are gone.
+    /// The time from which the age of the entry at `index` is counted. The entries before it are
+    /// assumed to have expired.
     ///
-    /// After a restart or on a new replica, old keys have a recent `last_seen` (the time at which
-    /// this replica added them), and must not crowd out new ones. So while the table is more than
-    /// half full, a key that this replica did not append as leader is dated by its batch's
-    /// timestamp, if that is earlier.
-    fn created_at(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
+    /// That is usually `last_seen`, the time at which this replica added the key. But after a
+    /// restart or on a new replica, old keys have a recent `last_seen`, and could crowd out new
+    /// ones. So while the table is more than half full, the batch's timestamp is used if it is
+    /// earlier. Keys that this replica appended as leader always use `last_seen`.
+    fn lifetime_start(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
         let remaining = self.count() - index;
         let is_half_full = remaining > count_max.min(KEYS_PER_LOG_MAX) / 2;
         match is_half_full && !entry.is_leader_append && remaining > self.undated_count {
@@ -172,8 +174,8 @@ impl Keys {
         self.entries.mark_newest_as_leader_append();
     }
 
-    /// Adds a producer that was read from a file if it stands for a key, and returns whether it
-    /// did.
+    /// Takes a producer that was read from a file. If it represents an idempotency key, adds that
+    /// key and returns true.
     pub(super) fn insert_if_key(&mut self, id: ProducerId, producer: &Producer) -> bool {
         let is_key = id >= KEY_PRODUCER_MIN
             && producer.coordinator_epoch < 0
@@ -202,7 +204,7 @@ impl Keys {
     /// Forgets the keys that have lived for `lifetime_ms`.
     pub(crate) fn expire(&mut self, now: TimestampMs, lifetime_ms: i64, count_max: usize) {
         let is_old = |(index, entry): &(usize, Entry)| {
-            now.0.saturating_sub(self.created_at(*index, entry, count_max).0) >= lifetime_ms
+            now.0.saturating_sub(self.lifetime_start(*index, entry, count_max).0) >= lifetime_ms
         };
         let old = self.entries.iter_from(0).enumerate().take_while(is_old).count();
         (0..old).for_each(|_| self.remove_oldest());

@@ -34,7 +34,7 @@ pub(super) async fn check_settings(client: &Client) -> Result<i64, Error> {
 pub(super) async fn check_table(
     client: &Client,
     table: &Table,
-    all: &[Table],
+    all_tables: &[Table],
 ) -> Result<(), Error> {
     const QUERY: &str = "
         SELECT (SELECT p.oid::regclass::text FROM pg_class p WHERE p.relpersistence <> 'p'
@@ -54,7 +54,7 @@ pub(super) async fn check_table(
         FROM pg_class c WHERE c.oid = $1";
     let refuse = |why: &str| Err(Error::Fatal(format!("table {} {why}", table.label())));
     let has_key = !table.key.is_empty();
-    let oids: Vec<u32> = all.iter().map(|table| table.oid).collect();
+    let oids: Vec<u32> = all_tables.iter().map(|table| table.oid).collect();
     let row = client
         .query_one(QUERY, &[&table.oid, &oids, &has_key])
         .await
@@ -116,9 +116,9 @@ impl Publication {
         }
     }
 
-    /// Looks up each table's current OID, and its membership: the OID of its entry in the
-    /// publication. An OID is 0 if there is no such object. For a table without an entry of its
-    /// own, the publication's OID stands in.
+    /// Looks up how each table is published now. The result has the table's OID, and in
+    /// `membership` the OID of the table's entry in the publication. If the table has no entry of
+    /// its own, `membership` is the publication's OID. An OID is 0 if its object does not exist.
     pub(super) async fn members(
         client: &Client,
         name: &str,
@@ -256,8 +256,9 @@ impl Slot {
         }))
     }
 
-    /// Loads the slot once no session uses it. With `evict`, it ends the session that does, which
-    /// belongs to an earlier process of this pipeline that is fenced or dead.
+    /// Loads the slot once no session uses it. With `evict`, a session that uses the slot is
+    /// terminated. Such a session belongs to an earlier process of this pipeline, which is fenced
+    /// or dead.
     pub(super) async fn load_idle(
         client: &Client,
         name: &str,

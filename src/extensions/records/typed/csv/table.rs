@@ -13,7 +13,7 @@ use purlin_schema::DecimalMark;
 const BUFFER_BYTES: usize = 8 * 1024;
 
 /// The most bytes that JSON's escaping turns one byte into, as in `\u001b`.
-const ESCAPE_BYTES: usize = 6;
+const ESCAPED_BYTE_LEN_MAX: usize = 6;
 
 /// The most bytes that a cell gains in JSON, from its quotes, its comma and the rewriting of a
 /// number or a time.
@@ -54,17 +54,17 @@ pub(super) enum Column {
 pub(super) struct Table {
     header: Header,
     /// The total length of the JSON keys of the `Column::Kept` columns.
-    label_bytes: usize,
+    json_keys_bytes: usize,
 }
 
 impl Table {
     pub(super) fn new(header: Header) -> Self {
         let label =
             |column: &Column| if let Column::Kept(label) = column { label.len() } else { 0 };
-        Self { label_bytes: header.columns.iter().map(label).sum(), header }
+        Self { json_keys_bytes: header.columns.iter().map(label).sum(), header }
     }
 
-    /// Where the header ends in the file's text.
+    /// The position in the file's text at which the header ends and the rows start.
     pub(super) fn start(&self) -> usize {
         self.header.end
     }
@@ -163,16 +163,16 @@ impl Table {
         })
     }
 
-    /// Checks a row and converts it to JSON. The JSON is left empty if it would certainly be
-    /// shorter than `bytes_min`, which saves work for a caller that only looks for bad or oversized
-    /// rows.
+    /// Checks a row and converts it to JSON. If the JSON would certainly be shorter than
+    /// `json_bytes_min`, it is left empty. That saves work for a caller that only looks for bad or
+    /// oversized rows.
     pub(super) fn row(
         &self,
         raw: &[u8],
         cells: &mut ByteRecord,
         quoting: Quoting,
         options: &Options,
-        bytes_min: usize,
+        json_bytes_min: usize,
         json: &mut BytesMut,
     ) -> Result<Row, ParseError> {
         self.check(raw, cells, quoting, options)?;
@@ -200,16 +200,16 @@ impl Table {
         let key = self.header.key.map(|index| cell(index).map(|key| (index, key))).transpose()?;
         let key = key.filter(|(index, key)| !key.is_empty() && !is_null(*index, key));
         let key = key.map(|(_, key)| Bytes::copy_from_slice(key.as_bytes()));
-        let is_wanted =
-            ESCAPE_BYTES * text.len() + self.label_bytes + CELL_GROWTH_MAX * cells.len()
-                >= bytes_min;
-        let bytes = text.len() + self.label_bytes + 4 * cells.len();
+        let builds_json =
+            ESCAPED_BYTE_LEN_MAX * text.len() + self.json_keys_bytes + CELL_GROWTH_MAX * cells.len()
+                >= json_bytes_min;
+        let bytes = text.len() + self.json_keys_bytes + 4 * cells.len();
         json.clear();
-        if is_wanted && json.capacity() < bytes {
+        if builds_json && json.capacity() < bytes {
             *json = BytesMut::with_capacity(bytes.max(BUFFER_BYTES));
         }
         // The scan has no early exit, so that it is vectorised.
-        let has_escapes = is_wanted
+        let has_escapes = builds_json
             && text.bytes().fold(false, |found, byte| {
                 found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
             });
@@ -217,7 +217,7 @@ impl Table {
         for (index, column) in self.header.columns.iter().enumerate() {
             let cell = cell(index)?;
             match column {
-                Column::Kept(label) if is_wanted => {
+                Column::Kept(label) if builds_json => {
                     json.extend_from_slice(if json.is_empty() { b"{" } else { b"," });
                     json.extend_from_slice(label.as_bytes());
                     if is_null(index, cell) {
@@ -240,7 +240,7 @@ impl Table {
                 }
             }
         }
-        if is_wanted {
+        if builds_json {
             json.extend_from_slice(if json.is_empty() { b"{}" } else { b"}" });
             return Ok(Row { key, json: json.split().freeze() });
         }

@@ -7,7 +7,7 @@ use std::fmt::Debug;
 const BLOCK_ENTRIES_MAX: usize = 256;
 
 /// Entries by which a block's allocation grows.
-const GROWTH: usize = 8;
+const GROWTH_ENTRIES: usize = 8;
 
 /// An element of the set. No two entries have the same sort key.
 pub(super) trait Entry: Copy {
@@ -24,19 +24,19 @@ pub(super) trait Entry: Copy {
 #[derive(Debug)]
 struct Block<T: Entry> {
     /// A key that is at least the block's highest, and below the keys of the next block.
-    bound: T::Key,
+    upper_bound: T::Key,
     summary: T::Summary,
     entries: Vec<T>,
 }
 
 impl<T: Entry> Block<T> {
-    fn new(bound: T::Key, entries: Vec<T>) -> Self {
-        let mut block = Self { bound, summary: T::Summary::default(), entries };
-        block.summarize();
+    fn new(upper_bound: T::Key, entries: Vec<T>) -> Self {
+        let mut block = Self { upper_bound, summary: T::Summary::default(), entries };
+        block.recompute_summary();
         block
     }
 
-    fn summarize(&mut self) {
+    fn recompute_summary(&mut self) {
         self.summary = T::Summary::default();
         self.entries.iter().for_each(|entry| entry.add_to(&mut self.summary));
     }
@@ -58,7 +58,7 @@ impl<T: Entry> Default for Blocks<T> {
 impl<T: Entry> Blocks<T> {
     /// The index of the block in which `key` belongs, or the number of blocks if it is beyond all.
     fn block_index(&self, key: T::Key) -> usize {
-        self.0.partition_point(|block| block.bound < key)
+        self.0.partition_point(|block| block.upper_bound < key)
     }
 
     /// The entries from `key` on.
@@ -78,12 +78,12 @@ impl<T: Entry> Blocks<T> {
     pub(super) fn insert(&mut self, entry: T) -> Option<T> {
         let key = entry.sort_key();
         let block_index = match self.0.last_mut() {
-            Some(last) if last.bound >= key => self.block_index(key),
+            Some(last) if last.upper_bound >= key => self.block_index(key),
             Some(last) if last.entries.len() < BLOCK_ENTRIES_MAX => {
                 entry.add_to(&mut last.summary);
                 last.entries.reserve_exact(BLOCK_ENTRIES_MAX - last.entries.len());
                 last.entries.push(entry);
-                last.bound = key;
+                last.upper_bound = key;
                 return None;
             }
             _ => {
@@ -98,13 +98,13 @@ impl<T: Entry> Blocks<T> {
             Err(at) => at,
         };
         if block.entries.len() == block.entries.capacity() {
-            block.entries.reserve_exact(GROWTH);
+            block.entries.reserve_exact(GROWTH_ENTRIES);
         }
         block.entries.insert(at, entry);
         if block.entries.len() > BLOCK_ENTRIES_MAX {
             let (lower, upper) = block.entries.split_at(BLOCK_ENTRIES_MAX / 2);
-            let halves = [(lower[lower.len() - 1].sort_key(), lower), (block.bound, upper)];
-            let halves = halves.map(|(bound, entries)| Block::new(bound, entries.to_vec()));
+            let halves = [(lower[lower.len() - 1].sort_key(), lower), (block.upper_bound, upper)];
+            let halves = halves.map(|(upper_bound, entries)| Block::new(upper_bound, entries.to_vec()));
             self.0.splice(block_index..=block_index, halves);
         }
         None
@@ -114,18 +114,18 @@ impl<T: Entry> Blocks<T> {
         let block_index = self.block_index(key);
         let block = self.0.get_mut(block_index)?;
         let entry = block.entries.remove(block.find(key).ok()?);
-        self.compact(block_index);
+        self.shrink_or_merge(block_index);
         Some(entry)
     }
 
-    /// Calls the closure `modify_blocks` with the entries of each block, from `key` on, whose
-    /// summary satisfies `is_wanted`. The closure may change and remove entries, and returns false
-    /// to stop.
+    /// Visits the blocks from the one that holds `key` on, and skips those whose summary fails
+    /// `is_wanted`. `modify` gets the entries of each visited block. It may change and remove
+    /// entries, and returns false to stop.
     pub(super) fn modify_blocks(
         &mut self,
         key: T::Key,
         is_wanted: impl Fn(&T::Summary) -> bool,
-        mut modify_blocks: impl FnMut(&mut Vec<T>) -> bool,
+        mut modify: impl FnMut(&mut Vec<T>) -> bool,
     ) {
         let mut block_index = self.block_index(key);
         let mut should_continue = true;
@@ -134,19 +134,19 @@ impl<T: Entry> Blocks<T> {
                 self.0[block_index..].iter().position(|block| is_wanted(&block.summary))
         {
             block_index += skipped;
-            should_continue = modify_blocks(&mut self.0[block_index].entries);
-            self.0[block_index].summarize();
-            block_index += usize::from(self.compact(block_index));
+            should_continue = modify(&mut self.0[block_index].entries);
+            self.0[block_index].recompute_summary();
+            block_index += usize::from(self.shrink_or_merge(block_index));
         }
     }
 
     /// Frees the memory of a block that has shrunk. Returns whether the block is still there.
-    fn compact(&mut self, block_index: usize) -> bool {
+    fn shrink_or_merge(&mut self, block_index: usize) -> bool {
         let len = self.0[block_index].entries.len();
         let should_merge =
             block_index > 0 && self.0[block_index - 1].entries.len() + len <= BLOCK_ENTRIES_MAX / 2;
         if len > 0 && !should_merge {
-            if self.0[block_index].entries.capacity() > len + 2 * GROWTH
+            if self.0[block_index].entries.capacity() > len + 2 * GROWTH_ENTRIES
                 && block_index + 1 < self.0.len()
             {
                 // The entries are cloned, because shrinking in place would leave a gap in the heap
@@ -155,10 +155,10 @@ impl<T: Entry> Blocks<T> {
             }
             return true;
         }
-        let Block { bound, entries, .. } = self.0.remove(block_index);
+        let Block { upper_bound, entries, .. } = self.0.remove(block_index);
         if len > 0 {
             self.0[block_index - 1] =
-                Block::new(bound, [&*self.0[block_index - 1].entries, &entries].concat());
+                Block::new(upper_bound, [&*self.0[block_index - 1].entries, &entries].concat());
         }
         false
     }

@@ -6,9 +6,9 @@
 //!     └─release, expiry──┘
 //! ```
 //!
-//! An unfinished record is either *active* (in `runs`), or it *waits* (in `waiting`) for a
-//! back-off, a delay, an earlier record of its key or its dead letter. Requests look only at the
-//! few active records.
+//! The unfinished records that this state *tracks* are in one of two collections. `waiting` has
+//! those that wait for a back-off, a delay, an earlier record of their key or their dead letter.
+//! `runs` has the few others, which are called *active*. Requests look only at `runs`.
 //!
 //! A *job* is a record to deliver, and a *run* is a range of active records in the same state. A
 //! *scan* reads records' keys and delivery times ahead of their delivery. The *store* is the share
@@ -17,12 +17,13 @@
 //! Invariants:
 //! - An offset has at most one owner.
 //! - An acknowledgement has no effect on delivery until it is stored, and is undone if that fails.
-//!   With stored locks, one that finishes a record is written again instead.
+//!   If locks are stored too, an acknowledgement that finishes a record is written again instead.
 //! - A receipt's lock is stored before it is handed out, so it binds every later leader.
 //! - The start offset moves only over records stored as finished.
-//! - The next record of a key follows only one that is stored as finished or given up.
+//! - The next record of a key is delivered only after the previous one is stored as finished or
+//!   given up.
 //! - A record that needs a dead letter is finished only once the letter is replicated.
-//! - A job that leaves the log after it was scanned or delivered is counted, once.
+//! - If the log deletes a job that was scanned or delivered, the job is counted as expired once.
 //! - Work is proportional to ranges, not records, unless records wait.
 //!
 //! A *dead letter* is the record that is written to another topic for a record that the group has
@@ -223,13 +224,13 @@ pub(crate) struct SharePartition {
     pub(crate) index: Index,
     /// The offset below which every tracked record has been scanned.
     scanned: Offset,
-    /// For each `VerificationScope`, the offset at which `next_to_verify` continues to check that
-    /// the log still has the tracked records.
+    /// A verification checks that the log still has the tracked records. For each
+    /// `VerificationScope`, this is the offset at which `next_to_verify` continues.
     verified: [Offset; 2],
     /// How often the log cleaner had run when the last [`VerificationScope::All`] began.
     verified_compactions: Option<u64>,
-    /// The number of fetches in a row that got only retries, or records that had waited behind an
-    /// earlier one of their key.
+    /// The number of fetches in a row that got no fresh record. A record is not fresh if it is a
+    /// retry, or has waited behind an earlier record of its key.
     repeat_fetches: u8,
     now: Time,
     log_start: Offset,
@@ -427,7 +428,8 @@ impl SharePartition {
         counts
     }
 
-    /// The first unfinished offset, which may not exist yet.
+    /// The first unfinished offset. Unlike `start`, it skips finished records even if that is not
+    /// stored yet. If all tracked records are finished, it is the offset after them.
     pub(crate) fn oldest(&self) -> Offset {
         let unfinished = self.runs.iter().find(|run| run.state != State::Finished);
         let active = unfinished.map_or(self.runs.end(), |run| run.offsets.start);

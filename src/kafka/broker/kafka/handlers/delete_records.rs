@@ -86,7 +86,7 @@ pub(in crate::kafka) async fn handle(
     });
     let rows = join_all(rows).await;
     let topics = request.topics.iter().zip(rows).map(|(topic, mut partitions)| {
-        if let Some(Refusal { message, .. }) = protection(&image, &topic.name) {
+        if let Some(Refusal { message, .. }) = protection_refusal(&image, &topic.name) {
             for row in &mut partitions {
                 row.unknown_tagged_fields.push(REFUSAL_TAG, message.clone().into());
             }
@@ -113,14 +113,14 @@ impl Deletion {
     }
 
     /// The partition's offsets as the metadata records them, including its committed log start.
-    fn bounds(&self, image: &Image) -> Option<LogBounds> {
+    fn committed_bounds(&self, image: &Image) -> Option<LogBounds> {
         let topic = image.topic_by_id(self.partition.topic_id())?;
         Some(topic.bounds(self.partition.topic_partition().partition))
     }
 }
 
 /// The refusal, if the topic is protected from deletion.
-fn protection(image: &Image, topic: &str) -> Option<Refusal> {
+fn protection_refusal(image: &Image, topic: &str) -> Option<Refusal> {
     image.state().deletion_refusal(&image.topic_by_name(topic)?.name)
 }
 
@@ -134,7 +134,7 @@ fn check(
     if topics::is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    if image.state().read_only_reason(name).is_some() || protection(image, name).is_some() {
+    if image.state().read_only_reason(name).is_some() || protection_refusal(image, name).is_some() {
         return Err(ErrorCode::PolicyViolation);
     }
     let partition =
@@ -145,9 +145,8 @@ fn check(
 }
 
 /// Waits until the records may be deleted, if they are in a dead-letter topic. A dead letter is the
-/// copy of a record that a share group has given up on. The group holds back its deletion until it
-/// has stored that the letter was written, because a new leader looks for the letter to avoid
-/// writing it twice.
+/// copy of a record that a share group has given up on. A new leader looks for that copy, to avoid
+/// writing it twice. So the copy must stay until the group has stored the fact that it was written.
 async fn wait_for_dead_letter_holds(
     broker: &Broker,
     checked: Result<Deletion, ErrorCode>,
@@ -170,7 +169,7 @@ async fn commit_log_starts(
     let metadata = &broker.context.metadata;
     let mut advances = Vec::new();
     for deletion in deletions {
-        if deletion.bounds(image).is_some_and(|bounds| bounds.start() < deletion.upto) {
+        if deletion.committed_bounds(image).is_some_and(|bounds| bounds.start() < deletion.upto) {
             let Deletion { partition, upto, leader_epoch } = deletion;
             let index = partition.topic_partition().partition;
             let advance = Advance::log_start(partition.topic_id(), index, *leader_epoch, *upto);
@@ -200,7 +199,7 @@ async fn delete(
     commit_result?;
     // The committed log start is checked, because the controller ignores the proposal of a deposed
     // leader without an error.
-    let bounds = deletion.bounds(&context.metadata.image());
+    let bounds = deletion.committed_bounds(&context.metadata.image());
     let bounds = bounds.filter(|bounds| bounds.start() >= wanted);
     partition.history().set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
     let task_partition = Arc::clone(partition);

@@ -44,10 +44,11 @@ enum StateFreshness {
     Stored,
 }
 
-/// A task, the members that have its state, and those that get it: the active one first.
+/// A task, with the members that have its state and the members to which it is assigned.
 struct Placement<'a> {
     task: &'a Task,
-    /// The position of its subtopology among the stateful, or the stateless ones.
+    /// The index of the task's subtopology. Stateful and stateless subtopologies are numbered
+    /// separately.
     stage: usize,
     /// The members that have the task's state, the most current first.
     warm: Vec<(StateFreshness, usize)>,
@@ -68,11 +69,11 @@ struct Loads {
     /// Each member's share of all copies, rounded down.
     quota: usize,
     /// How many members may still take one copy more than `quota`.
-    extras: usize,
-    /// The part of `extras` that is still reserved for each process.
-    reserved: Vec<isize>,
-    /// The rest of `extras`, which any process may take.
-    unreserved: isize,
+    extra_slots: usize,
+    /// The part of `extra_slots` that is still reserved for each process.
+    reserved_extra_slots: Vec<isize>,
+    /// The rest of `extra_slots`, which any process may take.
+    unreserved_extra_slots: isize,
     /// The number of standbys, by the process that runs the active task and the process that holds
     /// the standby.
     standby_counts: BTreeMap<(usize, usize), usize>,
@@ -96,9 +97,9 @@ impl Loads {
             threads,
             vacancies: BTreeMap::new(),
             quota: 0,
-            extras: 0,
-            reserved: Vec::new(),
-            unreserved: 0,
+            extra_slots: 0,
+            reserved_extra_slots: Vec::new(),
+            unreserved_extra_slots: 0,
             standby_counts: BTreeMap::new(),
         }
     }
@@ -114,8 +115,8 @@ impl Loads {
                 .map(|member| self.member_loads[*member].saturating_sub(self.quota))
                 .sum::<usize>()
         };
-        self.extras = (total % members).saturating_sub(self.threads.iter().map(taken).sum());
-        self.reserved = self
+        self.extra_slots = (total % members).saturating_sub(self.threads.iter().map(taken).sum());
+        self.reserved_extra_slots = self
             .threads
             .iter()
             .map(|threads| {
@@ -123,18 +124,18 @@ impl Loads {
                     - taken(threads).cast_signed()
             })
             .collect();
-        self.unreserved = self.extras.cast_signed()
-            - self.reserved.iter().filter(|reserved| **reserved > 0).sum::<isize>();
+        self.unreserved_extra_slots = self.extra_slots.cast_signed()
+            - self.reserved_extra_slots.iter().filter(|slots| **slots > 0).sum::<isize>();
     }
 
-    /// Whether the member is below its quota, or may take one of the `extras`.
+    /// Whether the member is below its quota, or may take one of the `extra_slots`.
     fn has_capacity(&self, member: usize) -> bool {
-        let quota = self.reserved[self.process_of[member]] + isize::from(self.unreserved > 0);
-        self.member_loads[member] < self.quota + usize::from(self.extras > 0 && quota > 0)
+        let quota = self.reserved_extra_slots[self.process_of[member]] + isize::from(self.unreserved_extra_slots > 0);
+        self.member_loads[member] < self.quota + usize::from(self.extra_slots > 0 && quota > 0)
     }
 
     /// A sort key by which the least loaded member comes first.
-    fn load(&self, member: usize) -> (usize, bool, usize) {
+    fn load_sort_key(&self, member: usize) -> (usize, bool, usize) {
         (
             self.member_loads[member],
             !self.has_capacity(member),
@@ -164,7 +165,7 @@ impl Loads {
     }
 
     /// Divides the stages among the processes, and each process's part among its threads. Returns
-    /// the stages and processes that gain tasks.
+    /// each pair of a stage and a process in which the process gets more tasks than it runs now.
     fn compute_vacancies(&mut self, placements: &[Placement<'_>]) -> BTreeSet<Cell> {
         let sizes: Vec<_> =
             placements.chunk_by(|a, b| a.stage == b.stage).map(<[_]>::len).collect();
@@ -224,9 +225,9 @@ impl Loads {
             }
         }
         if self.member_loads[member] >= self.quota {
-            self.extras = self.extras.saturating_sub(1);
-            self.reserved[process] -= 1;
-            self.unreserved -= isize::from(self.reserved[process] < 0);
+            self.extra_slots = self.extra_slots.saturating_sub(1);
+            self.reserved_extra_slots[process] -= 1;
+            self.unreserved_extra_slots -= isize::from(self.reserved_extra_slots[process] < 0);
         }
         if let Some(owner) = placement.owners.first() {
             *self.standby_counts.entry((self.process_of[*owner], process)).or_default() += 1;
@@ -261,8 +262,9 @@ impl Loads {
             let has_vacancy = loads.vacancies.contains_key(&(placement.stage, member));
             (freshness == StateFreshness::Active && has_vacancy).then_some(member)
         };
-        // Tasks stay with their active member while it has vacancies. It first keeps the tasks
-        // whose state no gaining process has, because moving those would need a restore.
+        // Tasks stay with their active member while it has vacancies. Some tasks could move to a
+        // process that gains tasks and has their state. The member first keeps the others, because
+        // moving those would need a restore.
         self.assign_pass(placements, 1, |loads, placement| {
             let mut others =
                 placement.warm.iter().skip(1).map(|(_, member)| loads.process_of[*member]);
@@ -283,12 +285,12 @@ impl Loads {
                 placement.warm.iter().take_while(|warm| warm.0 == StateFreshness::Standby);
             standbys
                 .map(|standby| loads.thread_with_capacity(standby.1))
-                .min_by_key(|member| loads.load(*member))
+                .min_by_key(|member| loads.load_sort_key(*member))
                 .filter(|member| loads.member_loads[*member] <= 2 * loads.quota)
         });
         self.assign_pass(placements, 1, |loads, placement| {
             let vacant = loads.vacancies.range((placement.stage, 0)..(placement.stage + 1, 0));
-            vacant.map(|((_, member), _)| *member).min_by_key(|member| loads.load(*member))
+            vacant.map(|((_, member), _)| *member).min_by_key(|member| loads.load_sort_key(*member))
         });
     }
 
@@ -349,7 +351,7 @@ impl Loads {
                         shared_tags(placement, *member),
                         has_full_share_of_standbys(loads, placement, *member),
                         !stays(*member),
-                        loads.load(*member),
+                        loads.load_sort_key(*member),
                     )
                 })
         });
