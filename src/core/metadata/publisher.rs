@@ -30,8 +30,7 @@ pub(super) struct Publisher {
     /// When the current reconciliation step began. That is when this node's partitions last fell
     /// behind the image, or when the previous step finished.
     step_began: Mutex<Instant>,
-    /// The applied count at which the image has every change of ACLs or users that was in the log
-    /// at startup.
+    /// The applied count as of the last change of ACLs or users that the log held at startup.
     last_access_change_count: AtomicU64,
 }
 
@@ -72,8 +71,8 @@ impl Publisher {
         self.last_access_change_count.store(count, Ordering::Release);
     }
 
-    /// Whether the image has every change of ACLs and users that an earlier process can have
-    /// applied.
+    /// Whether the image has all changes of ACLs and users that the log held at startup. An earlier
+    /// process of this node may have applied them already.
     pub(super) fn has_applied_access(&self) -> bool {
         self.image().applied_count() >= self.last_access_change_count.load(Ordering::Acquire)
     }

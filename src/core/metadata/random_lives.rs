@@ -25,7 +25,7 @@ struct Life {
     /// Each applied command with its log index and response, for the replay at the end.
     log: Vec<(u64, Command, Response)>,
     /// For each partition, the replicas that hold every committed record.
-    whole: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    complete_replicas: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// The process id that the next broker registration uses. A new one means a restart.
     incarnation: u8,
 }
@@ -36,7 +36,7 @@ fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
     // No cluster runs at the initial metadata version any more, but its entries are still replayed.
     for version in [MetadataVersion::INITIAL, MetadataVersion::PREVIOUS, MetadataVersion::LATEST] {
         for seed in purlin_base::testing::seed::range(0..60) {
-            let lived = std::panic::catch_unwind(|| live(version, seed, 250));
+            let lived = std::panic::catch_unwind(|| run_life(version, seed, 250));
             assert!(
                 lived.is_ok(),
                 "version {version}, seed {seed}; again: PURLIN_TEST_SEED={seed} cargo test --lib \
@@ -47,12 +47,12 @@ fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
 }
 
 /// Runs one life of `steps` commands, and checks that replaying them gives the same state.
-fn live(version: MetadataVersion, seed: u64, steps: usize) {
+fn run_life(version: MetadataVersion, seed: u64, steps: usize) {
     let mut life = Life {
         script: Script::default(),
         rng: Seeded::new(seed),
         log: Vec::new(),
-        whole: BTreeMap::new(),
+        complete_replicas: BTreeMap::new(),
         incarnation: 0,
     };
     if version > MetadataVersion::INITIAL {
@@ -61,7 +61,7 @@ fn live(version: MetadataVersion, seed: u64, steps: usize) {
     for _ in 0..steps {
         let command = life.command();
         life.run(command);
-        life.commit_somewhere();
+        life.commit_on_random_leaders();
     }
     // The same commands give the same state and the same answers, anywhere.
     let mut again = State::default();
@@ -87,13 +87,13 @@ impl Life {
         let response = self.script.apply(command.clone());
         let after = self.script.state.clone();
         assert_eq!(self.script.delta, Delta::between(&before, &after), "{command:?}");
-        check_steps(&before, &after, &command);
+        check_epochs_and_directories(&before, &after, &command);
         self.follow(&before, &after, &command);
         self.log.push((self.script.index, command, response));
     }
 
-    /// Updates `whole` for a command, and checks that every replica in an ISR or ELR holds all
-    /// committed records.
+    /// Updates `complete_replicas` for a command, and checks that every replica in an ISR or ELR
+    /// holds all committed records.
     fn follow(&mut self, before: &State, after: &State, command: &Command) {
         let unclean = match command {
             Command::RegisterBroker(registered) if !registered.clean_shutdown => {
@@ -108,7 +108,7 @@ impl Life {
             Command::ReplicasFailed(failed) => Some(failed.node_id),
             _ => None,
         };
-        self.whole.retain(|id, _| after.topic_by_id(id.topic_id).is_some());
+        self.complete_replicas.retain(|id, _| after.topic_by_id(id.topic_id).is_some());
         for topic in after.topics() {
             let caching = SharedConfig::of(
                 after.configs(&ConfigResource::Topic(topic.name.clone())),
@@ -117,35 +117,35 @@ impl Life {
             .write_caching;
             for (index, p) in topic.partitions() {
                 let old = before.topic_by_id(topic.id).and_then(|topic| topic.partition(index));
-                let whole = self.whole.entry(PartitionId::new(topic.id, index)).or_default();
+                let complete_replicas = self.complete_replicas.entry(PartitionId::new(topic.id, index)).or_default();
                 if caching {
-                    unclean.map(|id| whole.remove(&id));
+                    unclean.map(|id| complete_replicas.remove(&id));
                 }
                 let lost = |id: &NodeId| failed == Some(*id) && p.offline.contains(id);
-                whole.retain(|id| p.replicas.contains(id) && !lost(id));
+                complete_replicas.retain(|id| p.replicas.contains(id) && !lost(id));
                 let requested = matches!(command, Command::AlterPartitions(_));
-                let recovers = !requested
+                let is_unclean_election = !requested
                     && old.is_some_and(|old| {
                         let eligible = |id: &NodeId| old.isr.contains(id) || old.elr.contains(id);
                         p.leader.is_some_and(|leader| !eligible(&leader))
                     });
-                if recovers {
+                if is_unclean_election {
                     // The election was unclean, so the new leader's log now defines what is
                     // committed.
-                    whole.clear();
+                    complete_replicas.clear();
                 }
                 if p.replicas.len() == 1 {
-                    whole.extend(p.replicas.iter().copied());
+                    complete_replicas.extend(p.replicas.iter().copied());
                 }
                 // Replicas that join the ISR hold everything, because a leader adds only those that
                 // have caught up. So do the first ISR of a new partition and the leader after an
                 // unclean election.
                 let grown = |id: &&NodeId| !old.is_some_and(|old| old.isr.contains(*id));
-                if requested || old.is_none() || recovers {
-                    whole.extend(p.isr.iter().filter(grown).copied());
+                if requested || old.is_none() || is_unclean_election {
+                    complete_replicas.extend(p.isr.iter().filter(grown).copied());
                 }
                 let eligible = p.isr.iter().chain(&p.elr);
-                let missing: Vec<&NodeId> = eligible.filter(|id| !whole.contains(id)).collect();
+                let missing: Vec<&NodeId> = eligible.filter(|id| !complete_replicas.contains(id)).collect();
                 assert!(
                     missing.is_empty(),
                     "{missing:?} may lead {}-{index} and lack what was committed: {p:?} after \
@@ -158,7 +158,7 @@ impl Life {
 
     /// Lets random leaders commit new records, after which only their ISRs are sure to hold
     /// everything.
-    fn commit_somewhere(&mut self) {
+    fn commit_on_random_leaders(&mut self) {
         let state = &self.script.state;
         for topic in state.topics() {
             for (index, p) in topic.partitions() {
@@ -167,7 +167,7 @@ impl Life {
                 // members.
                 if enough && p.elr.is_empty() && p.leader.is_some() && self.rng.chance(50) {
                     let isr = p.isr.iter().copied().collect();
-                    self.whole.insert(PartitionId::new(topic.id, index), isr);
+                    self.complete_replicas.insert(PartitionId::new(topic.id, index), isr);
                 }
             }
         }
@@ -205,7 +205,7 @@ impl Life {
             78..84 => self.election(),
             84..92 => self.config(),
             92..96 => self.failure(),
-            96..97 => self.more_or_fewer(),
+            96..97 => self.topic_deletion_or_growth(),
             97..98 => Command::UnregisterBroker(UnregisterBroker { node_id: self.node() }),
             _ => {
                 let wanted = self.rng.chance(50).then(|| self.node());
@@ -332,7 +332,7 @@ impl Life {
     }
 
     /// A command that deletes a random topic or adds partitions to it.
-    fn more_or_fewer(&mut self) -> Command {
+    fn topic_deletion_or_growth(&mut self) -> Command {
         let Some((topic, id, ..)) = self.some_partition() else { return self.registration() };
         if self.rng.chance(50) {
             return Command::DeleteTopics(DeleteTopics { topics: vec![TopicSelector::Id(id)] });
@@ -344,7 +344,7 @@ impl Life {
 
 /// Checks that partition and leader epochs rise exactly when they should, that broker epochs never
 /// fall, and that a node id keeps its directory.
-fn check_steps(before: &State, after: &State, command: &Command) {
+fn check_epochs_and_directories(before: &State, after: &State, command: &Command) {
     for topic in after.topics() {
         let Some(old_topic) = before.topic_by_id(topic.id) else { continue };
         for (index, new) in topic.partitions() {

@@ -87,13 +87,13 @@ impl CommitStats {
 pub struct Stuck {
     /// The number of such records.
     pub records: u64,
-    /// Whether so many records have gathered behind them that some partition is not read.
+    /// Whether some partition is not read, because too many records wait behind the stuck ones.
     pub blocks_reading: bool,
     /// The first few partitions that are not read because of stuck records. The list is empty if
     /// the instance reads no partition at all.
     pub full_partitions: Vec<String>,
-    /// Whether some stuck records are bad, but cannot become dead letters, because that would
-    /// exceed the setting `max_consecutive`.
+    /// Whether some stuck records would become dead letters, but must wait because the limit
+    /// `max_consecutive` is reached.
     pub is_paused: bool,
     /// The oldest few of the stuck records.
     pub oldest: Vec<StuckRecord>,
@@ -125,7 +125,7 @@ pub struct Status {
     pub sink: String,
     /// The topics that it reads.
     pub topics: Vec<String>,
-    /// What the connector keeps outside the cluster.
+    /// A description of the state that the connector keeps outside the cluster.
     pub external_state: Option<String>,
     /// The work that the instance has committed.
     pub counts: Counts,

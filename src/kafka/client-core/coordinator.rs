@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Key type of FindCoordinator: a transactional id.
-const TRANSACTION: i8 = 1;
+const TRANSACTION_KEY: i8 = 1;
 
-/// The first wait after CONCURRENT_TRANSACTIONS, which lasts only while the markers that end the
-/// previous transaction are written.
+/// The first backoff after CONCURRENT_TRANSACTIONS. It is short, because that error lasts only
+/// while the previous transaction's markers are written.
 pub(crate) const BUSY_BACKOFF_MS: u64 = 3;
 
 /// Sends requests to a group's coordinator, whichever broker that is at the moment.
@@ -40,7 +40,7 @@ impl Coordinator {
     }
 
     pub(crate) fn of_transaction(cluster: Arc<Cluster>, transactional_id: &str) -> Self {
-        Self { key_type: TRANSACTION, ..Self::new(cluster, transactional_id) }
+        Self { key_type: TRANSACTION_KEY, ..Self::new(cluster, transactional_id) }
     }
 
     /// The group or transactional id, for messages.

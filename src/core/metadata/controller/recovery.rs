@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 /// The interval between probes of fenced brokers, and between checks for elections that are due.
-const REPEAT: Duration = Duration::from_millis(REPEAT_MS);
+const CHECK_INTERVAL: Duration = Duration::from_millis(REPEAT_MS);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
 
 /// Passes the replicas' reports to [`Recovery`], and proposes the elections that it decides on.
@@ -162,7 +162,7 @@ impl RecoveryElector {
             let Some(due) = due else {
                 tokio::select! {
                     () = self.reported.notified() => {}
-                    () = coalesced_timer::sleep(REPEAT) => {}
+                    () = coalesced_timer::sleep(CHECK_INTERVAL) => {}
                 }
                 continue;
             };
@@ -177,7 +177,7 @@ impl RecoveryElector {
     /// send no heartbeats yet. Elections wait longer for their reports.
     async fn probe_fenced(&self, peers: &dyn Peers) {
         loop {
-            coalesced_timer::sleep(REPEAT).await;
+            coalesced_timer::sleep(CHECK_INTERVAL).await;
             if self.recovery.lock().is_idle() {
                 continue;
             }

@@ -4,8 +4,8 @@
 //! polls the others first (a pre-vote), and its timeouts grow with the time that its disk takes to
 //! sync, and with every election that produced no leader.
 //!
-//! The lease is the time after hearing its leader in which a member votes for nobody else. A
-//! rolled-back voter has restarted with less than it had acknowledged.
+//! After a member has heard from its leader, it votes for nobody else for a time, which is the
+//! lease. A rolled-back voter has restarted with less than it had acknowledged.
 
 use super::rules::{self, Candidate, PollResponses, PreVoteOutcome};
 use super::voter::Voter;
@@ -30,7 +30,7 @@ const ELECTION_DOUBLINGS_MAX: u32 = 4;
 const DEFERRALS_MAX: u32 = 3;
 
 /// The base time for a poll and for the pause between polls, before any backoff.
-const PAUSE: Duration = Duration::from_millis(POLL_PAUSE_MS);
+const POLL_PAUSE: Duration = Duration::from_millis(POLL_PAUSE_MS);
 
 /// Attempts since this member last knew a working leader.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ struct Attempts {
     elections: u32,
 }
 
-fn backed_off(base: Duration, attempts: u32) -> Duration {
+fn with_backoff(base: Duration, attempts: u32) -> Duration {
     base * (1 << attempts.min(ELECTION_DOUBLINGS_MAX))
 }
 
@@ -52,9 +52,9 @@ impl Voter {
         // A release ends the lease of a leader that has resigned, so this member may stand sooner.
         let mut releases = self.raft.releases();
         loop {
-            let remaining = self.time_left(attempts.elections);
+            let remaining = self.time_until_election(attempts.elections);
             if remaining == Some(Duration::ZERO) {
-                self.attempt(&mut attempts).await;
+                self.poll_and_maybe_stand(&mut attempts).await;
                 continue;
             }
             if self.leads() {
@@ -78,7 +78,7 @@ impl Voter {
     }
 
     /// The time until this member may start an election, or `None` if it is not eligible.
-    fn time_left(&self, elections: u32) -> Option<Duration> {
+    fn time_until_election(&self, elections: u32) -> Option<Duration> {
         let vote = self.log().vote();
         let timing = self.timing();
         if self.leads() || self.is_faulty() || !self.trust_status().may_vote_for(self.log().last())
@@ -97,7 +97,7 @@ impl Voter {
         let silence = match (vote.committed, leader_contact.disconnected) {
             (true, true) => timing.lease() + Duration::from_millis(DISCONNECT_MARGIN_MS),
             (true, false) => timing.lease() + election,
-            (false, _) => backed_off(election, elections),
+            (false, _) => with_backoff(election, elections),
         };
         // Voters with faster disks go first.
         let stagger = Duration::from_millis(ELECTION_STAGGER_MS * rank)
@@ -106,17 +106,17 @@ impl Voter {
     }
 
     /// Polls the other voters, and stands for election if their responses allow it.
-    async fn attempt(&self, attempts: &mut Attempts) {
+    async fn poll_and_maybe_stand(&self, attempts: &mut Attempts) {
         let began = Instant::now();
         let voters = self.voters();
         let enough = |poll: &PollResponses| {
             rules::is_quorum(&voters, |id| id == self.id || poll.contains_key(&id))
         };
-        let poll = self.poll(backed_off(PAUSE, attempts.polls), enough).await;
+        let poll = self.poll(with_backoff(POLL_PAUSE, attempts.polls), enough).await;
         let round_trip = began.elapsed();
         // For the pre-vote, a voter with a longer log may waive its objection to this candidate.
-        // The check of a first election after a start gets the original responses, so it still
-        // waits for the longer log, which may have what a rollback has lost.
+        // `cold_start` gets the responses without waivers. The first election after a start thus
+        // still waits for the longer log, which may hold entries that a rollback has lost.
         let poll_with_waivers = self.with_waivers(poll.clone()).await;
         let silence = self.leader_contact().at.elapsed();
         let candidate = Candidate {
@@ -128,14 +128,14 @@ impl Voter {
         };
         attempts.polls = attempts.polls.saturating_add(1);
         let outcome = candidate.decide(&voters, &poll_with_waivers);
-        let is_due = || self.time_left(attempts.elections) == Some(Duration::ZERO);
+        let is_due = || self.time_until_election(attempts.elections) == Some(Duration::ZERO);
         let campaigns =
             outcome != PreVoteOutcome::Wait && self.cold_start.permits(self, &poll, is_due).await;
         // No election starts while this member writes to its log, because that write is a vote for
         // another candidate or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);
         if !campaigns || busy || !is_due() {
-            return sleep(backed_off(PAUSE, attempts.polls - 1).min(self.timing().lease() / 2))
+            return sleep(with_backoff(POLL_PAUSE, attempts.polls - 1).min(self.timing().lease() / 2))
                 .await;
         }
         let after_loss = outcome == PreVoteOutcome::CampaignAfterLoss;
@@ -173,12 +173,12 @@ impl Voter {
         let spread = timing.election_ms_max - timing.election_ms_min;
         let random_timeout_ms =
             timing.election_ms_min + u64::from(rng::positive_i32().unsigned_abs()) % spread;
-        let limit = backed_off(Duration::from_millis(random_timeout_ms), elections)
+        let limit = with_backoff(Duration::from_millis(random_timeout_ms), elections)
             + round_trip
             + 2 * self.log().activity().write_time();
         let elected = async {
             while !self.log().vote().committed {
-                sleep(PAUSE).await;
+                sleep(POLL_PAUSE).await;
             }
         };
         let _ = timeout(limit, elected).await;

@@ -59,13 +59,15 @@ pub(crate) enum Extension {
     Bucket(bucket::Change),
     /// Changes a mirror, which copies topics from another cluster.
     Mirror(super::mirror::Change),
-    /// Records that the given node has committed Raft entries that the cluster has lost.
+    /// Records that this node has diverged: it holds committed Raft entries that the rest of the
+    /// cluster has lost.
     Diverged(NodeId),
     /// New partitions, with the time at which they were added.
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
-    /// A proposal with the leadership transfers that it is cleared (allowed) to make.
+    /// Wraps a proposal, and lists the only leadership transfers that it may make.
     Cleared(ApprovedTransfers, Box<Proposal>),
-    /// New topics, each with the replication factor that it grows to as nodes join, if any.
+    /// New topics, with an optional target replication factor for each. A topic gains replicas up
+    /// to its target as nodes join.
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
     /// Raises a metadata version that is too old to run. See [`super::migration`].
     Migrate,
@@ -94,8 +96,8 @@ impl Proposal {
         }
     }
 
-    /// Removes the login for another cluster, which holds secrets. Returns whether this kind of
-    /// proposal has one.
+    /// Removes a mirror's login for its source cluster, because the login holds secrets. Returns
+    /// whether this kind of proposal has one.
     pub(crate) fn clear_login(&mut self) -> bool {
         use super::mirror::Step;
         let Self::Extension(Extension::Mirror(change)) = self else { return false };
@@ -107,7 +109,7 @@ impl Proposal {
         true
     }
 
-    /// Whether it can take a right away from someone.
+    /// Whether the proposal can take an access right away from someone.
     pub(crate) fn changes_access(&self) -> bool {
         let Self::Extension(extension) = self else { return false };
         match extension {
@@ -246,14 +248,14 @@ impl<'de> Visitor<'de> for ProposalVisitor {
             }
             return Ok(Proposal::Extension(extension));
         }
-        Command::deserialize(EnumAccessDeserializer::new(Peeked(index, body))).map(Into::into)
+        Command::deserialize(EnumAccessDeserializer::new(EnumAfterIndex(index, body))).map(Into::into)
     }
 }
 
 /// An enum whose variant index has been read already.
-struct Peeked<V>(u32, V);
+struct EnumAfterIndex<V>(u32, V);
 
-impl<'de, V: VariantAccess<'de>> EnumAccess<'de> for Peeked<V> {
+impl<'de, V: VariantAccess<'de>> EnumAccess<'de> for EnumAfterIndex<V> {
     type Error = V::Error;
     type Variant = V;
 

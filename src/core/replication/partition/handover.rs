@@ -16,7 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// A sealed leader epoch, and how many offsets each in-sync follower lacks below the seal.
-type Missing = (LeaderEpoch, Vec<(NodeId, i64)>);
+type LagAtSeal = (LeaderEpoch, Vec<(NodeId, i64)>);
 
 /// The steps of a planned change of a partition's leader.
 #[derive(Debug)]
@@ -31,7 +31,8 @@ impl Partition {
 }
 
 impl PlannedHandover<'_> {
-    /// Whether `successor` lags little enough to take over the leadership of `epoch`. Never blocks.
+    /// Returns `Drain::Done` once `successor` lags so little that the log of `epoch` can be sealed.
+    /// Writes continue meanwhile. Never blocks.
     pub fn approach(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
         self.poll_drain(|handover, state, now_ms| {
             handover.approach(state, epoch, successor, now_ms)
@@ -56,7 +57,7 @@ impl PlannedHandover<'_> {
     /// Seals the leadership until the process ends, and returns what the followers lack. The result
     /// is pending while the partition's lock is held, and `None` unless this replica is a working
     /// leader with followers.
-    pub fn prepare_stop(&self) -> Poll<Option<Missing>> {
+    pub fn prepare_stop(&self) -> Poll<Option<LagAtSeal>> {
         let stop = |handover: &mut HandoverState, state: &mut State, now_ms| {
             let missing = handover.stop(state, now_ms)?;
             // While every follower lacks records, none is removed from the ISR for lagging. Lag
@@ -78,8 +79,8 @@ impl PlannedHandover<'_> {
         self.0.lock().handover.restore(promised);
     }
 
-    /// Quarantines the acknowledged records that a stop could not hand over, before the replica is
-    /// removed from this node.
+    /// Quarantines the acknowledged records that no successor copied before this leader stopped. It
+    /// is called before the replica is removed from this node.
     pub(super) fn quarantine_stranded(&self, log: &Log) {
         let inner = self.0.lock();
         let promised = inner.handover.promised(&inner.replica);

@@ -27,12 +27,12 @@ const REJECTED_BATCHES_KEPT: usize = 2_048;
 const REJECTED_SHARDS: usize = 16;
 
 /// Milliseconds after an election or an outage in which a batch may still go to the wrong node.
-const REROUTING_MS: i64 = 30_000;
+const REROUTING_WINDOW_MS: i64 = 30_000;
 
 /// How often a batch is held back for an earlier one if the log does not know its producer. The
 /// limit is low, because the earlier batch may have expired, and some clients retry only three
 /// times.
-const UNKNOWN_PRODUCER_HOLDS: usize = 2;
+const UNKNOWN_PRODUCER_HOLDS_MAX: usize = 2;
 
 /// A topic as a request names it. The node may not know it yet.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,15 +83,15 @@ struct Gap {
     first: Sequence,
     last: Sequence,
     code: ErrorCode,
-    /// The sequence of the first batch that was held back since the batch at `first` last arrived,
-    /// and how often it was held back. It is let through after `holds_max` times, because the
-    /// producer may have dropped the rejected batch.
+    /// The earliest batch that is being held back: its sequence, and how often it was held back.
+    /// This is reset when the batch at `first` arrives again. The held batch is let through after
+    /// `holds_max` times, because the producer may have dropped the rejected batch.
     held: Option<(Sequence, usize)>,
     /// How often the same batch is held back before it is let through.
     holds_max: usize,
     /// How often any batch was held back since the batch at `first` last arrived. That is limited
     /// too, because the producer may also drop the first held batch.
-    all_holds: usize,
+    total_hold_count: usize,
 }
 
 /// Whether `sequence` comes after `other`. Sequences wrap around at 2^31.
@@ -101,14 +101,14 @@ fn is_after(sequence: Sequence, other: Sequence) -> bool {
 
 impl Gap {
     fn new(first: Sequence, last: Sequence, code: ErrorCode) -> Self {
-        Self { first, last, code, held: None, all_holds: 0, holds_max: 2 * PRODUCER_BATCHES_KEPT }
+        Self { first, last, code, held: None, total_hold_count: 0, holds_max: 2 * PRODUCER_BATCHES_KEPT }
     }
 
     /// Whether `batch` must be held back: it comes after the gap's start, and no limit is reached.
-    fn holds(&self, batch: &ProducerBatch) -> bool {
+    fn must_hold_back(&self, batch: &ProducerBatch) -> bool {
         is_after(batch.first, self.first)
             && self.held != Some((batch.first, self.holds_max))
-            && self.all_holds < self.holds_max * 2 * PRODUCER_BATCHES_KEPT
+            && self.total_hold_count < self.holds_max * 2 * PRODUCER_BATCHES_KEPT
             && !Mutant::RejectionForgotten.is_active()
     }
 }
@@ -143,25 +143,25 @@ impl RejectedBatches {
         let inner = partition.lock();
         let is_known =
             inner.log.as_ref().is_some_and(|log| log.producer_state().knows(batch.key.0));
-        let gap_start = self.rejected_elsewhere(batch, &inner);
+        let gap_start = self.start_of_gap_from_other_node(batch, &inner);
         drop(inner);
         let mut shard = self.shard(batch);
         if let Some(first) = gap_start {
             let mut gap = Gap::new(first, batch.last, ErrorCode::NotEnoughReplicas);
             if !is_known {
-                gap.holds_max = UNKNOWN_PRODUCER_HOLDS;
+                gap.holds_max = UNKNOWN_PRODUCER_HOLDS_MAX;
             }
             let recorded = shard
                 .take(&batch.key)
                 .filter(|recorded| !is_known || !is_after(recorded.first, first));
             shard.put(&batch.key, recorded.unwrap_or(gap));
         }
-        is_known || !shard.get(&batch.key).is_some_and(|gap| gap.holds(batch))
+        is_known || !shard.get(&batch.key).is_some_and(|gap| gap.must_hold_back(batch))
     }
 
     /// The start of a gap before the batch, if another node may have rejected the missing batches.
     /// librdkafka can send later batches to a new leader before it retries the rejected ones.
-    fn rejected_elsewhere(&self, batch: &ProducerBatch, inner: &Inner) -> Option<Sequence> {
+    fn start_of_gap_from_other_node(&self, batch: &ProducerBatch, inner: &Inner) -> Option<Sequence> {
         let (next, oldest) =
             inner.log.as_ref()?.producer_state().next_sequence(batch.key.0, batch.key.1).unzip();
         let first = Some(next.unwrap_or(Sequence(0)))
@@ -169,7 +169,7 @@ impl RejectedBatches {
         let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
         let now_ms = inner.clock.monotonic_ms();
         let is_recent_election =
-            inner.leader_changed_ms.is_some_and(|since| now_ms - since < REROUTING_MS);
+            inner.leader_changed_ms.is_some_and(|since| now_ms - since < REROUTING_WINDOW_MS);
         let is_rerouted = is_recent_election
             || oldest.is_some_and(|oldest| oldest < leader.epoch_start())
             || leader.followers().any(|(_, follower)| follower.broker_epoch.is_none())
@@ -180,7 +180,7 @@ impl RejectedBatches {
     /// Notes that a node is, or may be, cut off from the metadata quorum. Such a node may tell
     /// clients of other leaders than the real ones, so clients may send batches to the wrong node.
     pub fn note_outage(&self, monotonic_ms: i64) {
-        self.rerouting_until_ms.store(monotonic_ms + REROUTING_MS, Ordering::Relaxed);
+        self.rerouting_until_ms.store(monotonic_ms + REROUTING_WINDOW_MS, Ordering::Relaxed);
     }
 
     /// Records that the log has the batch.
@@ -189,7 +189,7 @@ impl RejectedBatches {
         if let Some(gap) = shard.take(&batch.key).filter(|gap| is_after(gap.last, batch.last)) {
             let first =
                 if is_after(gap.first, batch.last) { gap.first } else { batch.last.plus(1) };
-            shard.put(&batch.key, Gap { first, held: None, all_holds: 0, ..gap });
+            shard.put(&batch.key, Gap { first, held: None, total_hold_count: 0, ..gap });
         }
     }
 
@@ -198,21 +198,21 @@ impl RejectedBatches {
         let mut shard = self.shard(batch);
         let gap = shard.take(&batch.key);
         let (code, gap) = match gap {
-            Some(gap) if code == ErrorCode::OutOfOrderSequenceNumber && gap.holds(batch) => {
+            Some(gap) if code == ErrorCode::OutOfOrderSequenceNumber && gap.must_hold_back(batch) => {
                 let (lowest, times) = gap
                     .held
                     .filter(|held| !is_after(held.0, batch.first))
                     .unwrap_or((batch.first, 0));
                 let held = Some((lowest, times + usize::from(lowest == batch.first)));
-                (gap.code, Gap { held, all_holds: gap.all_holds + 1, ..gap })
+                (gap.code, Gap { held, total_hold_count: gap.total_hold_count + 1, ..gap })
             }
             Some(gap) if is_after(batch.first, gap.first) && code.is_retriable() => {
-                (code, Gap { held: None, all_holds: 0, ..gap })
+                (code, Gap { held: None, total_hold_count: 0, ..gap })
             }
             Some(gap) if batch.first != gap.first && !code.is_retriable() => (code, gap),
             _ if code.is_retriable() => {
                 let last = gap.map_or(batch.last, |gap| gap.last);
-                (code, Gap::new(batch.first, last, code_behind(code)))
+                (code, Gap::new(batch.first, last, code_for_later_batches(code)))
             }
             _ => return code,
         };
@@ -224,7 +224,7 @@ impl RejectedBatches {
 
 /// The error for the batches behind a rejected one. Every client retries it, and it means that
 /// nothing was appended.
-fn code_behind(first: ErrorCode) -> ErrorCode {
+fn code_for_later_batches(first: ErrorCode) -> ErrorCode {
     match first {
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => first,
         _ => ErrorCode::NotEnoughReplicas,

@@ -68,11 +68,11 @@ pub enum Input {
         /// Milliseconds on the caller's monotonic clock.
         now_ms: i64,
     },
-    /// The controller refused an ISR proposal for certain, and it will never be applied. A timeout
-    /// is not such a refusal. Neither is the error "the partition epoch is old", which may answer
-    /// the retry of a proposal whose first attempt was applied. Without this input the leader keeps
-    /// waiting for the members of both the old and the proposed ISR, until the metadata shows a
-    /// newer partition epoch.
+    /// The controller has definitely refused an ISR proposal, which will never be applied. A
+    /// timeout is not such a refusal. Neither is the error "the partition epoch is old", which may
+    /// answer the retry of a proposal whose first attempt was applied. Without this input the
+    /// leader keeps waiting for the members of both the old and the proposed ISR, until the
+    /// metadata shows a newer partition epoch.
     IsrRefused {
         /// The partition epoch that the proposal was made against.
         partition_epoch: PartitionEpoch,
@@ -82,8 +82,8 @@ pub enum Input {
         /// Milliseconds on the caller's monotonic clock.
         now_ms: i64,
     },
-    /// A follower reports a flush outside of a fetch. It counts only once the leader has seen, by a
-    /// fetch in this epoch, that the follower's log agrees with its own.
+    /// A follower reports a flush outside of a fetch. The leader ignores the report until a fetch
+    /// in this epoch has shown that their logs agree.
     Reported {
         /// The follower that reports.
         follower: NodeId,

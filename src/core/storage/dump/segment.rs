@@ -56,7 +56,7 @@ impl Batches {
 
     /// Reads the next batch. Zeros up to the end of the file are preallocated space, and are listed
     /// as `Entry::Room`.
-    fn batch(&mut self) -> Result<Option<Entry>, Error> {
+    fn read_next_batch(&mut self) -> Result<Option<Entry>, Error> {
         let position = self.position;
         let length = self.file.len().map_err(Error::io(&self.path))?;
         if position >= length {
@@ -140,7 +140,7 @@ impl Iterator for Batches {
         if self.ended {
             return None;
         }
-        let next = self.batch();
+        let next = self.read_next_batch();
         self.ended |= next.is_err();
         next.transpose()
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// How many values are converted to the `parquet` crate's types at a time. Strings take much more
 /// memory in those types.
-const BATCH: usize = 1024;
+const CONVERSION_BATCH_SIZE: usize = 1024;
 
 /// Where a cell lies within nested values.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,7 +42,7 @@ impl Cells {
     /// Adds a null, or an empty list, to each leaf.
     pub(crate) fn push_absent(&mut self, leaves: Range<usize>, levels: Levels) {
         for index in leaves {
-            self.push_head(index, levels);
+            self.push_cell_header(index, levels);
         }
     }
 
@@ -55,13 +55,13 @@ impl Cells {
         repetition: u8,
         value: &[u8],
     ) -> Range<usize> {
-        self.push_head(index, Levels { definition: leaf.max_definition, repetition });
-        append(&mut self.0, leaf.storage, value);
+        self.push_cell_header(index, Levels { definition: leaf.max_definition, repetition });
+        append_value(&mut self.0, leaf.storage, value);
         self.0.len() - value.len()..self.0.len()
     }
 
     /// Appends the start of a cell: its leaf's index and its levels.
-    fn push_head(&mut self, index: usize, levels: Levels) {
+    fn push_cell_header(&mut self, index: usize, levels: Levels) {
         let [low, high] = (index as u16).to_le_bytes();
         self.0.extend_from_slice(&[low, high, levels.definition, levels.repetition]);
     }
@@ -100,7 +100,7 @@ impl Cells {
 }
 
 #[inline]
-fn append(buffer: &mut Vec<u8>, storage: Storage, value: &[u8]) {
+fn append_value(buffer: &mut Vec<u8>, storage: Storage, value: &[u8]) {
     // A copy of a constant size compiles without a call to `memcpy`.
     match storage {
         Storage::Boolean => buffer.push(value[0]),
@@ -196,7 +196,7 @@ impl Column {
                 self.definitions.push(cell.definition);
                 self.repetitions.push(cell.repetition);
                 if let Some(value) = cell.value {
-                    append(&mut self.values, self.storage, value);
+                    append_value(&mut self.values, self.storage, value);
                 }
             }
         }
@@ -209,7 +209,7 @@ impl Column {
         let mut start = 0;
         while start < definitions.len() {
             // A batch must not end in the middle of a row.
-            let mut end = definitions.len().min(start + BATCH);
+            let mut end = definitions.len().min(start + CONVERSION_BATCH_SIZE);
             end += repetitions[end..].iter().take_while(|level| **level != 0).count();
             let count =
                 definitions[start..end].iter().filter(|level| **level == max_definition).count();
@@ -271,13 +271,13 @@ impl Column {
         let pages =
             SerializedPageReader::new(Arc::new(bytes), &standalone_chunk.build()?, rows, None)?;
         match get_column_reader(Arc::clone(&descriptor), Box::new(pages)) {
-            ColumnReader::BoolColumnReader(reader) => column.fill(reader),
-            ColumnReader::Int32ColumnReader(reader) => column.fill(reader),
-            ColumnReader::Int64ColumnReader(reader) => column.fill(reader),
-            ColumnReader::FloatColumnReader(reader) => column.fill(reader),
-            ColumnReader::DoubleColumnReader(reader) => column.fill(reader),
-            ColumnReader::ByteArrayColumnReader(reader) => column.fill(reader),
-            ColumnReader::FixedLenByteArrayColumnReader(reader) => column.fill(reader),
+            ColumnReader::BoolColumnReader(reader) => column.read_all_from(reader),
+            ColumnReader::Int32ColumnReader(reader) => column.read_all_from(reader),
+            ColumnReader::Int64ColumnReader(reader) => column.read_all_from(reader),
+            ColumnReader::FloatColumnReader(reader) => column.read_all_from(reader),
+            ColumnReader::DoubleColumnReader(reader) => column.read_all_from(reader),
+            ColumnReader::ByteArrayColumnReader(reader) => column.read_all_from(reader),
+            ColumnReader::FixedLenByteArrayColumnReader(reader) => column.read_all_from(reader),
             ColumnReader::Int96ColumnReader(_) => Err(Error(format!(
                 "column {:?} is stored as INT96, which is no type of Iceberg; rewrite the file with another engine",
                 descriptor.name()
@@ -290,16 +290,16 @@ impl Column {
             descriptor.logical_type_ref()
         {
             match time.unit {
-                TimeUnit::MILLIS => column.rescale(|millis| millis.saturating_mul(1000)),
+                TimeUnit::MILLIS => column.convert_times(|millis| millis.saturating_mul(1000)),
                 TimeUnit::MICROS => {}
-                TimeUnit::NANOS => column.rescale(|nanos| nanos.div_euclid(1000)),
+                TimeUnit::NANOS => column.convert_times(|nanos| nanos.div_euclid(1000)),
             }
         }
         Ok(column)
     }
 
     /// Reads all the levels and values of `reader` into this column.
-    fn fill<T: DataType>(&mut self, mut reader: ColumnReaderImpl<T>) -> Result<(), Error> {
+    fn read_all_from<T: DataType>(&mut self, mut reader: ColumnReaderImpl<T>) -> Result<(), Error> {
         const { assert!(cfg!(target_endian = "little"), "`as_bytes` has the machine's byte order") };
         let mut values = Vec::new();
         let mut count = 0;
@@ -307,7 +307,7 @@ impl Column {
             let definitions = &mut self.definitions;
             let repetitions = &mut self.repetitions;
             let (_, _, cells) =
-                reader.read_records(BATCH, Some(definitions), Some(repetitions), &mut values)?;
+                reader.read_records(CONVERSION_BATCH_SIZE, Some(definitions), Some(repetitions), &mut values)?;
             if cells == 0 {
                 // A file omits levels that are always 0.
                 self.definitions.resize(count, 0);
@@ -316,14 +316,14 @@ impl Column {
             }
             count += cells;
             for value in &values {
-                append(&mut self.values, self.storage, value.as_bytes());
+                append_value(&mut self.values, self.storage, value.as_bytes());
             }
             values.clear();
         }
     }
 
     /// Replaces each time with the result of `convert`, stored in 64 bits.
-    fn rescale(&mut self, convert: fn(i64) -> i64) {
+    fn convert_times(&mut self, convert: fn(i64) -> i64) {
         let mut values = Vec::new();
         for value in self.cells().filter_map(|cell| cell.value) {
             let number = match self.storage {

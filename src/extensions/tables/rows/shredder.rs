@@ -133,8 +133,8 @@ impl<'a> Shredder<'a> {
         self.bytes_max += value.json().len() * ROW_BYTES_PER_JSON_BYTE;
         match (plan.root, value.kind()) {
             (Root::Object | Root::ValueOrObject, Kind::Object) => {
-                let value = plan.label.as_ref().map_or(value, |label| unlabelled(value, label));
-                self.object(&plan.members, value, Levels::default(), &Path::Root)?;
+                let value = plan.label.as_ref().map_or(value, |label| unwrap_union_label(value, label));
+                self.write_object(&plan.members, value, Levels::default(), &Path::Root)?;
             }
             // The value must be an object. Null is allowed only if the plan has a label, which
             // means that the record's Avro type is a union with null.
@@ -149,7 +149,7 @@ impl<'a> Shredder<'a> {
             }
         }
         for (column, node) in &plan.reserved {
-            self.reserved(*column, node, envelope)?;
+            self.write_reserved(*column, node, envelope)?;
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl<'a> Shredder<'a> {
     ) -> Result<(), String> {
         let value = match value {
             Some(value) if value.kind() != Kind::Null => {
-                node.label.as_ref().map_or(value, |label| unlabelled(value, label))
+                node.label.as_ref().map_or(value, |label| unwrap_union_label(value, label))
             }
             _ => return self.null(node, levels, path),
         };
@@ -181,14 +181,14 @@ impl<'a> Shredder<'a> {
                 self.null(node, levels, path)
             }
             NodeKind::Primitive(parse_mode) => {
-                self.primitive(node.leaves.start, parse_mode, value, levels, path)
+                self.write_primitive(node.leaves.start, parse_mode, value, levels, path)
             }
-            _ => self.nested(node, value, levels_inside(node, levels), path),
+            _ => self.write_nested(node, value, levels_inside(node, levels), path),
         }
     }
 
     /// Writes a struct, a list or a map.
-    fn nested(
+    fn write_nested(
         &mut self,
         node: &Node,
         value: Value<'_>,
@@ -196,7 +196,7 @@ impl<'a> Shredder<'a> {
         path: &Path<'_>,
     ) -> Result<(), String> {
         match (&node.node_kind, value.kind()) {
-            (NodeKind::Struct(members), Kind::Object) => self.object(members, value, levels, path),
+            (NodeKind::Struct(members), Kind::Object) => self.write_object(members, value, levels, path),
             (NodeKind::List(_), Kind::Array) | (NodeKind::Map(_), Kind::Object)
                 if value.items().next().is_none() =>
             {
@@ -210,6 +210,7 @@ impl<'a> Shredder<'a> {
         }
     }
 
+    /// Writes a null to every leaf of the field. Fails if the field is required.
     fn null(&mut self, node: &Node, levels: Levels, path: &Path<'_>) -> Result<(), String> {
         if node.required {
             return Err(path.error_message("the table requires a value, but it is null or missing"));
@@ -218,7 +219,7 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
-    fn primitive(
+    fn write_primitive(
         &mut self,
         index: usize,
         parse_mode: ParseMode,
@@ -243,7 +244,7 @@ impl<'a> Shredder<'a> {
 
     /// Writes the members of an object. If a member is repeated, its last value wins. Among the
     /// names of a renamed column, a value wins over null, and then the current name does.
-    fn object(
+    fn write_object(
         &mut self,
         members: &Members,
         object: Value<'_>,
@@ -272,7 +273,7 @@ impl<'a> Shredder<'a> {
                 }
                 None if self.plan.drops_rest
                     || members.dropped.iter().any(|name| name == key.text()) => {}
-                None => self.undeclared(key, value, path)?,
+                None => self.add_to_rest(key, value, path)?,
             }
         }
         for (position, node) in members.nodes.iter().enumerate() {
@@ -285,7 +286,7 @@ impl<'a> Shredder<'a> {
     }
 
     /// Adds a member that has no column to `_rest`, or fails if the table has no such column.
-    fn undeclared(
+    fn add_to_rest(
         &mut self,
         key: Value<'_>,
         value: Value<'_>,
@@ -306,6 +307,7 @@ impl<'a> Shredder<'a> {
         self.check_size(&path)
     }
 
+    /// Writes the items of a non-empty array.
     fn list(
         &mut self,
         element: &Node,
@@ -327,6 +329,7 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
+    /// Writes the members of a non-empty object as the entries of a map.
     fn map(
         &mut self,
         [keys, values]: &[Node; 2],
@@ -334,7 +337,7 @@ impl<'a> Shredder<'a> {
         levels: Levels,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        let entries = self.distinct_keys(keys, object, path)?;
+        let entries = self.push_distinct_keys(keys, object, path)?;
         self.depth += 1;
         for (index, entry) in entries.clone().enumerate() {
             let key = object.at(self.scratch.pending[entry]);
@@ -351,7 +354,7 @@ impl<'a> Shredder<'a> {
 
     /// Pushes the index of each key's last occurrence on `pending`. A repeated key would make
     /// DuckDB fail a whole scan.
-    fn distinct_keys(
+    fn push_distinct_keys(
         &mut self,
         node: &Node,
         object: Value<'_>,
@@ -385,7 +388,7 @@ impl<'a> Shredder<'a> {
     }
 
     /// Writes a column that the sink fills itself, such as the record's topic, offset or key.
-    fn reserved(
+    fn write_reserved(
         &mut self,
         column: ReservedColumn,
         node: &Node,
@@ -429,6 +432,7 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
+    /// Writes the record's headers as a list of structs with a key and a value.
     fn headers(
         &mut self,
         list: &Node,
@@ -455,6 +459,7 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
+    /// Writes raw bytes, or a null, to a string or binary column.
     fn bytes(
         &mut self,
         node: &Node,
@@ -488,7 +493,7 @@ fn item_levels(levels: Levels, index: usize, depth: u8) -> Levels {
 
 /// Unwraps an object that JSON has wrapped under `label`, the name of its branch in an Avro union.
 /// Any other value is returned as it is.
-fn unlabelled<'a>(value: Value<'a>, label: &str) -> Value<'a> {
+fn unwrap_union_label<'a>(value: Value<'a>, label: &str) -> Value<'a> {
     if value.kind() != Kind::Object {
         return value;
     }

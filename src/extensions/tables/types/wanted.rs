@@ -118,8 +118,8 @@ impl WantedColumns {
         Ok(Self { fields, declared, shape: shape.cloned(), key: None })
     }
 
-    /// The columns for change events whose schema includes a description of the source's database
-    /// table.
+    /// Builds the columns for change events from `table`. Such events have a schema that describes
+    /// the database table that they come from.
     pub(crate) fn described(
         declared: &[Field],
         table: &Description,

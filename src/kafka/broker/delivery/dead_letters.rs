@@ -50,7 +50,7 @@ enum Progress {
     /// The step achieved something, and the next one can follow at once.
     Made,
     /// Nothing can be done until the next write to the store has ended.
-    Waits,
+    WaitsForStore,
     /// No letter is due.
     Done,
 }
@@ -69,7 +69,7 @@ impl Queue {
         loop {
             match Box::pin(self.dead_letter_step(delivery)).await {
                 Ok(Progress::Made) => (failing_since, pause_ms) = (None, RETRY_MS),
-                Ok(Progress::Waits) => self.letters_wakeup.notified().await,
+                Ok(Progress::WaitsForStore) => self.letters_wakeup.notified().await,
                 Ok(Progress::Done) => {
                     (failing_since, pause_ms) = (None, RETRY_MS);
 
@@ -121,7 +121,7 @@ impl Queue {
         match route {
             Route::Wait => {
                 self.store_wakeup.notify_one();
-                Ok(Progress::Waits)
+                Ok(Progress::WaitsForStore)
             }
             Route::Send(mark) => self.send_letters(delivery, &config, &target, mark).await,
             // The mark is in a former dead-letter topic. It is cleared once that topic has been
@@ -137,16 +137,16 @@ impl Queue {
                 let count = i32::try_from(target.partitions).unwrap_or(i32::MAX).max(1);
                 let topic = target.id;
                 let partition = PartitionIndex(self.key.partition.0 % count);
-                let probe = self.probe(topic, partition);
+                let probe = self.empty_request(topic, partition);
                 let offset = delivery.append_letters(probe).await?.searched_to;
                 self.set_mark(Some(Mark { topic, partition, offset, is_sealed: false }));
-                Ok(Progress::Waits)
+                Ok(Progress::WaitsForStore)
             }
         }
     }
 
     /// A request without letters, which only asks for the partition's high watermark.
-    fn probe(&self, topic: TopicId, partition: PartitionIndex) -> AppendLettersRequest {
+    fn empty_request(&self, topic: TopicId, partition: PartitionIndex) -> AppendLettersRequest {
         let source = self.source();
         let owner = (self.key.clone(), self.token);
         AppendLettersRequest {
@@ -213,7 +213,8 @@ impl Queue {
         Ok(builder)
     }
 
-    /// Sends a batch, and finishes the records whose letters the partition now has.
+    /// Sends a batch of letters. Records whose letters the partition now has leave the state
+    /// Archiving.
     async fn append_letters(
         &self,
         delivery: &Delivery,
@@ -223,7 +224,7 @@ impl Queue {
         let from = Some(mark.offset);
         let is_last = mark.is_sealed;
         let request =
-            AppendLettersRequest { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
+            AppendLettersRequest { from, is_last, batch, ..self.empty_request(mark.topic, mark.partition) };
         let result = Box::pin(delivery.append_letters(request)).await?;
         let mut inner = self.lock();
         inner.state.archive(&result.finished);

@@ -51,13 +51,14 @@ pub struct UserCredential {
 /// Quotas to set for one entity, or to remove where the value is `None`.
 pub type QuotaChange = (Entity, Vec<(QuotaKind, Option<f64>)>);
 
-/// Makes the error for a response to `what` that holds a value which this client cannot parse.
+/// Makes the error for a response with a value that this client cannot parse. `what` names the
+/// operation.
 fn unreadable_error(what: &str) -> impl Fn(String) -> Error {
     move |why| Error::refused(what, ErrorCode::UnknownServerError, Some(&why))
 }
 
 /// Fails unless the response has as many results (`rows`) as the request had items (`count`).
-fn check_len(what: &str, rows: usize, count: usize) -> Result<(), Error> {
+fn check_result_count(what: &str, rows: usize, count: usize) -> Result<(), Error> {
     if rows == count { Ok(()) } else { Err(omitted_error(what.to_owned())) }
 }
 
@@ -139,7 +140,7 @@ impl<'a> Acls<'a> {
                 response.results.iter().any(|row| is_not_controller(row.error_code))
             };
             let rows = controller::call(self.cluster, &request, retry).await?.results;
-            check_len("adding ACLs", rows.len(), acls.len())?;
+            check_result_count("adding ACLs", rows.len(), acls.len())?;
             for (acl, row) in acls.iter().zip(rows) {
                 check(format!("adding {acl}"), row.error_code, row.error_message.as_deref())?;
             }
@@ -156,7 +157,7 @@ impl<'a> Acls<'a> {
                 response.filter_results.iter().any(|row| is_not_controller(row.error_code))
             };
             let rows = controller::call(self.cluster, &request, retry).await?.filter_results;
-            check_len("removing ACLs", rows.len(), acls.len())?;
+            check_result_count("removing ACLs", rows.len(), acls.len())?;
             for (acl, row) in acls.iter().zip(rows) {
                 let what = || format!("removing {acl}");
                 check(what(), row.error_code, row.error_message.as_deref())?;
@@ -233,7 +234,7 @@ impl<'a> Users<'a> {
                 ..Default::default()
             }
         });
-        self.alter_users(upsertions.collect(), Vec::new()).await
+        self.alter_credentials_with_fallback(upsertions.collect(), Vec::new()).await
     }
 
     /// Stores credentials from [`Self::export`].
@@ -252,7 +253,7 @@ impl<'a> Users<'a> {
             item
         };
         for credentials in credentials.chunks(ITEMS_PER_REQUEST) {
-            self.alter_users(credentials.iter().map(upsertion).collect(), Vec::new()).await?;
+            self.alter_credentials_with_fallback(credentials.iter().map(upsertion).collect(), Vec::new()).await?;
         }
         Ok(())
     }
@@ -263,12 +264,12 @@ impl<'a> Users<'a> {
             mechanism: *mechanism as i8,
             ..Default::default()
         });
-        self.alter_users(Vec::new(), deletions.collect()).await
+        self.alter_credentials_with_fallback(Vec::new(), deletions.collect()).await
     }
 
     /// Sends all changes in one request if the broker accepts that. Kafka with KRaft refuses a
     /// request that names a user twice, so it then gets a separate request for each mechanism.
-    async fn alter_users(
+    async fn alter_credentials_with_fallback(
         self,
         upsertions: Vec<ScramCredentialUpsertion>,
         deletions: Vec<ScramCredentialDeletion>,
@@ -416,7 +417,7 @@ impl<'a> Quotas<'a> {
                 response.entries.iter().any(|row| is_not_controller(row.error_code))
             };
             let rows = controller::call(self.cluster, &request, retry).await?.entries;
-            check_len("changing quotas", rows.len(), changes.len())?;
+            check_result_count("changing quotas", rows.len(), changes.len())?;
             for row in rows {
                 check("changing quotas".to_owned(), row.error_code, row.error_message.as_deref())?;
             }
@@ -425,8 +426,8 @@ impl<'a> Quotas<'a> {
     }
 }
 
-/// The tagged field that names a membership's `group`. A credential change that carries it names no
-/// valid SCRAM mechanism, so a broker that ignores the field refuses the change.
+/// The tagged field that names a membership's `group`. A membership change names no valid SCRAM
+/// mechanism, so a broker that does not know this field refuses it.
 fn membership_tag(group: &str) -> TaggedFields {
     let mut fields = TaggedFields::default();
     fields.push(MEMBERSHIP_TAG, Bytes::copy_from_slice(group.as_bytes()));

@@ -30,9 +30,9 @@ const CALL_PARTITIONS_MAX: usize = 2_000;
 const CALL_OFFSETS_MAX: usize = 10_000;
 /// The timeout of a call. It is short enough that both calls end before the web console stops
 /// waiting for this node.
-const CALL_MAX: Duration = Duration::from_millis(1_200);
+const CALL_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// How long a leader reads next records for one call. Those not found by then are left out.
-const READING_MAX: Duration = Duration::from_millis(1_000);
+const READ_TIME_MAX: Duration = Duration::from_millis(1_000);
 /// The most next records that a leader looks for concurrently in one call.
 const READS_AT_ONCE: usize = 8;
 /// The size of one read from the log. A larger batch is decoded on a blocking thread.
@@ -55,7 +55,7 @@ impl Message for Call {
     const SERVICE: Service = Service::Lag;
 
     fn limit(&self) -> Duration {
-        CALL_MAX
+        CALL_TIMEOUT
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Extent {
     pub(super) last_stable: Offset,
     /// The high watermark.
     pub(super) end: Offset,
-    /// Compaction may have removed records below this.
+    /// Compaction may have removed records below this offset.
     pub(super) compacted: Offset,
     /// The size of the local log, or of the part in tiered storage if that is larger.
     pub(super) bytes: u64,
@@ -179,7 +179,7 @@ pub(crate) async fn serve_peer(
 ) -> Result<Payload, Declined> {
     let call = request.decode()?;
     let owned = Arc::clone(node);
-    node.peers.serve(CALL_MAX, async move { respond(&owned, call).await }).await
+    node.peers.serve(CALL_TIMEOUT, async move { respond(&owned, call).await }).await
 }
 
 async fn respond(node: &Handles, call: Call) -> Option<Payload> {
@@ -187,14 +187,14 @@ async fn respond(node: &Handles, call: Call) -> Option<Payload> {
         Call::Extents(partition_ids, reply) => reply.with(
             &partition_ids.into_iter().map(|partition_id| Extent::of(node, partition_id)).collect(),
         ),
-        Call::NextRecords(offsets, reply) => reply.with(&read_in_time(node, offsets).await),
+        Call::NextRecords(offsets, reply) => reply.with(&read_next_records_until_deadline(node, offsets).await),
     })
 }
 
 /// Reads next records until a deadline. Local reads go first and several reads run at once, so that
 /// a slow bucket or object does not hold up the other partitions.
-async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<Next>> {
-    let deadline = Instant::now() + READING_MAX;
+async fn read_next_records_until_deadline(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<Next>> {
+    let deadline = Instant::now() + READ_TIME_MAX;
     let mut records = vec![None; offsets.len()];
     let mut reads = Vec::new();
     let mut remote = Vec::new();
@@ -247,7 +247,7 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
         let requested = offset;
         for (header, batch) in BatchIter::new(&batches).map_while(Result::ok) {
             if !is_skipped(&header, &mut aborted)
-                && let Some(next) = first_from(&header, batches.slice_ref(batch), from).await
+                && let Some(next) = first_record_from(&header, batches.slice_ref(batch), from).await
             {
                 return Some(next);
             }
@@ -277,7 +277,7 @@ fn is_skipped(header: &BatchHeader, aborted: &mut Vec<(ProducerId, Offset)>) -> 
 }
 
 /// The first record of a batch at or after `from`.
-async fn first_from(header: &BatchHeader, batch: Bytes, from: Offset) -> Option<Next> {
+async fn first_record_from(header: &BatchHeader, batch: Bytes, from: Offset) -> Option<Next> {
     let owned = header.clone();
     let decode = move || {
         let Ok(records) = decode_records(&batch, DECOMPRESSED_BYTES_MAX) else {

@@ -21,33 +21,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Suffix of directories whose partition was deleted, until they are gone.
-const DELETED: &str = "deleted";
+const DELETED_SUFFIX: &str = "deleted";
 /// Suffix of directories that the metadata does not know.
-const STRAY: &str = "stray";
+const STRAY_SUFFIX: &str = "stray";
 
-/// The directories that belong to no replica of this node any more.
+/// The state of the clean-up of directories that belong to no replica of this node any more.
 #[derive(Debug)]
 pub(crate) struct Removal {
     /// Removes directories in the background, so that later metadata changes need not wait. The
     /// next start removes what is left.
-    chores: Arc<BackgroundQueue<PathBuf>>,
+    removal_queue: Arc<BackgroundQueue<PathBuf>>,
     /// Whether [`Reconciler::remove_moved`] may find something.
-    is_due: AtomicBool,
+    is_scan_due: AtomicBool,
     /// The stray directories that `remove_moved` last found and kept.
     strays: Mutex<Vec<PathBuf>>,
 }
 
 /// Creates the queue that removes directories. The first scan for directories is due at once.
 pub(crate) fn removal(disk: Arc<dyn Disk>) -> Removal {
-    let chores =
+    let removal_queue =
         BackgroundQueue::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir));
-    Removal { chores, is_due: AtomicBool::new(true), strays: Mutex::default() }
+    Removal { removal_queue, is_scan_due: AtomicBool::new(true), strays: Mutex::default() }
 }
 
 impl Removal {
     /// Notes that a directory may be left without a replica.
     pub(super) fn request_directory_scan(&self) {
-        self.is_due.store(true, Ordering::Relaxed);
+        self.is_scan_due.store(true, Ordering::Relaxed);
     }
 
     /// The directories that only an operator can decide to remove.
@@ -79,8 +79,8 @@ fn is_deleted(image: &Image, id: TopicId) -> bool {
     image.state().was_deleted(id) && !Mutant::DeletionsIgnored.is_active()
 }
 
-/// Decides what becomes of a directory. `is_old` says that it is from before the metadata recorded
-/// elections that lost data.
+/// Decides what becomes of a directory. `is_old` is set for a log of an old release, whose metadata
+/// did not record the elections that lost data.
 fn disposition(image: &Image, name: &TopicPartition, id: TopicId, is_old: bool) -> Disposition {
     let state = image.state();
     let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
@@ -144,7 +144,7 @@ impl<F: Fetchers> Reconciler<F> {
             }
             return Ok(true);
         }
-        let aside = rename_aside(&self.disk, dir, &owner.to_string(), STRAY)?;
+        let aside = rename_aside(&self.disk, dir, &owner.to_string(), STRAY_SUFFIX)?;
         self.sync_logs_dir();
         self.removal.request_directory_scan();
         if !is_deleted(image, owner) {
@@ -191,7 +191,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Removes `dirs` in the background, or at once in a simulation, which may not start threads.
     pub(super) fn remove_directories(&self, dirs: Vec<PathBuf>) {
         if F::THREADED {
-            self.removal.chores.add(dirs);
+            self.removal.removal_queue.add(dirs);
         } else {
             dirs.iter().for_each(|dir| remove(&*self.disk, dir));
         }
@@ -209,15 +209,15 @@ impl<F: Fetchers> Reconciler<F> {
         };
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let dir = self.logs_dir.join(&entry.name);
-            if entry.name.ends_with(&format!(".{DELETED}")) {
+            if entry.name.ends_with(&format!(".{DELETED_SUFFIX}")) {
                 self.remove_directories(vec![dir]);
                 continue;
             }
-            if let Some(stem) = entry.name.strip_suffix(&format!(".{STRAY}")) {
+            if let Some(stem) = entry.name.strip_suffix(&format!(".{STRAY_SUFFIX}")) {
                 self.restore_stray(image, &dir, stem);
                 continue;
             }
-            if let Some((id, Disposition::Stray)) = self.unassigned(image, &entry.name) {
+            if let Some((id, Disposition::Stray)) = self.classify_unassigned(image, &entry.name) {
                 self.keep_as_stray(&dir, id);
             }
         }
@@ -226,7 +226,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Renames `dir`, which belongs to the topic `id`, so that it becomes a stray.
     fn keep_as_stray(&self, dir: &Path, id: TopicId) {
-        match rename_aside(&self.disk, dir, &id.to_string(), STRAY) {
+        match rename_aside(&self.disk, dir, &id.to_string(), STRAY_SUFFIX) {
             Ok(aside) => purlin_base::warn!(
                 dir = %dir.display(), aside = %aside.display(),
                 "the metadata does not know this replica; its directory was set aside, \
@@ -238,7 +238,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// The topic id and the disposition of a partition directory that the metadata does not put
     /// here.
-    fn unassigned(&self, image: &Image, dir_name: &str) -> Option<(TopicId, Disposition)> {
+    fn classify_unassigned(&self, image: &Image, dir_name: &str) -> Option<(TopicId, Disposition)> {
         let name = TopicPartition::parse(dir_name)?;
         let topic_of_name = image.topic_by_name(name.topic.as_str());
         if topic_of_name.is_some_and(|topic| self.has_local_replica(topic, name.partition)) {
@@ -265,7 +265,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// the partition's current replicas are in sync. The image is read under the reconciler's lock,
     /// so that it is no older than the open partitions.
     pub(crate) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) {
-        if !self.removal.is_due.load(Ordering::Relaxed) {
+        if !self.removal.is_scan_due.load(Ordering::Relaxed) {
             return;
         }
         let deferred_work = self.lock_changes();
@@ -277,17 +277,17 @@ impl<F: Fetchers> Reconciler<F> {
         let mut to_remove = Vec::new();
         let mut moved = BTreeSet::new();
         let mut strays = Vec::new();
-        let mut is_due = self.failed_count() > 0;
+        let mut is_scan_due = self.failed_count() > 0;
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let dir = self.logs_dir.join(&entry.name);
-            if dir.extension().is_some_and(|suffix| suffix == STRAY) {
+            if dir.extension().is_some_and(|suffix| suffix == STRAY_SUFFIX) {
                 match self.owner_of(&entry.name) {
                     id if is_deleted(image, id) => {
                         to_remove.extend(self.mark_for_removal(&dir, id))
                     }
                     _ => strays.push(dir),
                 }
-            } else if let Some((id, disposition)) = self.unassigned(image, &entry.name) {
+            } else if let Some((id, disposition)) = self.classify_unassigned(image, &entry.name) {
                 match disposition {
                     Disposition::Deleted | Disposition::Redundant => {
                         moved.extend(
@@ -302,9 +302,9 @@ impl<F: Fetchers> Reconciler<F> {
             } else {
                 continue;
             }
-            is_due = true;
+            is_scan_due = true;
         }
-        self.removal.is_due.store(is_due, Ordering::Relaxed);
+        self.removal.is_scan_due.store(is_scan_due, Ordering::Relaxed);
         *self.removal.strays.lock() = strays;
         if !to_remove.is_empty() {
             purlin_base::info!(
@@ -332,7 +332,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Renames a deleted partition's directory, so that its name is free.
+    /// Marks a deleted partition's directory for removal by renaming it, which frees its name.
+    /// Returns the new path.
     pub(super) fn set_aside(&self, partition: &Partition) -> Option<PathBuf> {
         let dir = self.logs_dir.join(partition.topic_partition().to_string());
         self.mark_for_removal(&dir, partition.topic_id())
@@ -340,7 +341,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Marks a directory for removal, and returns its new path.
     fn mark_for_removal(&self, dir: &Path, id: TopicId) -> Option<PathBuf> {
-        match rename_aside(&self.disk, dir, &id.to_string(), DELETED) {
+        match rename_aside(&self.disk, dir, &id.to_string(), DELETED_SUFFIX) {
             Ok(aside) => Some(aside),
             Err(error) => {
                 purlin_base::error!(%error, dir = %dir.display(), "a deleted partition's directory cannot be renamed");

@@ -146,7 +146,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         shortfall = report.shortfall.take();
         Ok(report)
     };
-    with_progress(&transfer.cluster.output, work, as_text).await?;
+    with_progress(&transfer.cluster.output, work, report_text).await?;
     shortfall.map_or(Ok(()), |error| Err(error.into()))
 }
 
@@ -214,7 +214,7 @@ fn tier_summary(report: &RestoreReport) -> Result<String, Failure> {
 }
 
 /// Formats the report of a restore, or of a dry run, for people.
-fn as_text(report: &RestoreReport) -> Result<String, Failure> {
+fn report_text(report: &RestoreReport) -> Result<String, Failure> {
     let summary = &report.summary;
     let target = printable(&report.target_cluster);
     let (source, contents) = match &report.tier {

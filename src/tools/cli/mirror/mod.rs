@@ -198,10 +198,10 @@ impl Mirror<'_> {
     }
 }
 
-/// The failure to report if a mirror keeps the topic read-only.
+/// Returns a failure that explains why the topic refuses writes, if a mirror keeps it read-only.
 pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
     let id = cluster.topic(topic)?.id;
-    // A topic's lineage also carries the reason why it refuses writes, if it does.
+    // A `Lineage` describes a mirrored topic's origin, and also says why it refuses writes.
     let all = api::send_command::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?;
     Some(Failure::plain(printable(&all.into_iter().find(|lineage| lineage.topic == id)?.refusal?)))
 }

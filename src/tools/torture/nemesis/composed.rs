@@ -21,7 +21,7 @@ use crate::workload;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Runs each scenario with the family of faults that it belongs to.
+/// Runs scenarios, and holds the state of the fault injectors that they use.
 #[derive(Debug)]
 pub(super) struct Scenarios {
     victim: Victim,
@@ -53,9 +53,9 @@ impl Scenarios {
             progress(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
-        // A bucket fault may overlap only the usual scenarios, which are those that run by default.
-        // The two that are excluded here are bucket faults themselves, or have deadlines for reads
-        // or for health that need a working bucket.
+        // A bucket fault may overlap only the scenarios that run by default. `Bucket` is excluded
+        // because it is such a fault itself, and `IsolatedMinority` because its deadlines need a
+        // working bucket.
         if scenario.is_usual() && !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority)
         {
             testbed.overlap_bucket_fault(progress);

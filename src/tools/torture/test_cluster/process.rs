@@ -14,16 +14,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long a node may take to be ready.
-const READY_MAX: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a node may take to stop when it is told to.
-const STOP_MAX: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often the state of a process is polled.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Bytes of a node's log that an error shows.
-const LOG_SHOWN: usize = 2_000;
+const LOG_TAIL_BYTES: usize = 2_000;
 
 /// A node of the cluster under test.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct Node {
     /// Arguments of every start.
     settings: Vec<String>,
     /// A broker setting, as `KEY=VALUE`, that replaces the usual value.
-    overridden: Option<String>,
+    setting_override: Option<String>,
     /// Environment variables of every start.
     variables: Vec<(String, String)>,
     child: Option<Child>,
@@ -81,7 +81,7 @@ impl Node {
             folder: plan.folder.clone(),
             binary: plan.binary.clone(),
             settings: Vec::new(),
-            overridden: None,
+            setting_override: None,
             variables: Vec::new(),
             child: None,
             recorder: Arc::clone(&plan.recorder),
@@ -95,9 +95,9 @@ impl Node {
         self
     }
 
-    /// Gives later starts this setting, or the usual ones again.
+    /// Sets a `KEY=VALUE` setting for later starts of the node. `None` removes it again.
     pub(crate) fn override_setting(&mut self, setting: Option<&str>) {
-        self.overridden = setting.map(str::to_owned);
+        self.setting_override = setting.map(str::to_owned);
     }
 
     /// `HOST:PORT` for clients.
@@ -145,7 +145,7 @@ impl Node {
             .arg(&self.data)
             .args(["--kafka", kafka, "--rpc", rpc, "--admin", admin])
             .args(&self.settings)
-            .args(self.overridden.iter().flat_map(|setting| ["--set", setting.as_str()]));
+            .args(self.setting_override.iter().flat_map(|setting| ["--set", setting.as_str()]));
         if let Some([kafka, rpc]) = &self.relays {
             command.args(["--advertise", kafka, "--advertise-rpc", rpc]);
         }
@@ -160,12 +160,12 @@ impl Node {
             .stderr(log)
             .spawn()?;
         self.child = Some(child);
-        self.enter(State::Up);
+        self.set_state(State::Up);
         Ok(())
     }
 
     /// Sets the node's state, and records the change in the run's history.
-    fn enter(&mut self, state: State) {
+    fn set_state(&mut self, state: State) {
         self.state = state;
         self.recorder.annotate(&Note::Process { node: self.number, state });
     }
@@ -182,7 +182,7 @@ impl Node {
             if !self.runs()? {
                 return Err(self.node_error("ended before it was ready"));
             }
-            if begun.elapsed() > READY_MAX {
+            if begun.elapsed() > READY_TIMEOUT {
                 return Err(self.node_error(NOT_READY));
             }
             tokio::time::sleep(POLL_EVERY).await;
@@ -204,7 +204,7 @@ impl Node {
 
     fn node_error(&self, what: &str) -> Error {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
-        let from = (log.len().saturating_sub(LOG_SHOWN)..=log.len())
+        let from = (log.len().saturating_sub(LOG_TAIL_BYTES)..=log.len())
             .find(|at| log.is_char_boundary(*at))
             .unwrap_or_default();
         Error::Node { number: self.number, what: what.to_owned(), log: log[from..].to_owned() }
@@ -236,37 +236,38 @@ impl Node {
         if let Some(child) = &mut self.child {
             child.kill()?;
         }
-        self.enter(State::Down);
+        self.set_state(State::Down);
         Ok(())
     }
 
     /// Pauses the process with SIGSTOP.
     pub(crate) fn pause(&mut self) -> Result<(), Error> {
         self.signal(Signal::STOP)?;
-        self.enter(State::Paused);
+        self.set_state(State::Paused);
         Ok(())
     }
 
     /// Resumes the process with SIGCONT.
     pub(crate) fn resume(&mut self) -> Result<(), Error> {
         self.signal(Signal::CONT)?;
-        self.enter(State::Up);
+        self.set_state(State::Up);
         Ok(())
     }
 
     /// Asks the process to stop, with SIGTERM.
     pub(crate) fn terminate(&mut self) -> Result<(), Error> {
         self.signal(Signal::TERM)?;
-        self.enter(State::Down);
+        self.set_state(State::Down);
         Ok(())
     }
 
-    /// Waits until the process has exited. Returns false if it had to be killed after `STOP_MAX`.
+    /// Waits until the process has exited. Returns false if it had to be killed after
+    /// `STOP_TIMEOUT`.
     pub(crate) async fn wait(&mut self) -> Result<bool, Error> {
         let begun = Instant::now();
         let mut was_killed = false;
         while self.runs()? {
-            if begun.elapsed() > STOP_MAX && !was_killed {
+            if begun.elapsed() > STOP_TIMEOUT && !was_killed {
                 self.kill()?;
                 was_killed = true;
             }

@@ -26,7 +26,7 @@ pub(super) const MEMBERS: usize = 3;
 const POLL_INTERVAL_MS_MAX: u64 = 5_000;
 
 /// How long a member waits for records before it looks whether the run is over.
-const POLL_MAX: Duration = Duration::from_millis(500);
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The commit interval of a well-behaved member.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
@@ -159,7 +159,7 @@ impl Member {
     /// Polls once. Returns whether the member can continue.
     async fn read(&mut self) -> bool {
         let empty = Action::Steps(vec![Step::Poll(BTreeMap::new())]);
-        let next = match timeout(POLL_MAX, self.consumer.next()).await {
+        let next = match timeout(POLL_TIMEOUT, self.consumer.next()).await {
             Ok(Ok(next)) => next,
             Ok(Err(error)) => {
                 self.record_entry(Kind::Invoke, empty.clone(), None);
@@ -176,7 +176,7 @@ impl Member {
             Next::Records(batch) => {
                 let (topic, partition) = batch.place();
                 let from = self.world.key(&topic, partition).map(|key| (key, batch.from().0));
-                self.report_owned(from);
+                self.record_current_assignment(from);
                 self.record_entry(Kind::Invoke, empty, None);
                 let mut seen = BTreeMap::new();
                 let taken = append_records(&self.world, batch, &mut seen);
@@ -195,7 +195,7 @@ impl Member {
 
     /// Records the member's assignment if it has changed. `from` is a key's position before the
     /// batch that was just returned.
-    fn report_owned(&mut self, from: Option<(Key, LogOffset)>) {
+    fn record_current_assignment(&mut self, from: Option<(Key, LogOffset)>) {
         if let Some(membership_state) = self.consumer.membership() {
             self.report(membership_state, from);
         }
@@ -228,7 +228,7 @@ impl Member {
     /// Commits all that was read.
     async fn commit(&mut self) {
         // The history must show the current owner before the commit.
-        self.report_owned(None);
+        self.record_current_assignment(None);
         let Some(membership_state) = self.consumer.membership() else { return };
         let partition_offsets = membership_state
             .positions

@@ -151,7 +151,7 @@ impl Default for State {
     }
 }
 
-fn power_cut() -> io::Error {
+fn power_cut_error() -> io::Error {
     io::Error::other("the power is cut")
 }
 
@@ -176,7 +176,7 @@ enum FaultOutcome {
 
 impl State {
     fn check_power(&self) -> io::Result<()> {
-        if self.power_off { Err(power_cut()) } else { Ok(()) }
+        if self.power_off { Err(power_cut_error()) } else { Ok(()) }
     }
 
     /// Counts one call against `opens_left`, and fails with `EMFILE` if none is left.
@@ -213,7 +213,7 @@ impl State {
 
     /// Counts one change of the disk, and decides whether it succeeds, fails or meets the power
     /// cut.
-    fn fault_outcome(&mut self, kind: OpKind, path: &Path) -> io::Result<FaultOutcome> {
+    fn begin_change(&mut self, kind: OpKind, path: &Path) -> io::Result<FaultOutcome> {
         self.check_power()?;
         let number = self.changes;
         self.changes += 1;
@@ -229,8 +229,8 @@ impl State {
 
     /// Checks for a fault before a change of a name or a length. After an error, the change must
     /// not be made. `false` means that it is made, but the power is cut meanwhile.
-    fn check_name_change(&mut self, kind: OpKind, path: &Path) -> io::Result<bool> {
-        match self.fault_outcome(kind, path)? {
+    fn begin_metadata_change(&mut self, kind: OpKind, path: &Path) -> io::Result<bool> {
+        match self.begin_change(kind, path)? {
             FaultOutcome::Proceed => Ok(true),
             FaultOutcome::PowerCut => Ok(false),
             FaultOutcome::Fail(error) => Err(error),
@@ -297,11 +297,11 @@ impl State {
             (None, OpenMode::Read | OpenMode::Write) => Err(not_found(path)),
             (None, _) => {
                 let name = name.to_owned();
-                let has_power = self.check_name_change(OpKind::CreateFile, path)?;
+                let has_power = self.begin_metadata_change(OpKind::CreateFile, path)?;
                 let inode = self.new_id();
                 self.files.insert(inode, Content::default());
                 self.change_names(parent, NameChange::Set(name, Entry::File(inode)));
-                if has_power { Ok(inode) } else { Err(power_cut()) }
+                if has_power { Ok(inode) } else { Err(power_cut_error()) }
             }
         }
     }
@@ -314,12 +314,12 @@ impl State {
                 Some(Entry::Dir(id)) => at = id,
                 Some(Entry::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
                 None => {
-                    let has_power = self.check_name_change(OpKind::CreateDir, path)?;
+                    let has_power = self.begin_metadata_change(OpKind::CreateDir, path)?;
                     let id = self.new_id();
                     self.dirs.insert(id, Directory::default());
                     self.change_names(at, NameChange::Set(name.to_owned(), Entry::Dir(id)));
                     if !has_power {
-                        return Err(power_cut());
+                        return Err(power_cut_error());
                     }
                     at = id;
                 }
@@ -370,14 +370,14 @@ impl State {
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        let has_power = self.check_name_change(OpKind::Rename, from)?;
+        let has_power = self.begin_metadata_change(OpKind::Rename, from)?;
         if from_dir == to_dir {
             self.change_names(from_dir, NameChange::Move(from_name, to_name, entry));
         } else {
             self.change_names(from_dir, NameChange::Unset(from_name));
             self.change_names(to_dir, NameChange::Set(to_name, entry));
         }
-        if has_power { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut_error()) }
     }
 
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
@@ -385,9 +385,9 @@ impl State {
         self.file_at(path)?;
         let (parent, name) = self.parent_and_name(path)?;
         let name = name.to_owned();
-        let has_power = self.check_name_change(OpKind::Remove, path)?;
+        let has_power = self.begin_metadata_change(OpKind::Remove, path)?;
         self.change_names(parent, NameChange::Unset(name));
-        if has_power { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut_error()) }
     }
 
     /// Removes the entries one by one, as a real file system does, each in its own step.
@@ -403,20 +403,20 @@ impl State {
         }
         let (parent, name) = self.parent_and_name(path)?;
         let name = name.to_owned();
-        let has_power = self.check_name_change(OpKind::Remove, path)?;
+        let has_power = self.begin_metadata_change(OpKind::Remove, path)?;
         self.change_names(parent, NameChange::Unset(name));
-        if has_power { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut_error()) }
     }
 
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         self.check_power()?;
         let id = self.dir_at(path)?;
-        match self.fault_outcome(OpKind::SyncDir, path)? {
+        match self.begin_change(OpKind::SyncDir, path)? {
             FaultOutcome::Proceed => {
                 self.dirs.entry(id).or_default().sync();
                 Ok(())
             }
-            FaultOutcome::PowerCut => Err(power_cut()),
+            FaultOutcome::PowerCut => Err(power_cut_error()),
             FaultOutcome::Fail(error) => {
                 self.dirs.entry(id).or_default().pending.clear();
                 Err(error)
@@ -424,7 +424,7 @@ impl State {
         }
     }
 
-    /// The files that have a name.
+    /// The inodes of the files that have a name in some directory.
     pub(super) fn linked(&self) -> BTreeSet<u64> {
         let mut linked = BTreeSet::new();
         for dir in self.dirs.values() {
@@ -491,12 +491,12 @@ impl State {
         bytes: &[u8],
         position: u64,
     ) -> io::Result<()> {
-        let outcome = self.fault_outcome(OpKind::Write, path)?;
+        let outcome = self.begin_change(OpKind::Write, path)?;
         let at = usize::try_from(position).map_err(io::Error::other)?;
         match outcome {
             FaultOutcome::PowerCut => {
                 self.inode(inode).write(at, bytes);
-                return Err(power_cut());
+                return Err(power_cut_error());
             }
             FaultOutcome::Fail(error) => {
                 self.inode(inode).write(at, &bytes[..bytes.len() / 2]);
@@ -531,11 +531,11 @@ impl State {
     }
 
     pub(super) fn set_len(&mut self, inode: u64, path: &Path, length: u64) -> io::Result<()> {
-        let has_power = self.check_name_change(OpKind::SetLen, path)?;
+        let has_power = self.begin_metadata_change(OpKind::SetLen, path)?;
         self.inode(inode).set_len(usize::try_from(length).map_err(io::Error::other)?);
         self.reserved.remove(&inode);
         self.unreadable.retain(|(file, byte)| *file != inode || *byte < length);
-        if has_power { Ok(()) } else { Err(power_cut()) }
+        if has_power { Ok(()) } else { Err(power_cut_error()) }
     }
 
     pub(super) fn sync_data(&mut self, inode: u64, path: &Path) -> io::Result<()> {
@@ -546,9 +546,9 @@ impl State {
 
     /// Fails as a sync would, but makes nothing durable if it succeeds.
     pub(super) fn write_back(&mut self, inode: u64, path: &Path) -> io::Result<()> {
-        match self.fault_outcome(OpKind::SyncData, path)? {
+        match self.begin_change(OpKind::SyncData, path)? {
             FaultOutcome::Proceed => Ok(()),
-            FaultOutcome::PowerCut => Err(power_cut()),
+            FaultOutcome::PowerCut => Err(power_cut_error()),
             FaultOutcome::Fail(error) => {
                 self.inode(inode).sync_failed();
                 Err(error)

@@ -32,7 +32,7 @@ impl Rebalancer {
         let mut sizes: Option<(RunningInstant, Arc<Sizes>)> = None;
         // The time of the last search for work, and the number of metadata entries applied by then.
         // The search is skipped while that number is unchanged, for up to `SIZES_AGE_MAX`.
-        let mut idle: Option<(RunningInstant, u64)> = None;
+        let mut last_search: Option<(RunningInstant, u64)> = None;
         loop {
             coalesced_timer::sleep(Duration::from_millis(HEAL_STEP_MS)).await;
             // The node's own settings are not known yet.
@@ -40,18 +40,18 @@ impl Rebalancer {
                 continue;
             }
             let image = self.proposer.publisher.image();
-            if let Some(change) = healer.tick(now_ms(), image.state(), self.timeout_setting()) {
+            if let Some(change) = healer.tick(now_ms(), image.state(), self.static_node_timeout_ms()) {
                 self.commit_healing(change).await;
             }
             let image = self.proposer.publisher.image();
-            let is_idle = idle.is_some_and(|(since, applied_count)| {
+            let skips_search = last_search.is_some_and(|(since, applied_count)| {
                 since.elapsed() < SIZES_AGE_MAX && applied_count == image.applied_count()
             });
             sizes.take_if(|(collected_at, _)| collected_at.elapsed() >= SIZES_AGE_MAX);
-            if !is_idle {
-                idle = Some((RunningInstant::now(), image.applied_count()));
+            if !skips_search {
+                last_search = Some((RunningInstant::now(), image.applied_count()));
                 // `note_failed` advances the timers of offline replicas.
-                healer.note_failed(now_ms(), image.state(), self.timeout_setting());
+                healer.note_failed(now_ms(), image.state(), self.static_node_timeout_ms());
                 let setting = self.auto_setting(image.state());
                 let image = self.proposer.publisher.image();
                 let scan_racks = move || {
@@ -63,7 +63,7 @@ impl Rebalancer {
                 };
                 healer = spawn::blocking("rack survey", scan_racks).await.unwrap_or_default();
             }
-            if !is_idle && healer.has_work(image.state()) {
+            if !skips_search && healer.has_work(image.state()) {
                 if sizes.is_none() {
                     sizes = self
                         .replica_sizes()
@@ -81,13 +81,13 @@ impl Rebalancer {
                 {
                     // A refused change is still a metadata entry, and raises the applied count. The
                     // new count is noted, so that it does not trigger the same plan again at once.
-                    idle = Some((
+                    last_search = Some((
                         RunningInstant::now(),
                         self.proposer.publisher.image().applied_count(),
                     ));
                 }
             }
-            self.publish(&healer);
+            self.publish_status(&healer);
         }
     }
 
@@ -129,7 +129,7 @@ impl Rebalancer {
 
     /// Copies the healer's findings into the status that tools read, and logs the nodes whose state
     /// has changed.
-    fn publish(&self, healer: &Healer) {
+    fn publish_status(&self, healer: &Healer) {
         let image = self.proposer.publisher.image();
         let down = healer.down_nodes(image.state());
         let disks = healer.full_disks(image.state());
@@ -155,20 +155,20 @@ impl Rebalancer {
     /// Whether a node that stays down is replaced. No node is replaced until this node's settings
     /// are known.
     pub(crate) fn may_replace(&self, state: &State, node: NodeId) -> bool {
-        self.node.get().is_some() && state.may_replace(node, self.timeout_setting())
+        self.node.get().is_some() && state.may_replace(node, self.static_node_timeout_ms())
     }
 
     /// The milliseconds for which a node may be down before it is replaced, if this node's static
     /// configs set them.
-    fn timeout_setting(&self) -> Option<i64> {
+    fn static_node_timeout_ms(&self) -> Option<i64> {
         REBALANCE_NODE_TIMEOUT_MS.given(&SingleLayer(Some(&self.statics().0)))
     }
 
-    /// The state of self-healing. Only the controller knows the nodes that are down, the crowded
-    /// disks, and the partitions whose replicas share a rack although they could use more.
+    /// The state of self-healing. Only the controller can report dead nodes, crowded disks, and
+    /// partitions that could be spread over more racks.
     pub(crate) fn healing_status(&self) -> HealingStatus {
         let stored_status =
-            self.proposer.publisher.image().state().healing_status(self.timeout_setting());
+            self.proposer.publisher.image().state().healing_status(self.static_node_timeout_ms());
         if !self.proposer.leads() {
             return stored_status;
         }

@@ -3,10 +3,9 @@
 //!
 //! A *head* is the object that points to a partition's newest manifest, which describes its
 //! uploaded records. The metadata *adopts* a head by taking over its pointer. A *claim* is a number
-//! that a cluster writes to the bucket to mark itself as the writer. A *history* is the sequence of
-//! metadata changes that a cluster has committed. A deleted topic's objects are kept for a *grace
-//! period*. A *restore point* is a consistent state of the cluster's topics that is saved in the
-//! bucket.
+//! that a cluster writes to the bucket to mark itself as the writer. A deleted topic's objects are
+//! kept for a *grace period*. A *restore point* is a consistent state of the cluster's topics that
+//! is saved in the bucket.
 //!
 //! Commands are stored, so the order of their fields and variants is a format.
 
@@ -64,8 +63,8 @@ pub enum Change {
     Point(u64),
     /// Records whether the node has lost its access to the bucket.
     CutOff(NodeId, bool),
-    /// Records how much of these topics has reached the bucket, before their records are deleted.
-    /// Such a note is a receipt.
+    /// Stores a receipt for each of these topics before its records are deleted. A receipt says how
+    /// much of the topic has reached the bucket.
     Receipts(Receipts),
     /// Drops the receipts of the deletions up to this time, because their grace period is over.
     ForgetReceipts(TimestampMs),
@@ -162,16 +161,16 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
         Change::Adopt(adoptions) => {
             for adoption in adoptions {
                 // The local log is made to start at the head's end, which discards the local
-                // records below it. They may differ from the bucket's, although both histories used
-                // the same leader epochs.
+                // records below it. They may differ from the bucket's records, even where their
+                // leader epochs are the same.
                 adopt(state, adoption, adoption.pointer.end, delta);
             }
         }
     }
 }
 
-/// Adopts heads that this cluster wrote itself, but that the surviving node of a forced recovery
-/// had not learned of. Local records are kept.
+/// Adopts heads during a forced recovery. This cluster wrote them itself, but the surviving node
+/// had not learned of them. Local records are kept.
 pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
     for adoption in adoptions {
         adopt(state, *adoption, adoption.start, &mut Delta::default());

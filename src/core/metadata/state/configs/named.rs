@@ -34,7 +34,7 @@ pub struct NamedUpdate {
 }
 
 impl NamedUpdate {
-    /// Whether it gives a resource its first configs.
+    /// Whether the update gives configs to a resource that had none.
     pub fn is_first(&self) -> bool {
         self.before.is_empty() && !self.after.is_empty()
     }
@@ -105,7 +105,7 @@ pub fn validate(
         })?;
     }
     let layers = GroupLayers { group_configs: Some(&after), broker };
-    if is_group { check_group(state, &layers, &before) } else { check_match(&after) }
+    if is_group { check_group(state, &layers, &before) } else { check_metrics_match(&after) }
         .map_err(invalid_config)?;
     let mut update = NamedUpdate { resource: resource.clone(), before, after };
     if let [Some(before), Some(_)] = update.dead_letters(broker) {
@@ -127,7 +127,7 @@ fn check_group(state: &State, layers: &GroupLayers<'_>, before: &ConfigMap) -> R
 }
 
 /// Checks the `match` config of a client metrics subscription.
-fn check_match(configs: &ConfigMap) -> Result<(), String> {
+fn check_metrics_match(configs: &ConfigMap) -> Result<(), String> {
     let is_valid = |entry: &&str| {
         entry.split_once('=').is_some_and(|(key, _)| group::MATCH_KEYS.contains(&key.trim()))
     };

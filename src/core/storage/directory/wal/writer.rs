@@ -1,8 +1,9 @@
 //! Appends entries to the write-ahead log, with one sync for each group of them. A full file is
 //! sealed, and the next one is opened.
 //!
-//! An entry holds the batches of one flush of one log. A cancellation is an entry without batches
-//! that begins a new generation, which voids that log's entries of earlier generations.
+//! An entry holds the batches of one flush of one log. Each entry carries its log's generation
+//! number. A cancellation is an entry without batches and with a new generation. It voids that
+//! log's earlier entries.
 
 use super::Wal;
 use super::buffer::{Buffer, misalignment};
@@ -22,9 +23,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
-/// If a full file holds at least this many bytes per log on average, a background sync of the
-/// segments starts without waiting for more full files. The syncs then cost little more than their
-/// bytes, the device is busy with them for a shorter time, and files are reused sooner.
+/// A full file can be reused once its logs' segments are synced, which normally waits for several
+/// full files. The syncs start at once if the file holds this many bytes per log on average. They
+/// are then large enough to be efficient, and keep the device busy for a shorter time.
 const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
 /// The most zeros that are written ahead of a growing file, so that most syncs leave its length
 /// unchanged.
@@ -35,7 +36,7 @@ const WAL_BUFFER_BYTES: usize = 1024 * 1024;
 const WAL_FREE_SPACE_FACTOR: u64 = 4;
 
 /// Zeros are preallocated only if they cover this many writes of the last one's size.
-const WRITES_AHEAD_MIN: u64 = 4;
+const PREALLOCATED_WRITES_MIN: u64 = 4;
 
 /// Zeros for preallocation. They are shared, so that no buffer is cleared each time that a file
 /// grows.
@@ -97,7 +98,7 @@ pub(super) struct Writer {
 }
 
 /// An entry, or a cancellation.
-struct Item<'a> {
+struct EntryToWrite<'a> {
     name: &'a str,
     topic_id: TopicId,
     generation: u64,
@@ -200,7 +201,7 @@ impl Wal {
         // behind.
         entries.iter().for_each(|entry| writer.register(&entry.wal_member));
         writer.was_used = true;
-        let items = entries.iter().map(|entry| Item {
+        let items = entries.iter().map(|entry| EntryToWrite {
             name: &entry.wal_member.name,
             topic_id: entry.wal_member.topic_id,
             generation: entry.generation,
@@ -219,7 +220,7 @@ impl Wal {
         let generation = live.wal_member.as_ref().and_then(|wal_member| wal_member.generation());
         let generation = generation.unwrap_or_else(|| self.new_generation());
         self.open_current(&mut writer)?;
-        let item = Item {
+        let item = EntryToWrite {
             name,
             topic_id: TopicId::ZERO,
             generation,
@@ -281,7 +282,7 @@ impl Wal {
     fn write<'a>(
         &self,
         writer: &mut Writer,
-        items: impl Iterator<Item = Item<'a>>,
+        items: impl Iterator<Item = EntryToWrite<'a>>,
     ) -> io::Result<()> {
         let current = writer.current.as_mut().expect("invariant: the caller has opened a file");
         let length = current.file.length;
@@ -301,7 +302,7 @@ impl Wal {
 impl CurrentFile {
     fn write<'a>(
         &mut self,
-        items: impl Iterator<Item = Item<'a>>,
+        items: impl Iterator<Item = EntryToWrite<'a>>,
         buffer: &mut Buffer,
         block_bytes: u64,
     ) -> io::Result<()> {
@@ -310,7 +311,7 @@ impl CurrentFile {
         let block = block_bytes as usize;
         // The buffer is emptied first, because a failed write leaves its bytes in it.
         buffer.consume(buffer.len());
-        for Item { name, topic_id, generation, location, batches } in items {
+        for EntryToWrite { name, topic_id, generation, location, batches } in items {
             let length = batches.iter().map(Bytes::len).sum::<usize>();
             let length = length.try_into().expect("invariant: entries are small");
             let crc = checksum::of_parts(batches);
@@ -350,7 +351,7 @@ impl CurrentFile {
     fn preallocate(&mut self, written: u64) -> io::Result<()> {
         self.file.length = self.position;
         let ahead = self.position.min(WAL_PREALLOCATED_BYTES_MAX);
-        if ahead >= WRITES_AHEAD_MIN * written {
+        if ahead >= PREALLOCATED_WRITES_MIN * written {
             self.write_at_position(&ZEROS[misalignment(&ZEROS)..][..ahead as usize])?;
             self.file.length += ahead;
         }

@@ -5,7 +5,7 @@ use super::Producers;
 use crate::error::AppendError;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
-/// Producers per partition whose first batch is remembered while it awaits verification.
+/// The most producers for which a partition remembers a first batch that awaits verification.
 const AWAITED_PRODUCERS_MAX: usize = 1024;
 
 impl Producers {
@@ -26,8 +26,8 @@ impl Producers {
         self.by_id.get(&id).is_some_and(|producer| producer.has_known_sequence())
     }
 
-    /// The sequence that continues the producer's batches of this epoch, and the last offset of its
-    /// oldest batch that is remembered.
+    /// The producer's next expected sequence in this epoch, and the last offset of its oldest
+    /// remembered batch.
     pub fn next_sequence(
         &self,
         id: ProducerId,
@@ -52,8 +52,8 @@ impl Producers {
         Some(last < producer.aborted_below(true))
     }
 
-    /// The first sequence and offset of the batch that opened the producer's transaction, if that
-    /// may have followed an abort and is still remembered.
+    /// The first sequence and offset of the batch that opened the producer's current transaction.
+    /// Returns `None` if no abort can have preceded that batch, or if it is no longer remembered.
     pub fn opening_after_abort(
         &self,
         id: ProducerId,

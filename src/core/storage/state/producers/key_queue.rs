@@ -1,5 +1,5 @@
-//! Stores a log's idempotency keys, by which retries of HTTP writes are recognised, in about 30
-//! bytes each. Each key has the form of a producer id. The queue is in log order, and can also be
+//! Stores a log's idempotency keys, by which retries of HTTP writes are recognised. A key has the
+//! form of a producer id, and takes about 30 bytes here. The queue is in log order, and can also be
 //! searched by id.
 //!
 //! A request leaves a key in every partition that it writes to, so the size of a key decides how
@@ -44,14 +44,15 @@ struct Slot {
     previous_distance: u32,
 }
 
-/// The other fields of an entry, which are packed as differences from those of the previous one.
-type Row = [i64; 5];
+/// An entry's `epoch`, `first_offset`, `last_offset_delta`, `timestamp` and `last_seen`. They are
+/// packed as differences from those of the previous entry.
+type PackedFields = [i64; 5];
 
 /// Up to `BLOCK_ENTRIES` consecutive entries.
 #[derive(Debug, Clone, Default)]
 struct Block {
     slots: Vec<Slot>,
-    /// The packed `Row` of each entry.
+    /// The packed `PackedFields` of each entry.
     rows: Vec<u8>,
     /// Has a bit for each entry's `is_leader_append`.
     leader_append_bits: u64,
@@ -60,7 +61,7 @@ struct Block {
 impl Block {
     fn entries(&self) -> impl Iterator<Item = Entry> {
         let mut bytes = self.rows.iter();
-        let mut row = Row::default();
+        let mut row = PackedFields::default();
         self.slots.iter().enumerate().map(move |(index, slot)| {
             row = row.map(|reference| take_delta(&mut bytes, reference));
             let [epoch, first_offset, last_offset_delta, timestamp, last_seen] = row;
@@ -78,7 +79,7 @@ impl Block {
     }
 
     /// Appends the entry's packed fields. Returns its row, which is `previous` for the next one.
-    fn pack(&mut self, entry: &Entry, previous: Row) -> Row {
+    fn pack(&mut self, entry: &Entry, previous: PackedFields) -> PackedFields {
         let row = [
             entry.epoch.0.into(),
             entry.first_offset.0,
@@ -103,9 +104,9 @@ pub(super) struct KeyQueue {
     /// The position after the newest entry.
     end: usize,
     /// The row of the newest entry, against which the next one is packed.
-    newest_row: Row,
+    newest_row: PackedFields,
     /// For each hash, the position after its newest entry.
-    chains: Vec<usize>,
+    chain_heads: Vec<usize>,
     /// The hash has a random seed, because a Kafka client could otherwise choose ids that all fall
     /// into one chain.
     hasher: RandomState,
@@ -124,14 +125,14 @@ impl KeyQueue {
         self.blocks[self.block_index(position)].slots[position % BLOCK_ENTRIES]
     }
 
-    /// The index in `chains` for this id.
+    /// The index in `chain_heads` for this id.
     fn chain_of(&self, id: ProducerId) -> usize {
-        self.hasher.hash_one(id) as usize % self.chains.len().max(1)
+        self.hasher.hash_one(id) as usize % self.chain_heads.len().max(1)
     }
 
     /// The index of the newest entry with this id. The oldest of all has index 0.
     pub(super) fn find(&self, id: ProducerId) -> Option<usize> {
-        let mut position = self.chains.get(self.chain_of(id))?.checked_sub(1)?;
+        let mut position = self.chain_heads.get(self.chain_of(id))?.checked_sub(1)?;
         while position >= self.start {
             match self.slot(position) {
                 slot if slot.id == id => return Some(position - self.start),
@@ -154,13 +155,13 @@ impl KeyQueue {
     }
 
     pub(super) fn push(&mut self, entry: &Entry) {
-        if self.len() >= self.chains.len() * CHAIN_LENGTH_MAX {
+        if self.len() >= self.chain_heads.len() * CHAIN_LENGTH_MAX {
             self.rebuild_chains();
         }
         let index = self.end % BLOCK_ENTRIES;
         if index == 0 {
             self.blocks.push_back(Block::default());
-            self.newest_row = Row::default();
+            self.newest_row = PackedFields::default();
         }
         let block = self.blocks.back_mut().expect("invariant: the end is within a block");
         block.slots.push(Slot { id: entry.id, sequence: entry.sequence, previous_distance: 0 });
@@ -176,7 +177,7 @@ impl KeyQueue {
     /// Makes an entry the newest of its chain.
     fn link(&mut self, position: usize) {
         let chain = self.chain_of(self.slot(position).id);
-        let previous_end = std::mem::replace(&mut self.chains[chain], position + 1);
+        let previous_end = std::mem::replace(&mut self.chain_heads[chain], position + 1);
         let previous_distance =
             if previous_end > self.start { position + 1 - previous_end } else { 0 };
         let block = self.block_index(position);
@@ -185,7 +186,7 @@ impl KeyQueue {
     }
 
     fn rebuild_chains(&mut self) {
-        self.chains = vec![0; self.len() / 2 + 1];
+        self.chain_heads = vec![0; self.len() / 2 + 1];
         (self.start..self.end).for_each(|position| self.link(position));
     }
 
@@ -197,7 +198,7 @@ impl KeyQueue {
             *self = Self::default();
         } else if self.start.is_multiple_of(BLOCK_ENTRIES) {
             self.blocks.pop_front();
-            if self.len() < self.chains.len() {
+            if self.len() < self.chain_heads.len() {
                 self.rebuild_chains();
                 self.blocks.shrink_to_fit();
             }
@@ -223,7 +224,7 @@ impl KeyQueue {
             });
             block.rows.clear();
             self.newest_row =
-                entries.iter().fold(Row::default(), |previous, entry| block.pack(entry, previous));
+                entries.iter().fold(PackedFields::default(), |previous, entry| block.pack(entry, previous));
         }
     }
 }
@@ -299,7 +300,7 @@ mod tests {
                 };
                 let bytes = queue.blocks.iter().map(heap).sum::<usize>()
                     + queue.blocks.capacity() * size_of::<Block>()
-                    + size_of_val(&*queue.chains);
+                    + size_of_val(&*queue.chain_heads);
                 assert!(bytes <= queue.len() * Keys::BYTES_EACH, "{bytes} for {number}");
             }
         }

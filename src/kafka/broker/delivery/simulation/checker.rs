@@ -1,8 +1,9 @@
 //! Checks what the members of a simulated share group, and the readers of its dead-letter topic,
 //! observe. It shares no code with delivery.
 //!
-//! A *receipt* is a lock of a worker without a session, its *holder*, and stays valid when the
-//! leader changes. An acknowledgement is *confirmed* once its sender has got a successful response.
+//! A worker without a session locks a record with a *receipt*, and is then its *holder*. A receipt
+//! stays valid when the leader changes. An acknowledgement is *confirmed* once its sender has got a
+//! successful response.
 //!
 //! A *step* is the simulation's count of events, and orders them. Leaders, members and holders are
 //! identified by number. In an *ordered* group, records with the same key are delivered one at a
@@ -39,7 +40,7 @@ pub(super) struct DeliveryChecker {
     pub(super) records: BTreeMap<i64, Option<u64>>,
     /// Records that retention or compaction has removed.
     pub(super) removed: BTreeSet<i64>,
-    /// The times before which records are not due.
+    /// The earliest delivery time of each delayed record, by offset.
     pub(super) delays: BTreeMap<i64, i64>,
     /// Records that a member has rejected, or has received in their last allowed delivery attempt.
     pub(super) given_up: BTreeSet<i64>,
@@ -55,7 +56,7 @@ pub(super) struct DeliveryChecker {
     /// The latest receipt of each record, by offset.
     receipts: BTreeMap<i64, Receipt>,
     /// The records that have a dead letter.
-    lettered: BTreeSet<i64>,
+    dead_lettered: BTreeSet<i64>,
 }
 
 /// One record in the response to a fetch.
@@ -63,7 +64,7 @@ pub(super) struct Delivery {
     pub(super) leader: usize,
     pub(super) member: usize,
     pub(super) offset: i64,
-    /// The steps in which the fetch was sent and answered.
+    /// The step in which the fetch was sent. It was answered in `step`.
     pub(super) requested_in: u64,
     pub(super) step: u64,
     pub(super) now_ms: i64,
@@ -84,9 +85,10 @@ impl DeliveryChecker {
 
     /// Whether the record needs no delivery, because it was accepted, dead-lettered or removed.
     fn is_resolved(&self, offset: i64) -> bool {
-        [&self.accepted, &self.lettered, &self.removed].iter().any(|set| set.contains(&offset))
+        [&self.accepted, &self.dead_lettered, &self.removed].iter().any(|set| set.contains(&offset))
     }
 
+    /// Checks that the record may be delivered now, and notes the member's lock on it.
     pub(super) fn deliver(&mut self, delivery: &Delivery) -> CheckResult {
         let Delivery { leader, member, offset, until_ms, .. } = *delivery;
         let key = *self.records.get(&offset).ok_or(format!("{offset} is no committed record"))?;
@@ -193,6 +195,7 @@ impl DeliveryChecker {
         }
     }
 
+    /// The lock on `offset` under this leader, if `member` has it.
     fn claim(&mut self, leader: usize, member: usize, offset: i64) -> Option<&mut Claim> {
         self.claims.get_mut(&(leader, offset)).filter(|claim| claim.member == member)
     }
@@ -245,6 +248,7 @@ impl DeliveryChecker {
         own.for_each(|(_, claim)| claim.until_ms = i64::MIN);
     }
 
+    /// Notes the record's dead letter. Fails if it is a second one, or if nothing explains it.
     pub(super) fn dead_letter(&mut self, offset: i64) -> CheckResult {
         let is_removed_job = self.removed.contains(&offset) && self.records.contains_key(&offset);
         if !self.delivered.contains_key(&offset)
@@ -255,7 +259,7 @@ impl DeliveryChecker {
                 "{offset} has a dead letter, but was neither delivered nor removed"
             ));
         }
-        if !self.lettered.insert(offset) {
+        if !self.dead_lettered.insert(offset) {
             return Err(format!("{offset} has two dead letters"));
         }
         Ok(())

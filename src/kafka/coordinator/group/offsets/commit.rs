@@ -24,13 +24,13 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, ProducerId, TimestampMs};
 
 /// The first version whose topics are named by id.
-const BY_ID_FROM: i16 = 10;
+const TOPIC_ID_VERSION_MIN: i16 = 10;
 
 /// The first version that reports a group that does not exist.
-const GROUP_NOT_FOUND_FROM: i16 = 9;
+const GROUP_NOT_FOUND_VERSION_MIN: i16 = 9;
 
 /// The first version of TxnOffsetCommit with topic ids and the error codes of KIP-848.
-const TXN_BY_ID_FROM: i16 = 6;
+const TXN_TOPIC_ID_VERSION_MIN: i16 = 6;
 
 impl Groups {
     /// Handles OffsetCommit or, for a transaction, TxnOffsetCommit.
@@ -41,7 +41,7 @@ impl Groups {
         transaction: Option<ProducerId>,
         request: OffsetCommitRequest,
     ) -> Response {
-        let by_id = version >= if transaction.is_some() { TXN_BY_ID_FROM } else { BY_ID_FROM };
+        let by_id = version >= if transaction.is_some() { TXN_TOPIC_ID_VERSION_MIN } else { TOPIC_ID_VERSION_MIN };
         let topics: Vec<Option<Topic>> = request
             .topics
             .iter()
@@ -116,10 +116,10 @@ impl Groups {
         Response::OffsetCommit(OffsetCommitResponse { topics, ..Default::default() })
     }
 
-    /// Checks that the caller may commit to this group. If so, it refreshes a classic member's
-    /// session, or, in a consumer or streams group, records which offsets the commit moves back, so
-    /// that delayed commits of older epochs cannot undo that. A `claim` lists the partitions that
-    /// the commit names, and which of their offsets it moves back.
+    /// Checks that the caller may commit to this group. In a classic group, this also refreshes the
+    /// member's session. In a consumer or streams group, it notes which offsets the commit moves
+    /// back, so that delayed commits of older epochs cannot undo that. A `claim` lists the
+    /// partitions that the commit names, and which of their offsets it moves back.
     fn check_commit(
         &mut self,
         step: &mut Step<'_>,
@@ -148,7 +148,7 @@ impl Groups {
                 let claim = self.table.offsets.claim(request, topics, false);
                 match group.check_commit(member_id, &claim) {
                     Ok(()) | Err(ErrorCode::StaleMemberEpoch)
-                        if version < GROUP_NOT_FOUND_FROM && !group.is_empty() =>
+                        if version < GROUP_NOT_FOUND_VERSION_MIN && !group.is_empty() =>
                     {
                         return Err(ErrorCode::UnsupportedVersion);
                     }
@@ -161,7 +161,7 @@ impl Groups {
             // The commit of a consumer that assigns its own partitions creates the group.
             None if *epoch < 0 && has_capacity => Ok(()),
             None if *epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
-            None if version >= GROUP_NOT_FOUND_FROM => Err(ErrorCode::GroupIdNotFound),
+            None if version >= GROUP_NOT_FOUND_VERSION_MIN => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
         }
     }
@@ -195,7 +195,7 @@ impl Groups {
             // valid, and a producer could not react to the error by rejoining.
             Err(ErrorCode::RebalanceInProgress) => Ok(()),
             Err(ErrorCode::StaleMemberEpoch | ErrorCode::GroupIdNotFound)
-                if version < TXN_BY_ID_FROM =>
+                if version < TXN_TOPIC_ID_VERSION_MIN =>
             {
                 Err(ErrorCode::IllegalGeneration)
             }

@@ -72,9 +72,9 @@ struct Matching<'a> {
     /// For each holder, the number of tasks that it has so far, over all stages.
     loads: Vec<usize>,
     /// For each holder, the stages whose share is rounded up.
-    extras: Vec<BTreeSet<usize>>,
+    rounded_up_stages: Vec<BTreeSet<usize>>,
     /// How many more holders may have their share of all tasks rounded up.
-    spare_roundups: usize,
+    total_roundups_left: usize,
 }
 
 impl<'a> Matching<'a> {
@@ -93,9 +93,9 @@ impl<'a> Matching<'a> {
             .iter()
             .zip(&loads)
             .map(|(holder, load)| (total * holder.weight / weight).max(*load));
-        let spare_roundups = total.saturating_sub(minimum_loads.sum());
-        let extras = vec![BTreeSet::new(); holders.len()];
-        Self { sizes, holders, affinities, weight, total, loads, extras, spare_roundups }
+        let total_roundups_left = total.saturating_sub(minimum_loads.sum());
+        let rounded_up_stages = vec![BTreeSet::new(); holders.len()];
+        Self { sizes, holders, affinities, weight, total, loads, rounded_up_stages, total_roundups_left }
     }
 
     /// The holder's share of the stage, rounded down.
@@ -111,10 +111,10 @@ impl<'a> Matching<'a> {
 
     /// How many of the stage's tasks the holder has so far.
     fn count(&self, cell: Cell) -> usize {
-        self.base(cell) + usize::from(self.extras[cell.1].contains(&cell.0))
+        self.base(cell) + usize::from(self.rounded_up_stages[cell.1].contains(&cell.0))
     }
 
-    /// Whether the cell can still be rounded up.
+    /// Whether the holder's share of the stage can still be rounded up.
     fn can_round_up(&self, cell: Cell) -> bool {
         self.count(cell) * self.weight < self.sizes[cell.0] * self.holders[cell.1].weight
     }
@@ -132,21 +132,22 @@ impl<'a> Matching<'a> {
 
     /// Whether the holder's share of all tasks allows one more task.
     fn has_capacity(&self, holder: usize) -> bool {
-        self.needs_more(holder) || (self.spare_roundups > 0 && self.deficit(holder) > 0)
+        self.needs_more(holder) || (self.total_roundups_left > 0 && self.deficit(holder) > 0)
     }
 
     /// Gives the holder one task of the stage's remainder.
     fn add(&mut self, (stage, holder): Cell) {
-        self.spare_roundups =
-            self.spare_roundups.saturating_sub(usize::from(!self.needs_more(holder)));
-        self.extras[holder].insert(stage);
+        self.total_roundups_left =
+            self.total_roundups_left.saturating_sub(usize::from(!self.needs_more(holder)));
+        self.rounded_up_stages[holder].insert(stage);
         self.loads[holder] += 1;
     }
 
     /// Assigns one task of a stage's remainder. A full holder can take the task if it passes its
     /// extra task of another stage on to another holder.
     fn augment(&mut self, first: usize) {
-        // For each stage that was reached, the cell that would replace its task in that holder.
+        // Maps each stage that the search has reached to the holder that would give up its extra
+        // task of that stage, and to the stage whose task that holder would take instead.
         let mut replaced_by: BTreeMap<usize, Cell> = BTreeMap::new();
         let mut is_seen = vec![false; self.holders.len()];
         let mut queue = VecDeque::from([first]);
@@ -156,8 +157,8 @@ impl<'a> Matching<'a> {
                 self.add((stage, holder));
                 let mut moved = stage;
                 while let Some(&(stage, holder)) = replaced_by.get(&moved) {
-                    self.extras[holder].remove(&moved);
-                    self.extras[holder].insert(stage);
+                    self.rounded_up_stages[holder].remove(&moved);
+                    self.rounded_up_stages[holder].insert(stage);
                     moved = stage;
                 }
                 return;
@@ -166,7 +167,7 @@ impl<'a> Matching<'a> {
                 if std::mem::replace(&mut is_seen[holder], true) {
                     continue;
                 }
-                for &other in &self.extras[holder] {
+                for &other in &self.rounded_up_stages[holder] {
                     if other == first || replaced_by.contains_key(&other) {
                         continue;
                     }

@@ -22,7 +22,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_metadata::state::configs::streams::StreamsSettings;
 
 /// The first request version whose response may report missing client tags.
-const TAGS_STATUS_SINCE: i16 = 1;
+const MISSING_TAGS_VERSION_MIN: i16 = 1;
 
 /// A heartbeat that has passed the checks that need no group.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ fn invalid(why: impl Into<Str>) -> Refusal {
 }
 
 /// The encoded size of the record's value.
-fn size(record: &StreamsRecord) -> usize {
+fn value_bytes(record: &StreamsRecord) -> usize {
     record.encode(&Str::EMPTY).value.map_or(0, |value| value.len())
 }
 
@@ -116,7 +116,7 @@ impl Heartbeat {
                 subtopologies: topology.subtopologies,
                 ..Default::default()
             };
-            if size(&StreamsRecord::Topology(Some(value.clone()))) > TOPOLOGY_BYTES_MAX {
+            if value_bytes(&StreamsRecord::Topology(Some(value.clone()))) > TOPOLOGY_BYTES_MAX {
                 return Err(format!("a topology has at most {TOPOLOGY_BYTES_MAX} bytes"));
             }
             Ok(value)
@@ -130,7 +130,7 @@ impl Heartbeat {
             .zip(request.standby_tasks.as_ref())
             .map(|(active, standby)| from_wire(active, standby));
         let this = Self { caller, request, settings, topology, owned };
-        if size(&StreamsRecord::Member(Str::EMPTY, Some(this.metadata(&MemberValue::default()))))
+        if value_bytes(&StreamsRecord::Member(Str::EMPTY, Some(this.metadata(&MemberValue::default()))))
             > MEMBER_BYTES_MAX
         {
             return Err(invalid(format!(
@@ -174,7 +174,7 @@ impl Heartbeat {
     }
 
     /// Returns the id under which the group knows the sender, if it does.
-    fn identify(&self, group: &StreamsGroup) -> Result<Option<Str>, Refusal> {
+    fn identify_member(&self, group: &StreamsGroup) -> Result<Option<Str>, Refusal> {
         let StreamsGroupHeartbeatRequest {
             member_id: id, member_epoch: epoch, instance_id, ..
         } = &self.request;
@@ -219,8 +219,8 @@ impl Heartbeat {
         })
     }
 
-    /// Refuses a new topology while the group has members, and reported tasks that the topology
-    /// lacks.
+    /// Fails if the heartbeat changes the topology while the group has members, or if it reports a
+    /// task that the topology lacks.
     fn check_topology(&self, group: &StreamsGroup) -> Result<(), Refusal> {
         if self.changes_topology(group) && !group.is_empty() {
             return Err(invalid(
@@ -259,7 +259,7 @@ impl Heartbeat {
     ) -> Result<StreamsResponse, Refusal> {
         let request = &self.request;
         let id = &self.request.member_id;
-        let known = self.identify(editor.group)?;
+        let known = self.identify_member(editor.group)?;
         if request.member_epoch >= EPOCH_JOIN {
             self.check_topology(editor.group)?;
         }
@@ -381,7 +381,7 @@ impl Heartbeat {
     ) -> Vec<Status> {
         let stopped_by = &group.group_value.stopped_by;
         let missing_tag = self.settings.tags.iter().find(|key| {
-            self.caller.version >= TAGS_STATUS_SINCE
+            self.caller.version >= MISSING_TAGS_VERSION_MIN
                 && member.tags.iter().all(|tag| tag.key.as_str() != *key)
         });
         let all = [
