@@ -49,17 +49,17 @@ const DIR_LOCK_MS_MAX: u64 = 2_000;
 
 /// Kafka's name for the identity file.
 const META_PROPERTIES: &str = "meta.properties";
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 /// A start waits for the lock because the system takes a moment to clean up a killed process.
 const LOCK_WAIT: Duration = Duration::from_millis(DIR_LOCK_MS_MAX);
-const INITIALISING: &str = "initialising";
+const INITIALISING_FILE: &str = "initialising";
 const JOINING: &str = "joining";
 /// The temporary file that remains if the process is killed while it writes `joining`.
-const JOINING_TEMPORARY: &str = "joining.tmp";
+const JOINING_TEMPORARY_FILE: &str = "joining.tmp";
 const METADATA: &str = "metadata";
 /// The entries that a new node's directory may have: its own lock, a half-written `joining`, and
 /// what `mkfs` leaves.
-const IGNORED_ENTRIES: [&str; 3] = [LOCK, JOINING_TEMPORARY, "lost+found"];
+const IGNORED_ENTRIES: [&str; 3] = [LOCK_FILE, JOINING_TEMPORARY_FILE, "lost+found"];
 
 /// A data directory that this process holds.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl DataDir {
                 false => Error::NotInitialised { dir: root },
             });
         }
-        let lock = match lock::hold_within(&root.join(LOCK), LOCK_WAIT).map_err(unusable)? {
+        let lock = match lock::hold_within(&root.join(LOCK_FILE), LOCK_WAIT).map_err(unusable)? {
             LockOutcome::Held(lock) => lock,
             LockOutcome::HeldByOther(holder) => return Err(Error::Locked { dir: root, holder }),
         };
@@ -119,7 +119,7 @@ impl DataDir {
                 (Some(Self::verify_identity(config, &disk)?), read_joining(&disk, &root)?)
             }
         };
-        let initialising = disk.exists(&root.join(INITIALISING)).map_err(unusable)?;
+        let initialising = disk.exists(&root.join(INITIALISING_FILE)).map_err(unusable)?;
         let stored = MetaProperties::read_versioned(&disk, &root);
         let stored = stored.map_err(|error| bad_identity(&root, &error))?;
         // A new directory starts at the oldest supported version.
@@ -170,9 +170,9 @@ impl DataDir {
             && read_joining(disk, root)?.is_some()
             && read_identity(disk, root)?.is_none()
         {
-            disk.rename(&root.join(JOINING), &root.join(INITIALISING)).map_err(unusable)?;
+            disk.rename(&root.join(JOINING), &root.join(INITIALISING_FILE)).map_err(unusable)?;
         }
-        if disk.exists(&root.join(INITIALISING)).map_err(unusable)? {
+        if disk.exists(&root.join(INITIALISING_FILE)).map_err(unusable)? {
             // An earlier `node init` was interrupted. That node never served, so its metadata can
             // go.
             let metadata = root.join(METADATA);
@@ -188,9 +188,9 @@ impl DataDir {
             directory_id: DirectoryId(rng::id_bytes()),
         };
         // The `initialising` file comes first, so that an interrupted init can be repeated.
-        write_small(disk, &root.join(INITIALISING), b"").map_err(unusable)?;
+        write_and_sync(disk, &root.join(INITIALISING_FILE), b"").map_err(unusable)?;
         disk.sync_dir(root).map_err(unusable)?;
-        write_small(
+        write_and_sync(
             disk,
             &root.join(SAVED_SETTINGS_FILE),
             config.render_saved_settings().as_bytes(),
@@ -235,7 +235,7 @@ impl DataDir {
         };
         replace_small(&**disk, &root.join(JOINING), joining.to_text().as_bytes())
             .map_err(unusable)?;
-        write_small(
+        write_and_sync(
             disk,
             &root.join(SAVED_SETTINGS_FILE),
             config.render_saved_settings().as_bytes(),
@@ -325,7 +325,7 @@ impl DataDir {
             return Ok(());
         }
         let remove = || -> io::Result<()> {
-            self.disk.remove_file(&self.root.join(INITIALISING))?;
+            self.disk.remove_file(&self.root.join(INITIALISING_FILE))?;
             self.disk.sync_dir(&self.root)
         };
         remove().map_err(|error| Error::DirNotUsable { dir: self.root.clone(), error })
@@ -376,7 +376,7 @@ pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
             .exists(&root.join(name))
             .map_err(|error| Error::DirNotUsable { dir: root.to_owned(), error })
     };
-    Ok(exists(META_PROPERTIES)? && !exists(INITIALISING)? && !exists(JOINING)?)
+    Ok(exists(META_PROPERTIES)? && !exists(INITIALISING_FILE)? && !exists(JOINING)?)
 }
 
 /// Whether a directory has an identity file. If that cannot be determined, the answer is true.
@@ -386,7 +386,7 @@ pub(super) fn has_identity(root: &Path) -> bool {
 
 /// Whether a directory holds a node, or the beginnings of one.
 pub(super) fn has_begun(root: &Path) -> bool {
-    [META_PROPERTIES, INITIALISING, JOINING]
+    [META_PROPERTIES, INITIALISING_FILE, JOINING]
         .iter()
         .any(|name| RealDisk.exists(&root.join(name)).unwrap_or(true))
 }
@@ -405,16 +405,16 @@ pub(super) fn rename_aside(
     // Directory names are ASCII, so every byte is a boundary.
     let kept = name.get(..NAME_BYTES_MAX).unwrap_or(&name);
     let parent = dir.parent().unwrap_or(Path::new("."));
-    let unused = |round: u32| {
+    let candidate_path = |round: u32| {
         let extra = if round == 0 { String::new() } else { format!("-{round}") };
         parent.join(format!("{kept}.{mark}{extra}.{suffix}"))
     };
-    let mut new_path = unused(0);
+    let mut new_path = candidate_path(0);
     for round in 1.. {
         if !disk.exists(&new_path)? {
             break;
         }
-        new_path = unused(round);
+        new_path = candidate_path(round);
     }
     disk.rename(dir, &new_path)?;
     Ok(new_path)
@@ -467,7 +467,7 @@ fn bad_identity(root: &Path, error: &purlin_storage::Error) -> Error {
 }
 
 /// Writes a whole file in place, and syncs its data.
-fn write_small(disk: &Arc<dyn Disk>, path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_and_sync(disk: &Arc<dyn Disk>, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = disk.open(path, OpenMode::CreateOrTruncate)?;
     file.write_all_at(bytes, 0)?;
     file.sync_data()

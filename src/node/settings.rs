@@ -37,7 +37,7 @@ pub fn is_reloadable(key: &str) -> bool {
 /// running groups. `cordoned.log.dirs` is ignored too, because the controller reads it only from
 /// the metadata.
 pub fn definitions() -> impl Iterator<Item = &'static Setting> {
-    let is_given = |setting: &&Setting| {
+    let is_accepted = |setting: &&Setting| {
         setting.owner != Owner::Derived
             && ![
                 GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name,
@@ -45,7 +45,7 @@ pub fn definitions() -> impl Iterator<Item = &'static Setting> {
             ]
             .contains(&setting.name())
     };
-    purlin_settings::listed(purlin_settings::BROKER).filter(is_given)
+    purlin_settings::listed(purlin_settings::BROKER).filter(is_accepted)
 }
 
 /// Calls `work` with the names of the broker configs and a function that checks their values.
@@ -64,13 +64,13 @@ pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().map(move |(name, value)| (lossy(name), lossy(value)))
 }
 
-fn read(flags: &NodeFlags) -> Sources {
+fn read_sources(flags: &NodeFlags) -> Sources {
     with_known_keys(|known| Sources::read(flags, variables(), known))
 }
 
 /// The data directory that the flags, the variables or the config file name.
 pub(super) fn given_data_dir(flags: &NodeFlags) -> Option<PathBuf> {
-    read(flags).data_dir()
+    read_sources(flags).data_dir()
 }
 
 fn with_image_defaults(sources: Sources, is_image: bool) -> Sources {
@@ -92,7 +92,7 @@ pub fn inspect(flags: &NodeFlags, is_secure: bool) -> ResolvedSettings {
 
 /// As [`inspect`], but applies the container image's defaults if `is_image` is set.
 pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> ResolvedSettings {
-    let sources = with_image_defaults(read(flags), is_image);
+    let sources = with_image_defaults(read_sources(flags), is_image);
     let merged = with_known_keys(|known| sources.merge(StartMode::Start, known));
     let mut resolved = with_cross_checks(merged, is_secure);
     let unusable = remote::unusable(&resolved);
@@ -101,15 +101,16 @@ pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> 
     // that this process lacks.
     match std::env::var_os(config::POD_VARIABLE) {
         Some(_) => {
-            resolved.problems.errors.extend(unusable.or_else(|| shared_port(&resolved.config)))
+            resolved.problems.errors.extend(unusable.or_else(|| port_clash_error(&resolved.config)))
         }
         None => resolved.problems.warnings.extend(unusable.map(|error| error.to_string())),
     }
     resolved
 }
 
-/// The error for a port that two of a pod's listeners want. The node would fail to bind it twice.
-fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
+/// Returns an error if two of a pod's listeners have the same port. The node would fail to bind it
+/// twice.
+fn port_clash_error(config: &config::NodeConfig) -> Option<config::Error> {
     let listeners = config.listeners().unwrap_or_default();
     let mut taken = BTreeSet::of([config.rpc.port, config.admin.port]);
     taken.extend(listeners.iter().map(|listener| listener.bind.port));
@@ -159,9 +160,8 @@ fn with_cross_checks(mut resolved: ResolvedSettings, is_secure: bool) -> Resolve
 /// How a command wants its node to start.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Launch {
-    /// Whether a node that already exists in the data directory is started, even if the mode is to
-    /// create or join a cluster. A node that was told to join, but has created a cluster of its
-    /// own, is the exception.
+    /// Whether `init` and `join` start the node that is already in the data directory, if there is
+    /// one. The exception is a `join` whose existing node has created a cluster of its own.
     pub or_start: bool,
     /// Whether the container image's defaults apply.
     pub is_image: bool,
@@ -179,7 +179,7 @@ pub fn serve(
     Launch { or_start, is_image, only_checks, seed_policy }: Launch,
 ) -> Result<(), Error> {
     let hangups = listen_for_hangups()?;
-    let sources = with_image_defaults(read(&flags), is_image);
+    let sources = with_image_defaults(read_sources(&flags), is_image);
     let file = sources.file().map(Path::to_owned);
     let is_join = mode == StartMode::Join;
     let mode = match sources.data_dir() {

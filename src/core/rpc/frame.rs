@@ -34,18 +34,18 @@ const RPC_READ_CHUNK_BYTES: usize = 16 * 1024;
 /// How many bytes the buffer of a large frame may reserve beyond those that have arrived. Once more
 /// than this has arrived, the buffer doubles instead.
 pub const RPC_FRAME_BYTES_AHEAD_MAX: usize = 1024 * 1024;
-/// Bytes of buffers that a busy connection between nodes keeps, to fill them again.
+/// The most bytes of buffers that a busy connection keeps for reuse.
 const RPC_KEPT_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The most buffers in one vectored write.
 const RPC_IOVECS_MAX: usize = 64;
 
-/// Bytes of a frame before its head, the length included.
+/// The size of a frame's fixed fields, from `length` through `head_length`.
 const HEADER_BYTES: usize = 22;
 /// Bytes of the length field.
 const LENGTH_BYTES: usize = 4;
 /// A head (the encoded payload) up to this size is copied after its header, so that a small frame
 /// is one piece.
-const JOINED_HEAD_BYTES_MAX: usize = 4096;
+const COPIED_HEAD_BYTES_MAX: usize = 4096;
 
 /// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -173,7 +173,7 @@ pub struct FrameReader {
     /// Small frames, and the beginning of a large one.
     chunk: BytesMut,
     /// A large frame: its bytes so far, and how many there will be.
-    large: Option<(Vec<u8>, usize)>,
+    large_frame: Option<(Vec<u8>, usize)>,
     /// The buffers of earlier large frames, which are kept for reuse.
     buffers: Arc<Buffers>,
 }
@@ -185,7 +185,7 @@ impl FrameReader {
         Self {
             length_max,
             chunk: BytesMut::new(),
-            large: None,
+            large_frame: None,
             buffers: Buffers::new(RPC_KEPT_BUFFER_BYTES_MAX),
         }
     }
@@ -193,13 +193,13 @@ impl FrameReader {
     /// The bytes of memory that the reader holds, for incomplete frames and for reuse.
     #[must_use]
     pub fn held(&self) -> usize {
-        let large = self.large.as_ref().map_or(0, |(buffer, _)| buffer.capacity());
-        self.chunk.capacity() + large + self.buffers.bytes()
+        let large_frame = self.large_frame.as_ref().map_or(0, |(buffer, _)| buffer.capacity());
+        self.chunk.capacity() + large_frame + self.buffers.bytes()
     }
 
     /// The size of the large frame that is arriving, or zero.
     pub(super) fn arriving_bytes(&self) -> usize {
-        self.large.as_ref().map_or(0, |(_, wanted)| *wanted)
+        self.large_frame.as_ref().map_or(0, |(_, wanted)| *wanted)
     }
 
     /// Frees the buffers that were only kept for reuse.
@@ -214,7 +214,7 @@ impl FrameReader {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         // `read_buf` is cancel safe, so its future may be polled once and dropped.
-        match &mut self.large {
+        match &mut self.large_frame {
             Some((buffer, wanted)) => {
                 let missing = *wanted - buffer.len();
                 if buffer.len() == buffer.capacity() {
@@ -246,9 +246,9 @@ impl FrameReader {
     /// # Errors
     /// [`FrameError`]; there is no way to go on after it.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
-        if let Some((buffer, wanted)) = self.large.take() {
+        if let Some((buffer, wanted)) = self.large_frame.take() {
             if buffer.len() < wanted {
-                self.large = Some((buffer, wanted));
+                self.large_frame = Some((buffer, wanted));
                 return Ok(None);
             }
             return Frame::parse(self.buffers.lend(buffer)).map(Some);
@@ -274,7 +274,7 @@ impl FrameReader {
             buffer.clear();
             buffer.extend_from_slice(&self.chunk);
             self.chunk.clear();
-            self.large = Some((buffer, wanted));
+            self.large_frame = Some((buffer, wanted));
         } else {
             self.chunk.reserve(wanted - self.chunk.len());
         }
@@ -282,7 +282,7 @@ impl FrameReader {
     }
 }
 
-/// Frames on their way out: payload bytes stay where they are until the socket takes them.
+/// Queues outgoing frames, and writes them to the socket without copying large payloads.
 #[derive(Debug, Default)]
 pub(super) struct FrameWriter {
     /// The queued headers and payloads, in the order in which they are written.
@@ -296,15 +296,15 @@ pub(super) struct FrameWriter {
 impl FrameWriter {
     /// Queues a frame.
     pub(super) fn push(&mut self, frame: Frame) {
-        let joined = frame.head.len() <= JOINED_HEAD_BYTES_MAX;
-        self.headers.reserve(HEADER_BYTES + if joined { frame.head.len() } else { 0 });
+        let copies_head = frame.head.len() <= COPIED_HEAD_BYTES_MAX;
+        self.headers.reserve(HEADER_BYTES + if copies_head { frame.head.len() } else { 0 });
         frame.put_header(&mut self.headers);
-        if joined {
+        if copies_head {
             self.headers.extend_from_slice(&frame.head);
         }
         let header = self.headers.split().freeze();
         self.push_piece(header);
-        if !joined {
+        if !copies_head {
             self.push_piece(frame.head);
         }
         for piece in frame.raw {

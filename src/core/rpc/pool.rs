@@ -37,7 +37,7 @@ pub struct Pool {
     local: Arc<LocalIdentity>,
     pub(super) connection_table: Arc<ConnectionTable>,
     pub(super) relay: Arc<Relay>,
-    /// The connections that carry requests which this node makes on behalf of its HTTP callers.
+    /// The connections on which this node makes requests for its HTTP callers.
     pub(super) tunnels: Arc<Tunnels>,
     slots: Arc<Slots>,
 }
@@ -51,8 +51,8 @@ struct Slots {
 }
 
 impl Pool {
-    /// Limits the memory of new bulk connections. Each receives only one response at a time that is
-    /// larger than the part of `budget` that is set aside for responses.
+    /// Limits the memory of new bulk connections. If responses are larger than their share of
+    /// `budget`, a connection holds only one of them at a time.
     pub fn limit_memory(&self, budget: MemoryBudget) {
         // The next such response is read once the previous one is dropped. That happens as soon as
         // its records are appended, because they are too large to be cached.
@@ -79,7 +79,8 @@ impl Pool {
         *self.connection_table.protocol.lock() = protocol;
     }
 
-    /// The rpc address of the last member that called with no protocol version in common.
+    /// The rpc address of the last member whose handshake failed because it shares no protocol
+    /// version with this node.
     pub fn older_caller(&self) -> Option<String> {
         self.connection_table.older_caller.lock().clone()
     }

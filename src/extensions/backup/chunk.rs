@@ -26,7 +26,7 @@ const BUCKET_CHUNK_BYTES: u64 = 16 * 1024 * 1024;
 const BUCKET_READ_BYTES: usize = 8 * 1024 * 1024;
 /// A chunk file is also closed at this age, because an interrupted backup resumes only after its
 /// last closed chunk.
-const CHUNK_MS: u64 = 10_000;
+const CHUNK_AGE_MS_MAX: u64 = 10_000;
 
 /// Where a chunk is written to.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ enum Sink {
     },
 }
 
-/// A chunk file that no manifest names yet.
+/// Writes one chunk, which the manifest does not list yet.
 #[derive(Debug)]
 pub(super) struct ChunkWriter {
     sink: Sink,
@@ -107,12 +107,13 @@ impl ChunkWriter {
         Ok(())
     }
 
+    /// Whether the chunk is large or old enough to be closed.
     pub(super) fn is_full(&self) -> bool {
         let limit = match self.sink {
             Sink::File { .. } => CHUNK_BYTES,
             Sink::Object { .. } => BUCKET_CHUNK_BYTES,
         };
-        self.chunk.bytes >= limit || self.opened.elapsed() >= Duration::from_millis(CHUNK_MS)
+        self.chunk.bytes >= limit || self.opened.elapsed() >= Duration::from_millis(CHUNK_AGE_MS_MAX)
     }
 
     /// Makes the file and its name durable.

@@ -34,7 +34,7 @@ const VERSIONS_KEPT: usize = 2;
 
 /// How long a replaced version stays, unless the grace period for deleted data is shorter. An
 /// external tool that copies the bucket may have listed that version, and not read it yet.
-const REPLACED_MS_MAX: u64 = 600_000;
+const REPLACED_VERSION_KEPT_MS: u64 = 600_000;
 
 /// The state of one node's term as keeper of the catalog.
 pub(super) struct Writer {
@@ -53,13 +53,14 @@ pub(super) struct Writer {
     versions: Option<BTreeSet<String>>,
     /// The lowest position for a version's name, above that of every stored version. It is needed
     /// because an adopted bucket can be ahead of the metadata log.
-    position_min: u64,
+    name_position_min: u64,
     /// Decides when a new restore point is due, and takes it.
     point_scheduler: PointScheduler,
     /// When the newest version was last known to exist.
     checked_at: Instant,
-    /// When this writer replaced each version that has to stay.
-    replaced: VecDeque<Instant>,
+    /// When this writer recently replaced a version. One older version stays in the bucket for each
+    /// of these times.
+    replacement_times: VecDeque<Instant>,
     /// Deletes the snapshots and parts that are no longer referenced.
     sweeper: Sweeper,
     /// The parts that are already stored, and that the next version can reuse.
@@ -100,7 +101,7 @@ impl Writer {
         }
         let versions =
             catalog::versions(&bucket, cluster).await.map_err(|error| error.to_string())?;
-        let position_min =
+        let name_position_min =
             versions.last().map_or(0, |version| catalog::position(version).saturating_add(1));
         let parts = match versions.last() {
             Some(newest) => Parts::of_version(&bucket, cluster, newest).await,
@@ -119,10 +120,10 @@ impl Writer {
             is_stored: false,
             sequence: 0,
             versions: Some(versions),
-            position_min,
+            name_position_min,
             point_scheduler,
             checked_at: Instant::now(),
-            replaced: VecDeque::new(),
+            replacement_times: VecDeque::new(),
             parts,
             sweeper: Sweeper::new(cluster, bucket, snapshots.map_err(|error| error.to_string())?),
         })
@@ -199,13 +200,13 @@ impl Writer {
             (_, false, _) => Difference::Contents,
         };
         let needs_verification = service.shared.needs_verification.swap(false, Ordering::Relaxed);
-        let checks = is_requested
+        let should_verify = is_requested
             || needs_verification
             || self.checked_at.elapsed() >= Duration::from_millis(sweep_interval_ms);
         // The stored catalog is checked even if a new version is due anyway, because that version
         // would reuse the separately stored fields (parts) that may be lost.
         let is_catalog_lost =
-            if checks && self.is_stored { self.is_catalog_lost().await } else { Ok(false) };
+            if should_verify && self.is_stored { self.detect_lost_catalog().await } else { Ok(false) };
         let is_due =
             !self.is_stored || next.difference(&self.known) >= min_difference || is_catalog_lost?;
 
@@ -219,7 +220,7 @@ impl Writer {
             self.sequence += 1;
             let name = catalog::version(
                 self.cluster,
-                image.applied_count().max(self.position_min),
+                image.applied_count().max(self.name_position_min),
                 self.sequence,
                 node,
             );
@@ -243,7 +244,8 @@ impl Writer {
         unavailable.map_or(Ok(()), |cause| Err(cause.to_owned()))
     }
 
-    /// Gives `next` the known restore points, and a new one if that is complete.
+    /// Copies the known restore points into `next`. It also advances the work on a new point, and
+    /// adds that point once it is complete.
     async fn update_points(
         &mut self,
         service: &Arc<CatalogService>,
@@ -272,8 +274,9 @@ impl Writer {
             .and_then(|cause| known.point_failure.clone().or(is_reported.then_some(cause)));
     }
 
-    /// Whether the newest version in the bucket is missing, corrupt or not the known one.
-    async fn is_catalog_lost(&mut self) -> Result<bool, String> {
+    /// Reads the newest version in the bucket, and returns true if it is missing, corrupt or not
+    /// the known one. The stored parts are then not reused.
+    async fn detect_lost_catalog(&mut self) -> Result<bool, String> {
         let stored = Catalog::newest(&self.bucket, self.cluster, |_| ())
             .await
             .map_err(|error| error.to_string())?;
@@ -286,9 +289,9 @@ impl Writer {
         Ok(is_catalog_lost)
     }
 
-    /// Updates the deleted topics of `next`. Each stays listed until its heads, the objects that
-    /// list its partitions' uploads, are gone. A restore would otherwise bring the topic back from
-    /// them.
+    /// Updates the deleted topics of `next`. A head is an object that lists a partition's uploads.
+    /// A topic stays listed as deleted until its heads are gone, because a restore would otherwise
+    /// bring it back from them.
     async fn update_deleted_topics(&self, next: &mut Catalog) {
         if !next.deleted.is_empty()
             && let Ok(left) = self.bucket.directories(&format!("{}/heads", self.cluster)).await
@@ -309,9 +312,9 @@ impl Writer {
         self.bucket.put_private(&name, bytes).await?;
         self.is_stored = true;
         self.point_scheduler.record_stored(&self.known);
-        self.replaced.push_back(Instant::now());
-        self.replaced
-            .retain(|at| at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_MS_MAX)));
+        self.replacement_times.push_back(Instant::now());
+        self.replacement_times
+            .retain(|at| at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_VERSION_KEPT_MS)));
         // A failure leaves the catalog current, and the next version tries the removal again.
         match self.remove_older(versions, name).await {
             Ok(left) => self.versions = Some(left),
@@ -334,7 +337,7 @@ impl Writer {
         };
         versions.retain(|name| *name < newest);
         versions.insert(newest);
-        let excess = versions.len().saturating_sub(VERSIONS_KEPT.max(self.replaced.len() + 1));
+        let excess = versions.len().saturating_sub(VERSIONS_KEPT.max(self.replacement_times.len() + 1));
         let old: Vec<String> = (0..excess).filter_map(|_| versions.pop_first()).collect();
         self.bucket.remove(&old).await?;
         Ok(versions)

@@ -5,7 +5,7 @@
 //! Invariants:
 //! - Memory is reserved before a download starts. One item may exceed the limit, if it is alone.
 //! - A download goes on when its reader gives up, but does not wait for memory any longer.
-//! - An unread item is not evicted for `CACHE_HOLD_MS`. If there are more readers than the cache
+//! - An unread item is not evicted for `UNREAD_HOLD_MS`. If there are more readers than the cache
 //!   has room for, they therefore take turns, and do not evict each other's downloads.
 
 use crate::limits::SLICE_IDLE_MS;
@@ -20,21 +20,22 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 /// The most downloads in flight, for each of the two caches.
-const DOWNLOADS_MAX: usize = 64;
+const RUNNING_DOWNLOADS_MAX: usize = 64;
 /// The most downloads in flight or waiting, for each of the two caches.
-const LOADS_MAX: usize = 16 * 1024;
+const PENDING_DOWNLOADS_MAX: usize = 16 * 1024;
 /// The smallest size that is charged for a cached item.
 const CACHED_BYTES_MIN: u64 = 1024;
 /// How long a downloaded block waits for its reader before another may replace it.
-const CACHE_HOLD_MS: u64 = 5_000;
+const UNREAD_HOLD_MS: u64 = 5_000;
 /// How long an unused block stays cached.
 const CACHE_IDLE_MS: u64 = 30_000;
 /// How long a download waits for memory before its reader has to ask again.
 const MEMORY_WAIT_MS: u64 = 1_000;
 /// How long a failed download is reported before it is tried again.
-const FAILURE_MS: u64 = 1_000;
+const FAILURE_CACHE_MS: u64 = 1_000;
 
-/// The reading topic, the object, the position in it, and for a slice its position in the block.
+/// Identifies an item by the topic that reads it, the stored object, and the position in that
+/// object. The last field is set only for a slice, and is its position in the block.
 pub(super) type Key = (TopicId, ObjectId, u32, Option<u32>);
 
 /// The order of eviction: items that their reader has released go first, then the least recently
@@ -65,28 +66,28 @@ struct State<T> {
     read_ahead_bytes: u64,
     serial: u64,
     /// The cached items.
-    slots: HashMap<Key, CacheEntry<T>>,
+    entries: HashMap<Key, CacheEntry<T>>,
     /// The keys of the cached items, in the order in which they are evicted.
-    order: BTreeMap<EvictionRank, Key>,
+    eviction_order: BTreeMap<EvictionRank, Key>,
     /// The downloads in progress. Dropping a sender wakes the readers that wait for it.
-    loading: HashMap<Key, watch::Sender<()>>,
+    pending_downloads: HashMap<Key, watch::Sender<()>>,
     /// The error and the time of each download that failed recently.
     failed: HashMap<Key, (Error, Instant)>,
 }
 
 /// The bytes that count as read-ahead. A slice never counts, because a reader has asked for all of
 /// it.
-fn read_ahead_share(key: &Key, bytes: u64) -> u64 {
+fn bytes_counted_as_read_ahead(key: &Key, bytes: u64) -> u64 {
     if key.3.is_none() { bytes } else { 0 }
 }
 
 impl<T> State<T> {
     fn take(&mut self, key: &Key) -> Option<CacheEntry<T>> {
-        let slot = self.slots.remove(key)?;
-        self.order.remove(&slot.rank);
-        self.used -= slot.bytes;
-        self.read_ahead_bytes -= u64::from(slot.rank.is_unread) * read_ahead_share(key, slot.bytes);
-        Some(slot)
+        let cached = self.entries.remove(key)?;
+        self.eviction_order.remove(&cached.rank);
+        self.used -= cached.bytes;
+        self.read_ahead_bytes -= u64::from(cached.rank.is_unread) * bytes_counted_as_read_ahead(key, cached.bytes);
+        Some(cached)
     }
 
     fn put(&mut self, key: Key, value: Arc<T>, bytes: u64, loaded_at: Instant, is_unread: bool) {
@@ -94,26 +95,26 @@ impl<T> State<T> {
         self.serial += 1;
         let rank = EvictionRank { is_unread, last_used: Instant::now(), serial: self.serial };
         self.used += bytes;
-        self.read_ahead_bytes += u64::from(is_unread) * read_ahead_share(&key, bytes);
-        self.order.insert(rank, key);
-        self.slots.insert(key, CacheEntry { value, bytes, loaded_at, rank });
+        self.read_ahead_bytes += u64::from(is_unread) * bytes_counted_as_read_ahead(&key, bytes);
+        self.eviction_order.insert(rank, key);
+        self.entries.insert(key, CacheEntry { value, bytes, loaded_at, rank });
     }
 
     /// Marks a cached item as just used, sets whether it is unread, and returns it.
     fn touch(&mut self, key: Key, is_unread: bool) -> Option<Arc<T>> {
-        let slot = self.take(&key)?;
-        self.put(key, Arc::clone(&slot.value), slot.bytes, slot.loaded_at, is_unread);
-        Some(slot.value)
+        let cached = self.take(&key)?;
+        self.put(key, Arc::clone(&cached.value), cached.bytes, cached.loaded_at, is_unread);
+        Some(cached.value)
     }
 
     /// Evicts items until `bytes` more fit. Returns false if too few items may be evicted yet.
     fn evict_for(&mut self, bytes: u64) -> bool {
-        let hold = Duration::from_millis(CACHE_HOLD_MS);
+        let hold = Duration::from_millis(UNREAD_HOLD_MS);
         while self.used > 0 && self.used + bytes > self.capacity {
             let is_evictable = |(rank, key): &(&EvictionRank, &Key)| {
-                !rank.is_unread || self.slots[*key].loaded_at.elapsed() >= hold
+                !rank.is_unread || self.entries[*key].loaded_at.elapsed() >= hold
             };
-            let Some((_, &key)) = self.order.iter().find(is_evictable) else { return false };
+            let Some((_, &key)) = self.eviction_order.iter().find(is_evictable) else { return false };
             self.take(&key);
         }
         true
@@ -121,7 +122,7 @@ impl<T> State<T> {
 
     fn failure(&self, key: &Key) -> Option<&Error> {
         let (error, at) = self.failed.get(key)?;
-        (at.elapsed() < Duration::from_millis(FAILURE_MS)).then_some(error)
+        (at.elapsed() < Duration::from_millis(FAILURE_CACHE_MS)).then_some(error)
     }
 }
 
@@ -130,7 +131,7 @@ pub(super) struct Cache<T> {
     state: Mutex<State<T>>,
     /// Held by the download that is waiting for memory, so that downloads get it in order.
     memory_queue: tokio::sync::Mutex<()>,
-    /// Limits the downloads in flight to `DOWNLOADS_MAX`.
+    /// Limits the downloads in flight to `RUNNING_DOWNLOADS_MAX`.
     downloads: Semaphore,
     /// Wakes the download that waits for memory, when an item is released or a download ends.
     freed: Notify,
@@ -138,21 +139,21 @@ pub(super) struct Cache<T> {
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {
-        let (slots, order, loading, failed) = Default::default();
+        let (entries, eviction_order, pending_downloads, failed) = Default::default();
         let state = State {
             capacity: 0,
             used: 0,
             read_ahead_bytes: 0,
             serial: 0,
-            slots,
-            order,
-            loading,
+            entries,
+            eviction_order,
+            pending_downloads,
             failed,
         };
         Self {
             state: Mutex::new(state),
             memory_queue: tokio::sync::Mutex::default(),
-            downloads: Semaphore::new(DOWNLOADS_MAX),
+            downloads: Semaphore::new(RUNNING_DOWNLOADS_MAX),
             freed: Notify::new(),
         }
     }
@@ -168,7 +169,7 @@ impl<T> Cache<T> {
         let mut state = self.state.lock();
         state.capacity = capacity;
         state.evict_for(0);
-        state.failed.retain(|_, (_, at)| at.elapsed() < Duration::from_millis(FAILURE_MS));
+        state.failed.retain(|_, (_, at)| at.elapsed() < Duration::from_millis(FAILURE_CACHE_MS));
     }
 
     /// Removes the items that have not been used for a while.
@@ -178,7 +179,7 @@ impl<T> Cache<T> {
             let ms = if rank.is_unread && key.3.is_some() { SLICE_IDLE_MS } else { CACHE_IDLE_MS };
             rank.last_used.elapsed() > Duration::from_millis(ms)
         };
-        let idle: Vec<Key> = state.order.iter().filter(is_idle).map(|entry| *entry.1).collect();
+        let idle: Vec<Key> = state.eviction_order.iter().filter(is_idle).map(|entry| *entry.1).collect();
         idle.iter().for_each(|key| drop(state.take(key)));
     }
 
@@ -194,19 +195,19 @@ impl<T> Cache<T> {
         if let Some(value) = state.touch(key, true) {
             return Ok(value);
         }
-        if let Some(done) = state.loading.get(&key) {
+        if let Some(done) = state.pending_downloads.get(&key) {
             return Err(Miss::Loading(done.subscribe()));
         }
         if let Some(error) = state.failure(&key) {
             return Err(error.clone().into());
         }
-        if state.loading.len() >= LOADS_MAX {
+        if state.pending_downloads.len() >= PENDING_DOWNLOADS_MAX {
             return Err(Error::too_slow().into());
         }
         let bytes = bytes.max(CACHED_BYTES_MIN);
         let (sender, done) = watch::channel(());
-        state.loading.insert(key, sender);
-        state.read_ahead_bytes += read_ahead_share(&key, bytes);
+        state.pending_downloads.insert(key, sender);
+        state.read_ahead_bytes += bytes_counted_as_read_ahead(&key, bytes);
         drop(state);
         let outcome = Some(Err(Error::too_slow()));
         start(PendingDownload { cache: Arc::clone(self), key, bytes, is_reserved: false, outcome });
@@ -214,14 +215,14 @@ impl<T> Cache<T> {
     }
 
     pub(super) fn has(&self, key: &Key) -> bool {
-        self.state.lock().slots.contains_key(key)
+        self.state.lock().entries.contains_key(key)
     }
 
     /// Whether [`Self::get`] would start no download.
     pub(super) fn is_cached_or_requested(&self, key: &Key) -> bool {
         let state = self.state.lock();
-        state.slots.contains_key(key)
-            || state.loading.contains_key(key)
+        state.entries.contains_key(key)
+            || state.pending_downloads.contains_key(key)
             || state.failure(key).is_some()
     }
 
@@ -230,7 +231,7 @@ impl<T> Cache<T> {
     pub(super) fn may_read_ahead(&self, bytes: u64, limit: u64) -> bool {
         let state = self.state.lock();
         state.read_ahead_bytes + bytes <= limit.min(state.capacity / 2)
-            && state.loading.len() < DOWNLOADS_MAX / 2
+            && state.pending_downloads.len() < RUNNING_DOWNLOADS_MAX / 2
     }
 
     /// Lets other items replace one whose reader has finished.
@@ -273,7 +274,7 @@ impl<T> PendingDownload<T> {
             let _turn = cache.memory_queue.lock().await;
             while !self.reserve() {
                 // No notification is sent when an unread item becomes evictable, so this polls.
-                let step = Duration::from_millis(CACHE_HOLD_MS / 20);
+                let step = Duration::from_millis(UNREAD_HOLD_MS / 20);
                 let _ = timeout(step, cache.freed.notified()).await;
             }
         };
@@ -298,13 +299,13 @@ impl<T> Drop for PendingDownload<T> {
     fn drop(&mut self) {
         let mut state = self.cache.state.lock();
         state.used -= u64::from(self.is_reserved) * self.bytes;
-        state.read_ahead_bytes -= read_ahead_share(&self.key, self.bytes);
+        state.read_ahead_bytes -= bytes_counted_as_read_ahead(&self.key, self.bytes);
         match self.outcome.take() {
             None => {}
             Some(Ok(value)) => state.put(self.key, value, self.bytes, Instant::now(), true),
             Some(Err(error)) => drop(state.failed.insert(self.key, (error, Instant::now()))),
         }
-        state.loading.remove(&self.key);
+        state.pending_downloads.remove(&self.key);
         self.cache.freed.notify_one();
     }
 }

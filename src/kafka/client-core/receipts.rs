@@ -1,6 +1,7 @@
-//! Purlin's share group requests without a share session, which serve HTTP workers. A record's lock
-//! belongs to a receipt: a token that the worker gets with the record, and presents to acknowledge
-//! it. A `Holder` is the random id of the delivery that has the lock. No call retries.
+//! Purlin's extension of share group requests for workers that consume over HTTP. These requests
+//! have no share session. A record's lock belongs to a receipt: a token that the worker gets with
+//! the record, and presents to acknowledge it. A `Holder` is the random id of the delivery that has
+//! the lock. No call retries.
 
 use super::connection::Connection;
 use super::coordinator::Coordinator;
@@ -24,8 +25,8 @@ use std::time::Duration;
 
 /// The member id and epoch of a share session that does not exist. A broker that does not support
 /// receipts looks for this session, and so refuses the request.
-const MEMBER: &str = "receipts";
-const SESSION_EPOCH: i32 = 1;
+const PLACEHOLDER_MEMBER_ID: &str = "receipts";
+const PLACEHOLDER_SESSION_EPOCH: i32 = 1;
 
 /// A share group and a topic that it consumes. The id tells a re-created topic from the old one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,8 +102,8 @@ impl Source {
         let partitions = partitions.iter().map(row).collect();
         let request = ShareFetchRequest {
             group_id: Some(Str::from(&*self.group)),
-            member_id: Some(Str::from(MEMBER)),
-            share_session_epoch: SESSION_EPOCH,
+            member_id: Some(Str::from(PLACEHOLDER_MEMBER_ID)),
+            share_session_epoch: PLACEHOLDER_SESSION_EPOCH,
             max_wait_ms: fetch.wait.as_millis().try_into().unwrap_or(i32::MAX),
             max_bytes: fetch.bytes_max.try_into().unwrap_or(i32::MAX),
             max_records: fetch.records_max.try_into().unwrap_or(i32::MAX),
@@ -116,7 +117,8 @@ impl Source {
         Ok(response)
     }
 
-    /// Sends acknowledgements. Returns for each, by partition, whether its lock was already lost.
+    /// Sends acknowledgements. The result has one flag for each `Ack` of a partition, which is true
+    /// if its lock was already lost.
     pub async fn acknowledge(
         &self,
         leader: &Connection,
@@ -137,8 +139,8 @@ impl Source {
         let partitions = acks.iter().map(row).collect();
         let request = ShareAcknowledgeRequest {
             group_id: Some(Str::from(&*self.group)),
-            member_id: Some(Str::from(MEMBER)),
-            share_session_epoch: SESSION_EPOCH,
+            member_id: Some(Str::from(PLACEHOLDER_MEMBER_ID)),
+            share_session_epoch: PLACEHOLDER_SESSION_EPOCH,
             topics: vec![ShareAcknowledgeTopic { topic_id, partitions, ..Default::default() }],
             unknown_tagged_fields: receipt_tag(Vec::new()),
             ..Default::default()

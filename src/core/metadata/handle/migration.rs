@@ -1,5 +1,5 @@
-//! The part that this member of the metadata Raft group plays in migrating an older release's
-//! metadata (decision 013), and the query for an older cluster's version.
+//! Migrates an older release's metadata, on this member of the metadata Raft group (decision 013).
+//! The module can also ask an older cluster for its metadata version.
 //!
 //! A member that needs the migration starts paused. Invariant: a paused member votes and
 //! replicates, but is no controller and proposes nothing except the migration's entry.
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The time limit for one call to another node, and for catching up with the Raft log.
-const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
+const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
 /// The longest wait for the snapshot that follows a migration.
 const SNAPSHOT_MS_MAX: u64 = 30_000;
@@ -78,7 +78,7 @@ impl Migration<'_> {
     pub async fn leads_with_whole_log(self) -> bool {
         let raft = &self.proposer.raft;
         let is_leader = raft.roles().state == ServerState::Leader;
-        is_leader && matches!(timeout(CALL_MAX, raft.catch_up()).await, Ok(Ok(())))
+        is_leader && matches!(timeout(CALL_TIMEOUT, raft.catch_up()).await, Ok(Ok(())))
     }
 
     /// Commits the migration's entry, if the state needs it. Repeating the call is harmless.
@@ -131,7 +131,7 @@ async fn request_lowering(
     address: &str,
 ) -> Option<ControlResponse> {
     let call = wire::pack(&ControlCall::Propose(Command::UpdateFeatures(lowering())));
-    wire::unpack(&peers.control(node, address, call, CALL_MAX).await.ok()?).ok()
+    wire::unpack(&peers.control(node, address, call, CALL_TIMEOUT).await.ok()?).ok()
 }
 
 /// Parses the current metadata version out of the refusal to lower it.

@@ -20,11 +20,12 @@ pub(super) const RECOVERING: &str = "recovering";
 /// What a member's directory holds.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
-    /// Evidence that durable state is gone.
+    /// One message for each sign that durable state was lost.
     pub(super) faults: Vec<String>,
     /// Whether the `RECOVERING` file exists.
     pub(super) recovering: bool,
-    /// The highest vote that the vote file, an entry or a snapshot proves.
+    /// The highest vote that the member is known to have had. It comes from the vote file, or from
+    /// the leader id of an entry or a snapshot.
     pub(super) vote: Option<Vote>,
     /// The last entry that was purged from the log.
     pub(super) purged: Option<LogId>,
@@ -45,10 +46,10 @@ impl Inspection {
     pub(super) fn of(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<Self, Error> {
         let recovering = disk.exists(&dir.join(RECOVERING)).map_err(Error::io(dir))?;
         let mut this = Self { recovering, ..Self::default() };
-        let stored = this.or_fault("vote", vote::read_vote(disk, dir))?;
+        let stored = this.value_or_note_fault("vote", vote::read_vote(disk, dir))?;
         let vote_is_corrupt = !this.faults.is_empty();
         this.vote = stored;
-        this.purged = this.or_fault("purge mark", vote::read_purged(disk, dir))?;
+        this.purged = this.value_or_note_fault("purge mark", vote::read_purged(disk, dir))?;
         this.flushed = vote::flushed_hint(disk, dir)?.unwrap_or(0);
         this.read_snapshots(disk, &dir.join(snapshots::SNAPSHOT_DIR), owner)?;
         this.read_log(disk, dir, raft_id(owner.node_id))?;
@@ -64,7 +65,7 @@ impl Inspection {
 
     /// Returns the value read from the file `name`. A corrupt file is recorded as a fault and
     /// yields `None`.
-    fn or_fault<T>(
+    fn value_or_note_fault<T>(
         &mut self,
         name: &str,
         read: Result<Option<T>, FileError>,
@@ -140,8 +141,9 @@ impl Inspection {
         }
     }
 
-    /// Records the faults that show when the files are compared with the state store, the on-disk
-    /// copy of the applied state. That store holds only committed entries.
+    /// Compares the files with `stored`, and adds any contradiction to `faults`. `stored` comes
+    /// from the state store, which keeps the applied state on disk and so holds only committed
+    /// entries.
     pub(super) fn compare(&mut self, stored: Option<&AppliedState>, local_id: u64) {
         let applied = stored.and_then(|stored| stored.last);
         self.note_evidence(applied, stored.map(|stored| &stored.membership));

@@ -3,9 +3,8 @@
 //! Calls get their deadlines here, because those that openraft suggests rule out long round trips
 //! and slow syncs.
 //!
-//! openraft assumes that no member loses entries. So this module never lets it see such a loss, and
-//! withholds the vote of a member that was rolled back, which means that it lacks entries that it
-//! once held.
+//! openraft assumes that no member loses entries. A member that lacks entries which it once held is
+//! *rolled back*. This module hides such a loss from openraft, and withholds that member's vote.
 
 use super::super::messages::control::ControlCall;
 use super::super::peers::{Peers, RaftCall};
@@ -44,14 +43,14 @@ const PIECE_ATTEMPTS_MAX: u32 = 5;
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
     /// When each member last responded to this leader, by the wall clock.
-    by_member: Mutex<BTreeMap<u64, Contact>>,
+    last_contacts: Mutex<BTreeMap<u64, Contact>>,
     /// The addresses that members gave in the handshakes of their own connections. A leader needs
     /// them if its followers have moved, because it cannot commit their new addresses without them.
     advertised_addresses: Mutex<BTreeMap<u64, AdvertisedAddress>>,
     /// Which network links between nodes are broken, as far as this node knows.
     links: Mutex<Arc<Links>>,
     /// The voters whose heartbeats this member missed when it was last the controller.
-    missed: Mutex<Vec<NodeId>>,
+    voters_with_missed_heartbeats: Mutex<Vec<NodeId>>,
     /// The last leader that this member followed, and for how long that leader must be silent
     /// before an election.
     last_leader: Mutex<Option<(NodeId, Duration)>>,
@@ -77,7 +76,7 @@ pub(crate) struct Contact {
 
 impl Contacts {
     fn note(&self, member: u64, now: TimestampMs, caught_up: bool) {
-        let mut contacts = self.by_member.lock();
+        let mut contacts = self.last_contacts.lock();
         let contact =
             contacts.entry(member).or_insert(Contact { last_response: now, caught_up: None });
         contact.last_response = now;
@@ -88,7 +87,7 @@ impl Contacts {
 
     /// When `member` last responded, and when it last had all entries.
     pub(crate) fn of(&self, member: u64) -> Option<Contact> {
-        self.by_member.lock().get(&member).copied()
+        self.last_contacts.lock().get(&member).copied()
     }
 
     /// Records the leader that this member follows, and for how long it must be silent before an
@@ -104,12 +103,12 @@ impl Contacts {
     }
 
     pub(crate) fn set_missed(&self, voters: Vec<NodeId>) {
-        *self.missed.lock() = voters;
+        *self.voters_with_missed_heartbeats.lock() = voters;
     }
 
     /// Whether this member missed the heartbeats of `voter` when it was last the controller.
     pub(crate) fn is_missed(&self, voter: NodeId) -> bool {
-        self.missed.lock().contains(&voter)
+        self.voters_with_missed_heartbeats.lock().contains(&voter)
     }
 
     pub(crate) fn links(&self) -> Arc<Links> {
@@ -226,9 +225,10 @@ impl Connection {
         response.and_then(|payload| wire::unpack(&payload)).map_err(|error| CallError::new(&error))
     }
 
-    /// The vote to show openraft when the member responds with `member_vote` to a call with the
-    /// vote `sent`. A vote for this node in a term that this node has forgotten is replaced by one
-    /// of the next term, so that openraft does not resume the forgotten term.
+    /// Returns the vote to show openraft. The call carried the vote `sent`, and the member
+    /// responded with `member_vote`. That may be a vote for this node in a term that this node has
+    /// forgotten. It is then replaced by one of the next term, so that openraft does not resume the
+    /// forgotten term.
     fn sanitized_vote(&self, member_vote: Vote, sent: Vote) -> Vote {
         progress::supersede_forgotten_vote(self.target, member_vote, sent, self.network.log.vote())
     }

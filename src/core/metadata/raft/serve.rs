@@ -1,4 +1,4 @@
-//! The server side of Raft calls between the members of the metadata quorum, which checks each call
+//! The server side of Raft calls between the members of the metadata quorum. It checks each call
 //! before openraft sees it. A member's cold start is the time from its start until it has led or
 //! caught up with a leader. Two members hold different histories if their logs contradict each
 //! other in applied entries.
@@ -35,9 +35,9 @@ pub(crate) struct Service {
     cluster_id: ClusterId,
     /// The snapshot that is arriving.
     snapshot_buffer: Mutex<SnapshotBuffer>,
-    /// Makes an undecodable append be logged only once, because the controller resends it many
-    /// times a second.
-    undecodable: Once,
+    /// An undecodable append is logged only once, because the controller resends it many times a
+    /// second.
+    log_undecodable_once: Once,
 }
 
 /// Collects the pieces of the snapshot that is being received.
@@ -49,7 +49,7 @@ struct IncomingSnapshot {
     meta: SnapshotMeta,
     bytes: Vec<u8>,
     /// When the latest piece arrived.
-    last_piece: Instant,
+    last_piece_at: Instant,
 }
 
 fn declined(what: impl fmt::Display) -> Declined {
@@ -58,7 +58,7 @@ fn declined(what: impl fmt::Display) -> Declined {
 
 impl Service {
     pub(crate) fn new(voter: Arc<Voter>, cluster_id: ClusterId) -> Self {
-        Self { voter, cluster_id, snapshot_buffer: Mutex::default(), undecodable: Once::new() }
+        Self { voter, cluster_id, snapshot_buffer: Mutex::default(), log_undecodable_once: Once::new() }
     }
 
     /// Responds to one call. An error means that nothing was acknowledged.
@@ -67,7 +67,7 @@ impl Service {
             RaftCall::Append(request) => {
                 self.snapshot_buffer.lock().drop_stale();
                 let request = wire::unpack(&request).inspect_err(|error| {
-                    self.undecodable.call_once(|| {
+                    self.log_undecodable_once.call_once(|| {
                         purlin_base::error!(%error, "cannot decode metadata from the controller; upgrade this node");
                     });
                 })?;
@@ -115,9 +115,9 @@ impl Service {
             // accept its commit index, which nothing has checked.
             return Ok(AppendResponse::HigherVote(local_vote));
         }
-        let is_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
+        let is_membership_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
         let count = append_policy
-            .count(request.entries.iter().map(|entry| (entry.log_id, is_change(entry))), committed);
+            .count(request.entries.iter().map(|entry| (entry.log_id, is_membership_change(entry))), committed);
         let is_partial = count < request.entries.len() || append_policy == AppendPolicy::Committed;
         request.entries.truncate(count);
         let last = request.entries.last().map(|entry| entry.log_id);
@@ -138,9 +138,9 @@ impl Service {
         }
     }
 
-    /// Handles a vote request. Special requests for term 0 are queries, which change nothing: the
-    /// pre-vote, the two checks after a start, and the question whether a shorter log would get
-    /// this member's vote.
+    /// Handles a vote request. Four special requests for term 0 are only queries, and change
+    /// nothing. One is the pre-vote, two ask about this member's cold start, and one asks whether
+    /// it would vote for a candidate with a shorter log.
     async fn vote(&self, mut request: VoteRequest) -> Result<VoteResponse, Declined> {
         let voter = &self.voter;
         // This query asks for the member's vote and the end of its log.
@@ -237,7 +237,7 @@ impl SnapshotBuffer {
     /// Frees the memory of a transfer that its sender has abandoned.
     fn drop_stale(&mut self) {
         let idle = Duration::from_millis(RAFT_SNAPSHOT_IDLE_MS);
-        if self.0.as_ref().is_some_and(|incoming| incoming.last_piece.elapsed() > idle) {
+        if self.0.as_ref().is_some_and(|incoming| incoming.last_piece_at.elapsed() > idle) {
             self.0 = None;
         }
     }
@@ -256,7 +256,7 @@ impl SnapshotBuffer {
         if offset == 0 {
             let meta = piece.meta.clone();
             let bytes = Vec::new();
-            self.0 = Some(IncomingSnapshot { meta, bytes, last_piece: Instant::now() });
+            self.0 = Some(IncomingSnapshot { meta, bytes, last_piece_at: Instant::now() });
         }
         let incoming_snapshot =
             self.0.as_mut().filter(|incoming_snapshot| incoming_snapshot.meta == piece.meta);
@@ -265,7 +265,7 @@ impl SnapshotBuffer {
         if let Some(incoming_snapshot) = incoming_snapshot {
             if length == offset {
                 incoming_snapshot.bytes.extend_from_slice(&piece.data);
-                incoming_snapshot.last_piece = Instant::now();
+                incoming_snapshot.last_piece_at = Instant::now();
                 return Ok(None);
             }
             let is_duplicate = incoming_snapshot.bytes.get(offset..end) == Some(&piece.data[..]);

@@ -5,10 +5,11 @@
 //! Purlin, the announcement only ends the lease early, so the election obeys every rule of an
 //! ordinary one.
 //!
-//! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
+//! Invariant: a leader that has announced a successor stops leading within a few leases, whatever
+//! the successor does.
 //!
-//! The announcement is called a release. The lease is the time after a leader's last call during
-//! which a voter refuses to elect another.
+//! The announcement is a `Release`. The lease is the time after a leader's last call during which a
+//! voter refuses to elect another.
 
 use super::rules::{self, PollResponses, Report};
 use super::voter::Voter;
@@ -21,16 +22,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Leases after which a leader steps down if the successor that it named has not taken over.
-const TRANSFER_LEASES: u32 = 2;
+/// How long a leader waits for its successor to take over, in lease periods. Then it steps down.
+const TRANSFER_WAIT_LEASES: u32 = 2;
 
 impl Release {
     pub(super) fn new(leader: Vote, successor: u64) -> Self {
         Self { leader, successor }
     }
 
-    /// Whether this release ends the lease of a member with this vote. A delayed release does not
-    /// end a later leadership.
+    /// Whether this release comes from the leader that `vote` names, and so ends its lease. A
+    /// delayed release does not end a later leadership.
     pub(super) fn ends(self, vote: Vote) -> bool {
         self.leader == vote
     }
@@ -41,15 +42,16 @@ impl Release {
         self.ends(vote) && self.successor == id
     }
 
-    /// The vote with which the leader steps down if nobody takes over. It outranks no candidate.
+    /// The vote with which the leader steps down if nobody takes over. It is the lowest vote of the
+    /// next term, so it blocks no candidate.
     pub(super) fn fallback(self) -> Option<Vote> {
         let next = Vote::new(self.leader.leader_id.term + 1, 0);
         (!Mutant::TransferNeverEnds.is_active()).then_some(next)
     }
 }
 
-/// Whether a voter follows the leader with this vote, and would count in its successor's election.
-/// A voter that is `rolled_back`, having lost entries that it once held, would not.
+/// Whether the voter that sent `report` could help to elect a successor. It must follow `leader`,
+/// and must not have lost entries that it once held (`rolled_back`).
 pub(super) fn is_supporter(leader: Vote, report: Option<Report>) -> bool {
     report.is_some_and(|report| report.vote == leader && !report.rolled_back)
 }
@@ -136,7 +138,7 @@ impl Voter {
             let latest = *releases.borrow_and_update();
             let is_own = |release: &Release| release.leader.leader_id.node_id == self.id;
             let Some(release) = latest.filter(is_own) else { continue };
-            sleep(self.timing().lease() * TRANSFER_LEASES).await;
+            sleep(self.timing().lease() * TRANSFER_WAIT_LEASES).await;
             while release.ends(self.log().vote())
                 && let Some(vote) = release.fallback()
             {

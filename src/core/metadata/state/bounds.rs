@@ -23,7 +23,8 @@ use purlin_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The decisions of one leader node. Repeating it changes nothing.
+/// The command with which one node advances the bounds of partitions that it leads. Repeating it
+/// changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceBounds(Vec<Advance>);
 
@@ -41,16 +42,16 @@ pub struct Advance {
 pub enum Bound {
     /// The start of the whole log, local and remote.
     LogStart(Offset),
-    /// The compaction horizon, with the partition epoch in which every replica had flushed up to
-    /// it.
+    /// The compaction horizon, and a partition epoch. In that epoch, every replica had flushed up
+    /// to the horizon.
     Horizon(Offset, PartitionEpoch),
     /// The start of the local log, with a timestamp that no record before it exceeds.
     LocalStart(Offset, TimestampMs),
-    /// Replaces the manifest whose generation number is given with the one that the pointer names.
-    /// `None` gives up the remote tier.
+    /// Switches to a new manifest. The number is the generation of the manifest that is replaced. A
+    /// pointer of `None` gives up the remote tier.
     Pointer(u64, Option<Pointer>),
-    /// Records in the metadata a high watermark that the partition has reached, with the leader
-    /// epoch of the record before it.
+    /// A high watermark that the partition has reached, and the leader epoch of the last record
+    /// below it.
     Commit(Offset, LeaderEpoch),
     /// An operator acknowledges that the partition's elections so far may have lost records.
     LossAcknowledged,
@@ -87,15 +88,15 @@ impl Advance {
     }
 
     /// Yields this advance, preceded by a `Commit` advance if it needs one. If this advance moves a
-    /// log start, `deleted_by` gets the new start, and returns a `Commit` if that start deletes
-    /// every committed record. The metadata must then keep the high watermark and its epoch, which
-    /// no log shows any more.
+    /// log start, `commit_if_all_deleted` gets the new start, and returns a `Commit` if that start
+    /// deletes every committed record. The metadata must then keep the high watermark and its
+    /// epoch, which no log shows any more.
     pub fn with_commit(
         self,
-        deleted_by: impl FnOnce(Offset) -> Option<Commit>,
+        commit_if_all_deleted: impl FnOnce(Offset) -> Option<Commit>,
     ) -> impl Iterator<Item = Self> {
         let commit = match self.bound {
-            Bound::LogStart(start) | Bound::LocalStart(start, _) => deleted_by(start),
+            Bound::LogStart(start) | Bound::LocalStart(start, _) => commit_if_all_deleted(start),
             _ => None,
         };
         commit

@@ -31,9 +31,9 @@ pub enum SurvivingData {
     Lost,
 }
 
-/// What remains of a partition if only the nodes for which `holders` returns true survive.
-pub fn surviving_data(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> SurvivingData {
-    let any = |ids: &[NodeId]| ids.iter().copied().any(&holders);
+/// What remains of a partition if only the nodes for which `survives` returns true survive.
+pub fn surviving_data(partition: &Partition, survives: impl Fn(NodeId) -> bool) -> SurvivingData {
+    let any = |ids: &[NodeId]| ids.iter().copied().any(&survives);
     if any(&partition.isr) || any(&partition.elr) {
         SurvivingData::Complete
     } else if any(&partition.replicas) {
@@ -68,7 +68,7 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
     let unused_delta = &mut super::Delta::default();
     configs::store(&mut state, &ConfigResource::BrokerDefault, cluster, unused_delta);
     for topic in before.topics() {
-        let shrunk = |(_, partition)| Arc::new(shrink(partition, local_node, survivors));
+        let shrunk = |(_, partition)| Arc::new(surviving_partition(partition, local_node, survivors));
         let mut next = Topic {
             partitions: topic.partitions().map(shrunk).collect(),
             // The topic grows back to its replication factor as nodes join. A higher target from an
@@ -79,7 +79,7 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
         next.note_replenished(before.metadata_version());
         for (index, partition) in topic.partitions() {
             if surviving_data(partition, |id| survivors.contains(&id)) != SurvivingData::Complete {
-                next.risky_elections.insert_mut(index, accepted_loss(partition, local_node));
+                next.risky_elections.insert_mut(index, accepted_loss_record(partition, local_node));
             }
         }
         state.topics.insert_mut(topic.name.clone(), next);
@@ -93,9 +93,9 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
     state
 }
 
-/// As [`recover`], for a copy of a cluster's data that becomes the new cluster `cluster_id` while
-/// the original lives on. The result has no address of the original's nodes or of the clusters that
-/// it mirrors, and owns none of the original's objects in the object store.
+/// As [`recover`], but turns a copy of a cluster's data into the new cluster `cluster_id`. The
+/// original cluster may keep running. The result has no address of the original's nodes or of the
+/// clusters that it mirrors, and owns none of the original's objects in the object store.
 pub fn separate(
     before: &State,
     local_node: NodeId,
@@ -117,10 +117,10 @@ pub fn separate(
     state
 }
 
-/// The record of a possibly lossy election, for a partition without a complete survivor. It keeps
-/// nodes from deleting unassigned copies of the partition. It is marked as acknowledged, so that
-/// health checks do not report a loss that the operator has accepted.
-fn accepted_loss(partition: &Partition, local_node: NodeId) -> RiskyElection {
+/// Builds the record that a partition may have lost data, because no member of its ISR or ELR
+/// survives. It keeps nodes from deleting unassigned copies of the partition. It is marked as
+/// acknowledged, so that health checks do not report a loss that the operator has accepted.
+fn accepted_loss_record(partition: &Partition, local_node: NodeId) -> RiskyElection {
     RiskyElection {
         risk: Risk::NoEligibleLog,
         leader: local_node,
@@ -131,7 +131,7 @@ fn accepted_loss(partition: &Partition, local_node: NodeId) -> RiskyElection {
 }
 
 /// The partition with only its surviving replicas, no leader, and raised epochs.
-fn shrink(before: &Partition, local_node: NodeId, survivors: &BTreeSet<NodeId>) -> Partition {
+fn surviving_partition(before: &Partition, local_node: NodeId, survivors: &BTreeSet<NodeId>) -> Partition {
     let surviving = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| survivors.contains(id)).collect()
     };

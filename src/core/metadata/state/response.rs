@@ -173,8 +173,8 @@ pub enum RefusalKind {
 }
 
 impl RefusalKind {
-    /// Whether a leader may forget an ISR change that got this refusal, and use the committed ISR
-    /// alone again.
+    /// Whether this refusal of an ISR change is final. The leader may then forget the change, and
+    /// use the committed ISR alone again.
     ///
     /// That is safe only if the change can have had no effect, now or earlier. A refusal for an old
     /// epoch may be the response to a retry whose first attempt was applied. The leader then uses

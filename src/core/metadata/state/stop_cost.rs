@@ -129,7 +129,7 @@ impl NodeAvailability {
         availability
     }
 
-    /// Adds a node, or what else is known about it. The first reason for its absence stays.
+    /// Records a node and why it is absent. A node that already has a reason keeps it.
     pub fn add(&mut self, node: NodeId, absence: Option<Absence>) {
         let known = self.0.entry(node).or_default();
         *known = known.or(absence);
@@ -147,9 +147,8 @@ pub struct StopCostBuilder<'a> {
     /// The nodes that would stop.
     nodes: &'a [NodeId],
     availability: NodeAvailability,
-    /// The costs, keyed by impact and by whether waiting helps. The number beside a cost is the
-    /// value of `topics_seen` when a partition was last added to it, which keeps it from counting a
-    /// topic twice.
+    /// The costs, keyed by impact and by whether waiting helps. Beside each cost is the number of
+    /// the last topic that it counted, so that it counts no topic twice.
     costs_by_impact: BTreeMap<(StopImpact, bool), (Cost, usize)>,
     /// How many topics were added so far, which is also the number of the current one.
     topics_seen: usize,
@@ -166,24 +165,25 @@ impl<'a> StopCostBuilder<'a> {
     #[must_use]
     pub fn cost_in(mut self, state: &State, voters: &[NodeId]) -> StopCost {
         for topic in state.topics() {
-            let configured = shared_config(state, &topic.name).insync_replicas_min;
+            let configured_insync_min = shared_config(state, &topic.name).insync_replicas_min;
             let partitions = topic.partitions().map(|(_, partition)| partition);
-            self.add_topic(topic.name.as_str(), configured, partitions);
+            self.add_topic(topic.name.as_str(), configured_insync_min, partitions);
         }
         self.cost(voters)
     }
 
-    /// Counts one topic, whose `min.insync.replicas` is `configured` if it is set anywhere.
+    /// Counts one topic. `configured_insync_min` is its `min.insync.replicas`, if that is set
+    /// anywhere.
     pub fn add_topic<'p>(
         &mut self,
         name: &str,
-        configured: Option<i32>,
+        configured_insync_min: Option<i32>,
         partitions: impl Iterator<Item = &'p Partition>,
     ) {
         self.topics_seen += 1;
         for partition in partitions {
             if partition.isr.iter().any(|id| self.nodes.contains(id)) {
-                self.add_partition(name, configured, partition);
+                self.add_partition(name, configured_insync_min, partition);
             }
         }
     }
@@ -198,12 +198,12 @@ impl<'a> StopCostBuilder<'a> {
         let is_running = |id: &NodeId| self.availability.absence(*id) != Some(Absence::Down);
         let stops_a_voter = voters.iter().any(|id| self.nodes.contains(id) && is_running(id));
         if stops_a_voter && 2 * (staying.len() - absent.len()) <= voters.len() {
-            self.entry(StopImpact::Quorum, 2 * staying.len() > voters.len(), &absent);
+            self.note_impact(StopImpact::Quorum, 2 * staying.len() > voters.len(), &absent);
         }
         StopCost { costs: self.costs_by_impact.into_values().map(|(cost, _)| cost).collect() }
     }
 
-    fn add_partition(&mut self, topic: &str, configured: Option<i32>, partition: &Partition) {
+    fn add_partition(&mut self, topic: &str, configured_insync_min: Option<i32>, partition: &Partition) {
         let stays =
             |id: &NodeId| !self.nodes.contains(id) && self.availability.absence(*id).is_none();
         let (copies, needed) = if partition.is_reassigning() {
@@ -213,17 +213,17 @@ impl<'a> StopCostBuilder<'a> {
             after.isr.retain(stays);
             let statuses = &BrokerStatuses::default();
             let election =
-                Election { statuses, insync_min: configured, unclean: false, partition_id: None };
+                Election { statuses, insync_min: configured_insync_min, unclean: false, partition_id: None };
             election.complete_reassignment(&mut after);
-            (after.isr.len(), insync_min(configured, &after))
+            (after.isr.len(), insync_min(configured_insync_min, &after))
         } else {
-            (partition.isr.iter().filter(|id| stays(id)).count(), insync_min(configured, partition))
+            (partition.isr.iter().filter(|id| stays(id)).count(), insync_min(configured_insync_min, partition))
         };
         if copies >= needed.max(2) {
             return;
         }
         let mut target = partition.target();
-        let needed_later = insync_min_of(configured, target.len());
+        let needed_later = insync_min_of(configured_insync_min, target.len());
         target.retain(|id| !self.nodes.contains(id));
         let absent = |id: &NodeId| {
             let is_added = partition.adding.contains(id);
@@ -241,18 +241,18 @@ impl<'a> StopCostBuilder<'a> {
             if !occurs {
                 continue;
             }
-            let (cost, counted_last) = self.entry(harm, waiting_helps, &absent);
+            let (cost, last_counted_topic) = self.note_impact(harm, waiting_helps, &absent);
             cost.partitions += 1;
-            if std::mem::replace(counted_last, topic_number) != topic_number {
+            if std::mem::replace(last_counted_topic, topic_number) != topic_number {
                 cost.topic_count += 1;
                 cost.topics.extend((cost.topics.len() < TOPICS_MAX).then(|| topic.to_owned()));
             }
         }
     }
 
-    /// The entry of `costs_by_impact`, which is created if necessary. If waiting helps, the
-    /// `absent` nodes are added to those that it waits for.
-    fn entry(
+    /// Returns the impact's entry in `costs_by_impact`, and creates it if necessary. If waiting
+    /// helps, the `absent` nodes are added to those that it waits for.
+    fn note_impact(
         &mut self,
         harm: StopImpact,
         waiting_helps: bool,

@@ -189,8 +189,8 @@ impl Acl {
         }
     }
 
-    /// Rejects an ACL that Kafka's API would accept but that would have no effect, such as one
-    /// whose operation no request needs on that type of resource.
+    /// Rejects an ACL that would have no effect, although Kafka's API accepts it. For example, no
+    /// request needs `Write` on a group.
     pub fn check_effect(&self) -> Result<(), String> {
         use Operation as O;
         if self.pattern_type == PatternType::Prefixed && self.name.ends_with(WILDCARD) {

@@ -74,7 +74,7 @@ pub enum Step {
     /// Send these bytes; the client is authenticated.
     Accept(Vec<u8>, Login),
     Reject(Rejection),
-    /// The client has seen the error challenge; reject it now.
+    /// The client has acknowledged OAUTHBEARER's error challenge, so its login fails now.
     Acknowledged(Rejection),
     /// Check the password, and continue with [`Step::after_password`].
     CheckPassword {

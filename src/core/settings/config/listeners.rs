@@ -42,20 +42,20 @@ impl InvalidSetting {
     }
 }
 
-/// `NAME://HOST:PORT`. The host may be empty.
-type Entry = (String, HostPort);
+/// One item of a listener list, written as `NAME://HOST:PORT`. The host may be empty.
+type NamedAddress = (String, HostPort);
 
-fn is_name(name: &str) -> bool {
+fn is_valid_listener_name(name: &str) -> bool {
     (1..=100).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
 /// Parses the list of listeners that is the value of the setting `key`.
-fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, InvalidSetting> {
-    let mut entries: Vec<Entry> = Vec::new();
+fn parse_listener_list(key: &str, list: Option<&str>) -> Result<Vec<NamedAddress>, InvalidSetting> {
+    let mut entries: Vec<NamedAddress> = Vec::new();
     for item in items(list.unwrap_or_default()) {
         let entry =
-            item.split_once("://").filter(|(name, _)| is_name(name)).and_then(|(name, rest)| {
+            item.split_once("://").filter(|(name, _)| is_valid_listener_name(name)).and_then(|(name, rest)| {
                 let port = rest.strip_prefix(':').and_then(|port| port.parse().ok());
                 let hostless = port.map(|port| HostPort { host: String::new(), port });
                 Some((name.to_ascii_uppercase(), hostless.or_else(|| HostPort::parse(rest))?))
@@ -81,7 +81,7 @@ fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, InvalidSetting> 
     Ok(entries)
 }
 
-fn render(entries: &[Entry]) -> String {
+fn render(entries: &[NamedAddress]) -> String {
     let items: Vec<String> = entries.iter().map(|(name, at)| format!("{name}://{at}")).collect();
     items.join(",")
 }
@@ -106,7 +106,7 @@ impl HostPort {
 }
 
 /// Parses a list of `NAME:PROTOCOL` pairs.
-fn protocol_map(list: &str) -> Result<Vec<(&str, Protocol)>, InvalidSetting> {
+fn parse_protocol_map(list: &str) -> Result<Vec<(&str, Protocol)>, InvalidSetting> {
     let pair = |item| {
         let parsed = str::split_once(item, ':')
             .and_then(|(name, protocol)| Some((name.trim(), Protocol::from_name(protocol)?)));
@@ -134,7 +134,7 @@ impl NodeConfig {
     /// Checks the listeners while the settings are loaded. The default security protocol is not
     /// known yet, so it is guessed from the name of the first advertised listener.
     pub(super) fn check_listeners(&self, settings: &Layer) -> Result<(), Error> {
-        let advertised = entries(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
+        let advertised = parse_listener_list(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
         let likely_protocol = advertised.first().and_then(|(name, _)| Protocol::from_name(name));
         let Err(InvalidSetting { key, reason }) =
             self.resolve_listeners(likely_protocol.unwrap_or_default())
@@ -149,14 +149,14 @@ impl NodeConfig {
     /// if no setting gives one.
     fn resolve_listeners(&self, fallback: Protocol) -> Result<Vec<ListenerConfig>, InvalidSetting> {
         let settings = &self.broker;
-        let mut bound = entries(LISTENERS, settings.get(LISTENERS))?;
+        let mut bound = parse_listener_list(LISTENERS, settings.get(LISTENERS))?;
         if bound.is_empty() {
             let protocol = settings.get(PROTOCOL).map_or(Some(fallback), Protocol::from_name);
             let protocol =
                 protocol.ok_or_else(|| InvalidSetting::new(PROTOCOL, Protocol::EXPECTED))?;
             bound.push((protocol.name().to_owned(), self.kafka.clone()));
         }
-        let advertised = entries(ADVERTISED, settings.get(ADVERTISED))?;
+        let advertised = parse_listener_list(ADVERTISED, settings.get(ADVERTISED))?;
         check_addresses(&bound, &advertised)?;
         for key in settings.given().keys() {
             // A key for an unknown listener is refused. If the name is a typo, the intended
@@ -169,8 +169,8 @@ impl NodeConfig {
                 return Err(InvalidSetting::new(key, "`listeners` has no listener of this name"));
             }
         }
-        let map = protocol_map(settings.get(PROTOCOL_MAP).unwrap_or_default())?;
-        let listener = |(index, (name, address)): (usize, &Entry)| {
+        let map = parse_protocol_map(settings.get(PROTOCOL_MAP).unwrap_or_default())?;
+        let listener = |(index, (name, address)): (usize, &NamedAddress)| {
             let mapped = map.iter().find(|(mapped, _)| mapped.eq_ignore_ascii_case(name));
             let protocol = mapped.map(|(_, protocol)| *protocol).or(Protocol::from_name(name));
             let protocol = protocol.ok_or_else(|| {
@@ -214,8 +214,8 @@ impl NodeConfig {
         let outranks =
             |flag_key: &str, list: &str| rank(flag_key) >= rank(list) && rank(flag_key) > Some(0);
         let (Ok(mut bound), Ok(mut advertised)) = (
-            entries(LISTENERS, self.broker.get(LISTENERS)),
-            entries(ADVERTISED, self.broker.get(ADVERTISED)),
+            parse_listener_list(LISTENERS, self.broker.get(LISTENERS)),
+            parse_listener_list(ADVERTISED, self.broker.get(ADVERTISED)),
         ) else {
             return;
         };
@@ -259,9 +259,9 @@ impl NodeConfig {
 }
 
 /// Rejects addresses that cannot be bound, or that clients could not use.
-fn check_addresses(bound: &[Entry], advertised: &[Entry]) -> Result<(), InvalidSetting> {
+fn check_addresses(bound: &[NamedAddress], advertised: &[NamedAddress]) -> Result<(), InvalidSetting> {
     for (index, (name, address)) in bound.iter().enumerate() {
-        let clashes = |(_, other): &&Entry| {
+        let clashes = |(_, other): &&NamedAddress| {
             let this = bind_address(address);
             let other = bind_address(other);
             this.port == other.port
@@ -274,7 +274,7 @@ fn check_addresses(bound: &[Entry], advertised: &[Entry]) -> Result<(), InvalidS
         }
     }
     for (index, (name, address)) in advertised.iter().enumerate() {
-        let has_same_address = |(_, other): &&Entry| other == address && address.port != 0;
+        let has_same_address = |(_, other): &&NamedAddress| other == address && address.port != 0;
         let reason = if !bound.iter().any(|(known, _)| known == name) {
             let known: Vec<&str> = bound.iter().map(|(known, _)| known.as_str()).collect();
             format!(

@@ -1,10 +1,10 @@
-//! A log's side of a flush: what the job has to sync, whether the write-ahead log can take it,
-//! and how far the flushed offset moves afterwards.
+//! Starts and finishes the flushes of one log. A start decides what to sync, and a finish advances
+//! the flushed offset.
 //!
 //! A small flush writes the new batches to the node's write-ahead log. Any other flush syncs the
 //! log's own files.
 //!
-//! A flush's *job* holds that work, so that it can run without access to the log.
+//! A `FlushJob` holds the I/O in between, so that it can run without access to the log.
 
 use super::durability::Durability;
 use super::log::Log;
@@ -53,24 +53,24 @@ impl Log {
 }
 
 impl Flushing<'_> {
-    /// Collects what has to be synced so that all that was appended so far is durable. `None`
-    /// when nothing has to, while another flush of this log is under way, or when the log failed.
+    /// Starts a flush that makes all appends so far durable. Returns `None` if they already are, if
+    /// another flush of this log is in flight, or if the log has failed.
     pub fn start_flush(&mut self) -> Option<FlushJob> {
-        if !self.can_flush() || !self.durability().needs_flush() {
+        if !self.check_can_flush() || !self.durability().needs_flush() {
             return None;
         }
-        self.start_small_flush().or_else(|| self.start_sync())
+        self.start_small_flush().or_else(|| self.start_segment_sync())
     }
 
     /// As [`Self::start_flush`], without the write-ahead log.
     pub fn start_segment_flush(&mut self) -> Option<FlushJob> {
-        (self.can_flush() && self.durability().needs_flush()).then(|| self.start_sync())?
+        (self.check_can_flush() && self.durability().needs_flush()).then(|| self.start_segment_sync())?
     }
 
     /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the
     /// disk.
     pub fn start_small_flush(&mut self) -> Option<FlushJob> {
-        let entry = self.can_flush().then(|| self.durability().wal_entry())??;
+        let entry = self.check_can_flush().then(|| self.durability().wal_entry())??;
         self.segments.active().dirty = false;
         let mut job = self.begin_job(Vec::new());
         job.small =
@@ -87,7 +87,7 @@ impl Flushing<'_> {
 
     /// Whether the log has not failed and has no flush in flight. It first marks the log as failed
     /// if a sync in the background has failed.
-    fn can_flush(&mut self) -> bool {
+    fn check_can_flush(&mut self) -> bool {
         if self.durability().has_failed_in_background() {
             let why = self.wal_member.as_ref().and_then(|wal_member| wal_member.failure());
             self.dir.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
@@ -96,15 +96,15 @@ impl Flushing<'_> {
     }
 
     /// Starts a flush that syncs the segments.
-    fn start_sync(&mut self) -> Option<FlushJob> {
+    fn start_segment_sync(&mut self) -> Option<FlushJob> {
         let mut files = self.unsynced.take_files();
         let last = self.segments.len().saturating_sub(1);
-        let mut unopened = None;
+        let mut open_error = None;
         for (segment_index, segment) in self.segments.iter_mut().enumerate() {
             if segment.dirty {
                 match segment.files.log_for_writing() {
                     Ok(file) => files.push(file),
-                    Err(error) => unopened = Some(error),
+                    Err(error) => open_error = Some(error),
                 }
                 segment.dirty = false;
             }
@@ -112,7 +112,7 @@ impl Flushing<'_> {
                 segment.files.unpin();
             }
         }
-        if let Some(error) = unopened {
+        if let Some(error) = open_error {
             let cause = (!self.durability().needs_replay(&error)).then_some(&error);
             self.dir.fail_with_cause(&format!("opening a segment to sync it: {error}"), cause);
             return None;
@@ -178,9 +178,9 @@ impl Flushing<'_> {
     /// Makes everything durable in the log's own files, and blocks until it is.
     pub(crate) fn flush_now(&mut self) -> Result<(), Error> {
         self.dir.check_failure()?;
-        if self.can_flush()
+        if self.check_can_flush()
             && (self.durability().has_records_only_in_wal() || self.durability().needs_flush())
-            && let Some(job) = self.start_sync()
+            && let Some(job) = self.start_segment_sync()
         {
             let result = job.run();
             self.finish_flush(job, result)?;

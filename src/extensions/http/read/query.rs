@@ -1,6 +1,7 @@
 //! Parses the parameters of `GET /v1/topics/T/records`, and opens a reader at the requested start.
 //!
-//! A cursor is the text with a position in each partition, which a client sends back to continue.
+//! A cursor is a token that encodes a position in each partition. A client sends it back to
+//! continue a read.
 
 use super::cursor::{Cursor, PARTITIONS_MAX};
 use super::last::find_last;
@@ -25,7 +26,7 @@ const LIMIT_MAX: usize = 10_000;
 
 /// The most times that a start is looked up. A lookup is repeated if retention deletes the offset
 /// that it found before the first fetch.
-const START_ATTEMPTS: usize = 3;
+const START_LOOKUPS_MAX: usize = 3;
 
 /// Where a read begins.
 enum Start {
@@ -52,7 +53,7 @@ pub(super) struct Query {
 }
 
 /// Decodes the cursor in the parameter or header called `name`.
-fn after(name: &str, text: &str) -> Result<Start, Error> {
+fn parse_cursor(name: &str, text: &str) -> Result<Start, Error> {
     Cursor::decode(text).map(Start::After).ok_or_else(|| {
         Error::bad_request(format!("{name} is not a cursor")).with_advice(
             "Pass a response's `after` or an event's id unchanged. An offset goes in `offset`.",
@@ -61,7 +62,7 @@ fn after(name: &str, text: &str) -> Result<Start, Error> {
 }
 
 /// Fails if `count` is more partitions than one read may cover.
-fn check_count(topic: &str, count: usize) -> Result<(), Error> {
+fn check_partition_count(topic: &str, count: usize) -> Result<(), Error> {
     if count <= PARTITIONS_MAX {
         return Ok(());
     }
@@ -85,11 +86,11 @@ impl Query {
         let resumed = call.header("last-event-id");
         let resumed = resumed.filter(|id| !id.is_empty() && wants_events(call.headers()));
         let start = match (resumed, params.text("after")?, params.text("offset")?) {
-            (Some(id), ..) => after("Last-Event-ID", id)?,
+            (Some(id), ..) => parse_cursor("Last-Event-ID", id)?,
             (_, Some(_), Some(_)) => {
                 return Err(Error::bad_request("give offset or after, not both"));
             }
-            (_, Some(cursor), None) => after("after", cursor)?,
+            (_, Some(cursor), None) => parse_cursor("after", cursor)?,
             (_, None, offset) => start_at(offset.unwrap_or("latest"), SystemClock.now())
                 .map(Start::At)
                 .map_err(|cause| Error::bad_request(cause).at("offset"))?,
@@ -102,7 +103,7 @@ impl Query {
         }
         partitions.sort_dyn();
         partitions.dedup();
-        check_count(call.name(0), partitions.len())?;
+        check_partition_count(call.name(0), partitions.len())?;
         let Scope { topic, key, decodes } = Scope::of(call, &params)?;
         Ok(Self {
             topic: topic.into(),
@@ -135,10 +136,10 @@ impl Query {
         caller.check(&self.rights())?;
         let session = caller.reading_session(&self.topic, self.decodes).await?;
         let is_fixed = matches!(self.start, Start::After(Cursor { start: None, .. }));
-        let mut attempts_left = if is_fixed { 1 } else { START_ATTEMPTS };
+        let mut attempts_left = if is_fixed { 1 } else { START_LOOKUPS_MAX };
         loop {
             let Cursor { topic_id, covers_all_partitions, turn, start, positions } =
-                self.cursor(caller, &session).await?;
+                self.resolve_start(caller, &session).await?;
             let mut reader = Reader::new(caller, &session, fetch_bytes, output_bytes);
             // `turn` is the index of the partition that is served first, so that partitions take
             // turns.
@@ -161,7 +162,7 @@ impl Query {
     }
 
     /// Resolves the query's start to a position in each selected partition.
-    async fn cursor(&self, caller: &Caller, session: &Arc<Session>) -> Result<Cursor, Error> {
+    async fn resolve_start(&self, caller: &Caller, session: &Arc<Session>) -> Result<Cursor, Error> {
         let Self { topic, partitions, .. } = self;
         let start = match &self.start {
             Start::At(start) => *start,
@@ -180,7 +181,7 @@ impl Query {
         let covers_all_partitions = partitions.is_empty();
         let selected_partitions =
             if covers_all_partitions { (0..count as i32).collect() } else { partitions.clone() };
-        check_count(topic, selected_partitions.len())?;
+        check_partition_count(topic, selected_partitions.len())?;
         let read_positions = match start {
             // All partitions must be looked up now. If an unavailable partition's end were looked
             // up later, the read would skip what was written since this request.
@@ -245,7 +246,7 @@ impl Scan {
         let count = topic_info
             .filter(|topic| self.covers_all_partitions && topic.id == self.topic_id)
             .map_or(0, |topic| topic.partitions);
-        check_count(&query.topic, count)?;
+        check_partition_count(&query.topic, count)?;
         let known = self.reader.read_positions().len();
         for partition in known..count {
             let at = Position::new(partition as i32, Offset::ZERO);

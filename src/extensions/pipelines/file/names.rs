@@ -16,17 +16,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// As in a shell, `*` does not match a leading dot.
-const OPTIONS: MatchOptions = MatchOptions {
+const MATCH_OPTIONS: MatchOptions = MatchOptions {
     case_sensitive: true,
     require_literal_separator: true,
     require_literal_leading_dot: true,
 };
 
 /// The extensions of compressed files.
-const COMPRESSED: [&str; 6] = ["gz", "zst", "bz2", "xz", "lz4", "zip"];
+const COMPRESSED_EXTENSIONS: [&str; 6] = ["gz", "zst", "bz2", "xz", "lz4", "zip"];
 
-/// The most symbolic links that `resolve` follows in a chain. The rest of a longer chain is left to
-/// the operating system when the file is opened.
+/// The most symbolic links that are followed in a chain. The rest of a longer chain is left to the
+/// operating system when the file is opened.
 const LINKS_MAX: usize = 8;
 
 /// One pattern of the source's `paths` setting.
@@ -34,7 +34,7 @@ const LINKS_MAX: usize = 8;
 pub(super) struct Glob {
     pub(super) text: String,
     /// The pattern with a final `*`, so that it also matches rotated names.
-    widened: String,
+    with_rotation_wildcard: String,
     /// The pattern's last component, which matches the file name.
     name: Pattern,
 }
@@ -50,13 +50,13 @@ impl Glob {
         if text.contains('{') && text.contains(',') {
             return Err("does not expand {a,b}; list each pattern".to_owned());
         }
-        let widened = if text.ends_with('*') { text.to_owned() } else { format!("{text}*") };
-        Ok(Self { text: text.to_owned(), widened, name: Pattern::new(name).map_err(explain)? })
+        let with_rotation_wildcard = if text.ends_with('*') { text.to_owned() } else { format!("{text}*") };
+        Ok(Self { text: text.to_owned(), with_rotation_wildcard, name: Pattern::new(name).map_err(explain)? })
     }
 
     fn matches(&self, path: &Path) -> bool {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        self.name.matches_with(&name, OPTIONS)
+        self.name.matches_with(&name, MATCH_OPTIONS)
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Listing {
 
 impl Listing {
     /// Records that `path` cannot be listed, unless it simply does not exist.
-    fn fail(&mut self, path: &Path, error: &io::Error) {
+    fn note_unreadable(&mut self, path: &Path, error: &io::Error) {
         if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
             self.unreadable.insert(path.to_owned(), error.to_string());
         }
@@ -105,7 +105,7 @@ impl Listing {
             later.iter().map_while(|name| Some((name, name.strip_prefix(&*target_name)?)))
         {
             let suffix = rest.strip_suffix(".gz").unwrap_or(rest);
-            if is_suffix(suffix) {
+            if is_rotation_suffix(suffix) {
                 let mut path = link.as_os_str().to_owned();
                 path.push(suffix);
                 let target = Some(target.with_file_name(name));
@@ -128,21 +128,21 @@ pub(super) fn list(globs: &[Glob]) -> Result<Listing, Error> {
     };
     for glob in globs {
         let paths = glob::glob_with(
-            &glob.widened,
-            MatchOptions { require_literal_leading_dot: false, ..OPTIONS },
+            &glob.with_rotation_wildcard,
+            MatchOptions { require_literal_leading_dot: false, ..MATCH_OPTIONS },
         );
         for path in paths.map_err(|error| Error::Fatal(format!("{}: {error}", glob.text)))? {
             let path = match path {
                 Ok(path) => path,
                 Err(error) => {
-                    listing.fail(error.path(), error.error());
+                    listing.note_unreadable(error.path(), error.error());
                     continue;
                 }
             };
             let is_archive = path.extension().is_some_and(|extension| extension == "gz");
             let plain = if is_archive { path.with_extension("") } else { path.clone() };
             let is_match = glob.matches(&plain);
-            let is_wanted = is_match || bases_of(&plain).any(|base| glob.matches(&base));
+            let is_wanted = is_match || possible_bases_of(&plain).any(|base| glob.matches(&base));
             if !is_wanted || is_compressed(&plain) {
                 continue;
             }
@@ -158,12 +158,12 @@ pub(super) fn list(globs: &[Glob]) -> Result<Listing, Error> {
     }
     let mut directories: BTreeMap<PathBuf, Vec<String>> = BTreeMap::new();
     for (path, is_match) in matched {
-        let target = resolve(&path);
+        let target = follow_links(&path);
         if let Some(target) = target.as_deref().filter(|_| is_match) {
             let directory = super::directory_of(target);
             let names = directories.entry(directory.to_owned()).or_insert_with(|| {
                 sorted_names(directory).unwrap_or_else(|error| {
-                    listing.fail(directory, &error);
+                    listing.note_unreadable(directory, &error);
                     Vec::new()
                 })
             });
@@ -175,7 +175,7 @@ pub(super) fn list(globs: &[Glob]) -> Result<Listing, Error> {
 }
 
 /// The end of a chain of symbolic links, which need not exist. `None` if `path` is not a link.
-fn resolve(path: &Path) -> Option<PathBuf> {
+fn follow_links(path: &Path) -> Option<PathBuf> {
     let follow = |link: &Path| Some(link.parent()?.join(fs::read_link(link).ok()?));
     let mut target = follow(path)?;
     for _ in 0..LINKS_MAX {
@@ -194,11 +194,11 @@ fn sorted_names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 pub(super) fn is_compressed(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| COMPRESSED.iter().any(|known| extension == *known))
+    path.extension().is_some_and(|extension| COMPRESSED_EXTENSIONS.iter().any(|known| extension == *known))
 }
 
 /// Whether rotation may have appended `suffix`: a number, date or time after `.`, `-` or `_`.
-fn is_suffix(suffix: &str) -> bool {
+fn is_rotation_suffix(suffix: &str) -> bool {
     let is_number = |part: &str| {
         part.ends_with(|last: char| last.is_ascii_digit())
             && part.chars().all(|character| character.is_ascii_digit() || is_separator(character))
@@ -209,22 +209,22 @@ fn is_suffix(suffix: &str) -> bool {
 
 /// Returns each path that rotation may have made `path` from, shortest first. For `db-1.2`, those
 /// are `db` and `db-1`.
-fn bases_of(path: &Path) -> impl Iterator<Item = PathBuf> {
+fn possible_bases_of(path: &Path) -> impl Iterator<Item = PathBuf> {
     let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
     let ends = name.match_indices(is_separator).map(|(end, _)| end);
-    ends.filter(|end| *end > 0 && is_suffix(&name[*end..]))
+    ends.filter(|end| *end > 0 && is_rotation_suffix(&name[*end..]))
         .map(|end| path.with_file_name(&name[..end]))
 }
 
 /// `path` without its longest rotation suffix, if it has one.
 pub(super) fn base_of(path: &Path) -> Option<PathBuf> {
-    bases_of(path).next()
+    possible_bases_of(path).next()
 }
 
 /// Whether the name of `path` is a rotated form of the name of `live`, the file that is still being
 /// written.
 pub(super) fn is_rotated_name(path: &Path, live: &Path) -> bool {
-    bases_of(path).any(|base| base.file_name() == live.file_name())
+    possible_bases_of(path).any(|base| base.file_name() == live.file_name())
         || original_name(path).is_some_and(|name| live.file_name() == Some(name.as_os_str()))
 }
 

@@ -70,7 +70,7 @@ pub(super) struct LeaderHint {
 }
 
 impl<'a> View<'a> {
-    /// What this node reports now.
+    /// Creates the view for the client that made `call`.
     pub(super) fn of(context: &'a Context, call: &'a Call, image: &'a Image) -> Self {
         Self {
             image,

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The usual ports. The client ports of further nodes follow the first.
+/// The default Kafka port of the first node. Each further node takes the next port.
 const KAFKA_PORT: u16 = 9092;
 const ADMIN_PORT: u16 = 9644;
 const REGISTRY_PORT: u16 = 8081;
@@ -66,7 +66,8 @@ impl Addresses {
     }
 }
 
-/// How a node starts: as the first of a cluster, by joining a seed, or on its earlier addresses.
+/// How a node starts: as the first of a cluster, by joining the node at this address, or on its
+/// earlier addresses.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Start {
     Init,
@@ -86,9 +87,9 @@ pub(super) struct NodeSpec {
     pub(super) settings: Vec<String>,
     /// The password of `--secure`. It is passed on stdin, because other users can read arguments.
     pub(super) password: Option<String>,
-    /// The seed of `--chaos`.
+    /// The random seed of `--chaos`, or `None` without that flag.
     pub(super) seed: Option<u64>,
-    /// The Kafka APIs of which `--chaos` has dropped a response so far.
+    /// The Kafka APIs for which `--chaos` has already dropped a response.
     pub(super) lost: Vec<String>,
     /// The value of `group.coordinator.rebalance.protocols`.
     pub(super) protocols: Option<String>,
@@ -113,8 +114,8 @@ pub(super) enum Report {
 }
 
 impl Report {
-    /// Writes the report at once, so that a kill loses no report of something that a client has
-    /// seen.
+    /// Writes the report to stdout at once. The parent thus learns of everything that a client has
+    /// seen, even if this node is then killed.
     pub(super) fn print(&self) {
         let _ = io::stdout().write_all(format!("{}\n", serde_json::json!(self)).as_bytes());
     }
@@ -162,14 +163,14 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         // Logging is turned off, or the node would report its vanishing peers and files as faults.
         loggers::set(loggers::levels().into_keys().map(|name| (name, Some("OFF"))).collect());
         node.into_iter().for_each(RunningNode::abandon);
-        remove(&directory(&spec.cluster));
+        remove_cluster_directory(&directory(&spec.cluster));
     }
     Ok(0)
 }
 
 /// Removes the cluster's directory. It retries, because threads of the abandoned nodes may still be
 /// writing files.
-fn remove(directory: &Path) {
+fn remove_cluster_directory(directory: &Path) {
     for _ in 0..REMOVAL_ATTEMPTS_MAX {
         std::thread::sleep(REMOVAL_PAUSE);
         if RealDisk.remove_dir_all(directory).is_ok() || !directory.exists() {
@@ -198,13 +199,13 @@ fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
     let default_address = |port| {
         SocketAddr::new(ip, if args.command.is_empty() && !is_chaos_fixture { port } else { 0 })
     };
-    let first = |port| default_address(if spec.index == 0 { port } else { 0 });
+    let first_node_address = |port| default_address(if spec.index == 0 { port } else { 0 });
     let new = Addresses {
         kafka: default_address(KAFKA_PORT + spec.index as u16),
         rpc: SocketAddr::new(LOOPBACK, 0),
-        admin: first(ADMIN_PORT),
-        registry: Some(first(REGISTRY_PORT)),
-        http: Some(first(HTTP_PORT)),
+        admin: first_node_address(ADMIN_PORT),
+        registry: Some(first_node_address(REGISTRY_PORT)),
+        http: Some(first_node_address(HTTP_PORT)),
     };
     let (mode, seed, mut addresses) = match spec.start {
         Start::Init => (StartMode::Init, None, new),
@@ -252,7 +253,7 @@ fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
                 &configured.or(fallback.map(|address| address.to_string())).unwrap_or_default(),
             );
         }
-        let result = throwaway::start(config, options(spec, is_new)?);
+        let result = throwaway::start(config, throwaway_options(spec, is_new)?);
         let mut movable = [&mut addresses.kafka, &mut addresses.admin]
             .into_iter()
             .chain(&mut addresses.registry)
@@ -268,7 +269,7 @@ fn start(args: &DevArgs, spec: &NodeSpec) -> Result<RunningNode, Failure> {
     }
 }
 
-fn options(spec: &NodeSpec, is_new: bool) -> Result<throwaway::Options, Failure> {
+fn throwaway_options(spec: &NodeSpec, is_new: bool) -> Result<throwaway::Options, Failure> {
     // Only the first start needs the password, because a secure directory stays secure.
     let password = spec.password.as_deref().filter(|_| is_new);
     // With `--chaos`, a tap observes the node's client connections and drops some responses.

@@ -25,15 +25,16 @@ pub(super) struct Entry {
     is_removed: AtomicBool,
     /// Whether the owner has dropped its handle. It changes only under the registry's lock.
     is_dropped: AtomicBool,
-    /// The value of the cache's `clock`, which counts opens, when the file was last used.
+    /// When the file was last used, by the cache's `clock`. That clock ticks each time a file is
+    /// opened.
     last_used: AtomicU64,
     /// How many writes have completed.
     writes: AtomicU64,
     /// How many of those writes a sync has covered.
-    synced: AtomicU64,
+    synced_writes: AtomicU64,
     /// The error of the sync that ran when the cache closed the file. The owner did not see that
     /// sync, so each of its later syncs returns this error.
-    failure: OnceLock<(io::ErrorKind, String)>,
+    close_sync_error: OnceLock<(io::ErrorKind, String)>,
 }
 
 enum State {
@@ -54,7 +55,7 @@ fn removed_error() -> io::Error {
 
 impl Entry {
     pub(super) fn is_dirty(&self) -> bool {
-        self.synced.load(Ordering::Acquire) < self.writes.load(Ordering::Acquire)
+        self.synced_writes.load(Ordering::Acquire) < self.writes.load(Ordering::Acquire)
     }
 
     pub(super) fn is_removed(&self) -> bool {
@@ -139,7 +140,7 @@ impl Entry {
         if self.is_dirty()
             && let Err(error) = self.sync(&**file)
         {
-            self.failure.get_or_init(|| (error.kind(), error.to_string()));
+            self.close_sync_error.get_or_init(|| (error.kind(), error.to_string()));
         }
         *state = State::Closed(identity);
         true
@@ -148,7 +149,7 @@ impl Entry {
     fn sync(&self, file: &dyn DiskFile) -> io::Result<()> {
         let writes = self.writes.load(Ordering::Acquire);
         let result = file.sync_data();
-        self.synced.fetch_max(writes, Ordering::AcqRel);
+        self.synced_writes.fetch_max(writes, Ordering::AcqRel);
         result
     }
 }
@@ -180,8 +181,8 @@ impl Handle {
             is_dropped: AtomicBool::new(false),
             last_used: AtomicU64::new(id),
             writes: AtomicU64::new(0),
-            synced: AtomicU64::new(0),
-            failure: OnceLock::new(),
+            synced_writes: AtomicU64::new(0),
+            close_sync_error: OnceLock::new(),
         });
         let mut registry = cache.registry();
         registry.by_name.insert((sort_key(path), id), Arc::clone(&entry));
@@ -194,7 +195,7 @@ impl Handle {
     }
 
     /// Runs an operation that writes, and marks the file as needing a sync.
-    fn change(&self, change: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
+    fn write_with(&self, change: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
         self.with(|file| {
             let result = change(file);
             // The write is counted afterwards, so that a sync that began during it does not cover
@@ -233,15 +234,15 @@ impl DiskFile for Handle {
     }
 
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        self.change(|file| file.write_all_at(bytes, position))
+        self.write_with(|file| file.write_all_at(bytes, position))
     }
 
     fn write_parts_at(&self, parts: &mut [io::IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.change(|file| file.write_parts_at(parts, position))
+        self.write_with(|file| file.write_parts_at(parts, position))
     }
 
     fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        self.change(|file| file.write_direct_at(bytes, position))
+        self.write_with(|file| file.write_direct_at(bytes, position))
     }
 
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
@@ -249,7 +250,7 @@ impl DiskFile for Handle {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.change(|file| file.set_len(length))
+        self.write_with(|file| file.set_len(length))
     }
 
     /// Succeeds if the file cannot be reopened, because the following sync handles that case.
@@ -261,7 +262,7 @@ impl DiskFile for Handle {
     /// to it since it was closed.
     fn sync_data(&self) -> io::Result<()> {
         let synced = self.with(|file| Ok(self.entry.sync(file)));
-        if let Some((kind, message)) = self.entry.failure.get() {
+        if let Some((kind, message)) = self.entry.close_sync_error.get() {
             return Err(io::Error::new(*kind, message.clone()));
         }
         match synced {

@@ -56,7 +56,8 @@ struct Attribute {
     /// The hashes of an enum's labels, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     labels: Vec<i32>,
-    /// A hash of a composite type's attribute numbers, which decide the fields in a value's text.
+    /// For a composite type, a hash of its attribute numbers. It changes if a field is added or
+    /// dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fields: Option<i32>,
 }
@@ -185,18 +186,19 @@ impl Definition {
     }
 
     pub(super) fn key_names(&self) -> Vec<String> {
-        let name = |number: &i16| Some(self.numbered(*number)?.column.name.clone());
+        let name = |number: &i16| Some(self.column_by_number(*number)?.column.name.clone());
         self.key.iter().filter_map(name).collect()
     }
 
-    /// Whether the table's tree lists the table itself as its only partition.
+    /// Whether this is an ordinary table whose file is tracked like a partition's. `tree` then
+    /// lists the table as its own only partition.
     pub(super) fn is_leaf(&self) -> bool {
         self.tree.link(self.table).is_some()
     }
 
-    /// Returns the stored column names that are missing from the columns that the stream has
-    /// `sent`, each with its new name if it was renamed. A column that still has its name in the
-    /// present table `now` is left out, because it was merely added after the streamed changes.
+    /// Finds the columns of this definition that the stream has not `sent`. Maps each one's name to
+    /// its new name, if it was renamed. A column that still has its name in the present table `now`
+    /// is left out, because it was merely added after the streamed changes.
     pub(super) fn gone_from(
         &self,
         sent: &[ColumnInfo],
@@ -220,33 +222,33 @@ impl Definition {
     }
 
     /// Returns the column with this attribute number.
-    fn numbered(&self, number: i16) -> Option<&Attribute> {
+    fn column_by_number(&self, number: i16) -> Option<&Attribute> {
         self.columns.iter().find(|attribute| attribute.column.number == number)
     }
 
     /// Returns the stored column with the name and type of `sent`.
     pub(super) fn column_like(&self, sent: &ColumnInfo) -> Option<&SourceColumn> {
-        self.columns.iter().find(|stored| stored.is_like(sent)).map(|stored| &stored.column)
+        self.columns.iter().find(|stored| stored.has_name_and_type_of(sent)).map(|stored| &stored.column)
     }
 
-    /// Says why rows that were published under `old` may now be wrong, if they may. `is_former`
-    /// tells whether a dropped or renamed column once had the given name. Copies may then still
-    /// have that column's values under the name.
+    /// Says why rows that were published under `old` may now be wrong, if they may.
+    /// `was_column_name` tells whether a dropped or renamed column once had the given name. Copies
+    /// may then still have that column's values under the name.
     pub(super) fn alteration_since(
         &self,
         old: &Self,
-        is_former: impl Fn(&str) -> bool,
+        was_column_name: impl Fn(&str) -> bool,
     ) -> Option<String> {
         let is_rewritten = self.storage != old.storage;
         for before in &old.columns {
             let name = &before.column.name;
-            let Some(now) = self.numbered(before.column.number) else {
+            let Some(now) = self.column_by_number(before.column.number) else {
                 return Some(format!("column {name} was dropped"));
             };
             if now.column.name != *name {
                 return Some(format!("column {name} was renamed to {}", now.column.name));
             }
-            if !now.holds_values_of(before) {
+            if !now.is_compatible_with_old(before) {
                 return Some(format!("column {name} is now {}", now.column.kind.postgres));
             }
             if is_rewritten && now.version != before.version {
@@ -259,9 +261,9 @@ impl Definition {
                 return Some(format!("the type of column {name} has other attributes"));
             }
         }
-        for added in self.columns.iter().filter(|now| old.numbered(now.column.number).is_none()) {
+        for added in self.columns.iter().filter(|now| old.column_by_number(now.column.number).is_none()) {
             let SourceColumn { number, name, .. } = &added.column;
-            if is_former(name) {
+            if was_column_name(name) {
                 return Some(format!("column {name} was added again"));
             }
             // Older rows may have values in an added column in three cases: it has a constant
@@ -285,7 +287,7 @@ impl Definition {
             sent.iter().filter(|sent| !self.generated.iter().any(|stored| *stored == *sent.name))
         {
             let name = &column.name;
-            let Some(stored) = stored.next().filter(|stored| stored.is_like(column)) else {
+            let Some(stored) = stored.next().filter(|stored| stored.has_name_and_type_of(column)) else {
                 return Some(format!("some changes were made with another column {name}"));
             };
             if !has_full_identity && column.is_key() != self.key.contains(&stored.column.number) {
@@ -298,13 +300,13 @@ impl Definition {
 
 impl Attribute {
     /// Whether the column that the stream has `sent` has this column's name and type.
-    fn is_like(&self, sent: &ColumnInfo) -> bool {
-        self.column.name == *sent.name && as_text(self.type_oid) == as_text(sent.type_id)
+    fn has_name_and_type_of(&self, sent: &ColumnInfo) -> bool {
+        self.column.name == *sent.name && varchar_as_text(self.type_oid) == varchar_as_text(sent.type_id)
     }
 
-    /// Whether a value of the old type has the same text in this one, and a copy that still has the
-    /// old type would refuse a new value rather than round it.
-    fn holds_values_of(&self, old: &Self) -> bool {
+    /// Whether the column's change of type is harmless. Old values must keep their text. A copy
+    /// that still has the old type must refuse a new value that does not fit, rather than round it.
+    fn is_compatible_with_old(&self, old: &Self) -> bool {
         fn scale(attribute: &Attribute) -> Option<&str> {
             let sizes = attribute.column.kind.postgres.strip_prefix("numeric(")?;
             Some(sizes.split_once(',')?.1)
@@ -315,9 +317,9 @@ impl Attribute {
         // depend on the search path.
         let sizes =
             |kind: &ColumnType| kind.postgres.split_once('(').map(|(_, end)| end.to_owned());
-        as_text(self.type_oid) == as_text(old.type_oid)
+        varchar_as_text(self.type_oid) == varchar_as_text(old.type_oid)
             && (sizes(kind) == sizes(old_kind)
-                || as_text(self.type_oid) == Type::TEXT.oid()
+                || varchar_as_text(self.type_oid) == Type::TEXT.oid()
                 || (scale(self).is_some()
                     && scale(self) == scale(old)
                     && kind.iceberg.contains("decimal") == old_kind.iceberg.contains("decimal")))
@@ -325,6 +327,6 @@ impl Attribute {
 }
 
 /// Maps the OID of `varchar` to that of `text`, because a change between the two keeps all values.
-fn as_text(type_oid: u32) -> u32 {
+fn varchar_as_text(type_oid: u32) -> u32 {
     if type_oid == Type::VARCHAR.oid() { Type::TEXT.oid() } else { type_oid }
 }

@@ -28,13 +28,13 @@ pub(super) struct Rewrite {
     pub(super) oid: u32,
     /// The last transaction that wrote its row in `pg_class`.
     xid: u32,
-    /// Whether that transaction has also truncated the whole table.
+    /// Whether that transaction truncated the whole table. The server publishes such a `TRUNCATE`.
     pub(super) is_published: bool,
-    /// Whether it is certain that no `ALTER TABLE` has written its rows anew.
+    /// Whether the new file certainly does not come from `ALTER TABLE`, which may change values.
     #[serde(default)]
     pub(super) is_plain: bool,
-    /// A transaction id, below which all transactions had ended while the partition still had its
-    /// old file. A row of such a transaction proves that the new file has kept the old rows.
+    /// All transactions below this id had ended while the partition still had its old file. A row
+    /// of such a transaction proves that the new file has kept the old rows.
     pub(super) horizon: Option<u32>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Rewrite {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Detachment {
     pub(super) oid: u32,
-    /// A transaction id, below which the rows of all transactions in the partition were published.
+    /// The partition's rows were published if their transaction is below this id.
     pub(super) horizon: Option<u32>,
 }
 
@@ -60,9 +60,9 @@ pub(super) struct PartitionChanges {
     pub(super) rewritten: Vec<Rewrite>,
     /// Whether a change of the table's columns has rewritten all partitions.
     pub(super) is_table_rewritten: bool,
-    /// For each partition that was written by the transaction that made its file, the first row
-    /// written. If that row is gone, the file was truncated in place. The field's name is part of
-    /// the stored format.
+    /// A transaction that has created a partition's file can truncate it in place, without a new
+    /// file. So the first row that it wrote there is kept here. If that row is gone, the file was
+    /// truncated. The field's name is part of the stored format.
     pub(super) witnesses: SentinelRows,
     /// The partitions of which no row was ever published.
     pub(super) unwritten: Vec<u32>,
@@ -94,12 +94,12 @@ pub(super) struct UnverifiedPartitions {
     copying: PartitionChanges,
     /// Whether an abandoned copy may have sent some rows of the partitions in `copying`.
     is_second_copy: bool,
-    /// The writers of the joined partitions, and of those that the stream has named before the
-    /// catalog did.
+    /// The writers of new partitions. That includes partitions that the stream has named, but no
+    /// reading has shown yet.
     writers: Vec<PartitionWriters>,
     /// The latest partitions that have left the table.
     detached: Vec<Detachment>,
-    /// The highest OID of the partitions that no longer fit into `detached`.
+    /// The highest OID that was dropped from `detached` because the list was full.
     forgotten: u32,
     /// The last transaction that truncated the whole table, which is published.
     truncated_by: Option<u32>,
@@ -134,7 +134,8 @@ impl UnverifiedPartitions {
         oid <= self.forgotten
     }
 
-    /// Whether each change of the table has to be recorded.
+    /// Whether writers or witness rows are being tracked. Each row change must then be passed to
+    /// `write`.
     pub(super) fn is_watching(&self) -> bool {
         !self.writers.is_empty() || !self.open.witnesses.is_empty()
     }
@@ -153,7 +154,7 @@ impl UnverifiedPartitions {
         }
         // These partitions were attached and detached between the two readings.
         for oid in self.writers.iter().map(PartitionWriters::partition) {
-            if is_unknown(oid, now, &self.detached) {
+            if is_unknown_partition(oid, now, &self.detached) {
                 self.detached.push(Detachment { oid, horizon: None });
             }
         }
@@ -181,8 +182,8 @@ impl UnverifiedPartitions {
         let PartitionChanges { joined, rewritten, unwritten, .. } = &mut self.open;
         rewritten.retain(|rewrite| now.link(rewrite.oid).is_some());
         joined.retain(|oid| now.link(*oid).is_some());
-        unwritten.retain(|oid| !is_unknown(*oid, now, &self.detached));
-        self.forget_writers(now);
+        unwritten.retain(|oid| !is_unknown_partition(*oid, now, &self.detached));
+        self.drop_unneeded_writers(now);
     }
 
     /// Records that the partition was attached, either as a former partition or as a new one.
@@ -199,11 +200,11 @@ impl UnverifiedPartitions {
     fn needs_writers(&self, oid: u32, known: &PartitionTree) -> bool {
         self.open.joined.contains(&oid)
             || self.copying.joined.contains(&oid)
-            || is_unknown(oid, known, &self.detached)
+            || is_unknown_partition(oid, known, &self.detached)
     }
 
     /// Drops the writers of the partitions that no longer need them.
-    fn forget_writers(&mut self, known: &PartitionTree) {
+    fn drop_unneeded_writers(&mut self, known: &PartitionTree) {
         let mut writers = std::mem::take(&mut self.writers);
         writers.retain(|writer| self.needs_writers(writer.partition(), known));
         self.writers = writers;
@@ -268,7 +269,7 @@ impl UnverifiedPartitions {
         self.open.left.retain(|oid| !examined.left.contains(oid));
         self.open.rewritten.retain(|rewrite| !examined.rewritten.contains(rewrite));
         self.open.witnesses.remove_examined(&examined.witnesses);
-        self.forget_writers(known);
+        self.drop_unneeded_writers(known);
     }
 
     /// Records that the user has made the sinks equal to the table. They may then hold rows that
@@ -305,12 +306,12 @@ impl UnverifiedPartitions {
     /// Records the end of the copy, which resolves the changes in `copying`.
     pub(super) fn end_copy(&mut self, known: &PartitionTree) {
         (self.copying, self.is_second_copy) = (PartitionChanges::default(), false);
-        self.forget_writers(known);
+        self.drop_unneeded_writers(known);
     }
 }
 
 /// Whether `oid` is neither a partition in the reading `known` nor a remembered former one.
-fn is_unknown(oid: u32, known: &PartitionTree, detached: &[Detachment]) -> bool {
+fn is_unknown_partition(oid: u32, known: &PartitionTree, detached: &[Detachment]) -> bool {
     known.link(oid).is_none() && detached.iter().all(|detachment| detachment.oid != oid)
 }
 

@@ -1,5 +1,5 @@
-//! The surroundings of the simulation of table commits: an object store and a REST catalog in
-//! memory, whose requests fail, pause, arrive late or lose their response.
+//! An object store and a REST catalog in memory, for the simulation of table commits. Their
+//! requests fail, pause, arrive late or lose their response.
 
 use crate::commit::{Versions, WriterInstance};
 use crate::iceberg::catalog::{Catalog, CommitOutcome, NewTable};
@@ -26,9 +26,9 @@ pub(super) const URL: &str = "file:///table";
 pub(super) struct Faults {
     rng: Mutex<Seeded>,
     /// The rate of requests that fail.
-    failures: u64,
+    failure_rate: u64,
     /// The rate of requests that are delayed by up to two seconds.
-    pauses: u64,
+    pause_rate: u64,
     /// The URLs of the numbered version files (`vN`) that any request has named so far.
     versions: Mutex<BTreeSet<String>>,
 }
@@ -40,10 +40,10 @@ impl Faults {
     }
 
     /// Delays a message, or drops it. `weight` multiplies the rates.
-    async fn disturb(&self, weight: u64) -> Result<(), Error> {
-        let ms_max = if self.below(1000) < weight * self.pauses { 2000 } else { 10 };
+    async fn delay_or_fail(&self, weight: u64) -> Result<(), Error> {
+        let ms_max = if self.below(1000) < weight * self.pause_rate { 2000 } else { 10 };
         tokio::time::sleep(Duration::from_millis(1 + self.below(ms_max))).await;
-        if self.below(1000) < weight * self.failures {
+        if self.below(1000) < weight * self.failure_rate {
             Err(Error::Outage("503".into()))
         } else {
             Ok(())
@@ -58,15 +58,15 @@ impl CredentialVendor for Faults {
         Box::pin(async {
             // The first request for a version's file is the commit itself, which gets more faults.
             let is_commit = url.ends_with("json") && self.versions.lock().insert(url.to_owned());
-            self.disturb(if is_commit { 15 } else { 1 }).await?;
-            Ok(if self.below(1000) < 5 * self.failures { lossy() } else { Vec::new() })
+            self.delay_or_fail(if is_commit { 15 } else { 1 }).await?;
+            Ok(if self.below(1000) < 5 * self.failure_rate { faulty_client_settings() } else { Vec::new() })
         })
     }
 }
 
 /// The store settings that select the faulty client, whose writes take effect and then report an
 /// error.
-fn lossy() -> Variables {
+fn faulty_client_settings() -> Variables {
     vec![Default::default()]
 }
 
@@ -86,7 +86,7 @@ impl Script for Faults {
 struct CatalogState {
     table: Option<Metadata>,
     /// Commits that are still on their way, although their senders have given up.
-    late: Vec<(Value, Vec<Update>)>,
+    late_commits: Vec<(Value, Vec<Update>)>,
 }
 
 impl CatalogState {
@@ -130,8 +130,8 @@ impl World {
     pub(super) fn new(seed: u64, has_catalog: bool) -> Self {
         let mut rng = Seeded::new(seed);
         let faults = Arc::new(Faults {
-            failures: rng.below(12),
-            pauses: rng.below(12),
+            failure_rate: rng.below(12),
+            pause_rate: rng.below(12),
             rng: Mutex::new(rng),
             versions: Mutex::default(),
         });
@@ -162,7 +162,7 @@ impl World {
     pub(super) fn store(&self) -> Store {
         let store = Store::simulated([
             (Vec::new(), self.objects.client(Fault::None)),
-            (lossy(), self.objects.scripted(self.faults.clone())),
+            (faulty_client_settings(), self.objects.scripted(self.faults.clone())),
         ]);
         if self.is_faulty { store.with_vendor(self.faults.clone()) } else { store }
     }
@@ -174,7 +174,7 @@ impl World {
         WriterInstance::new(self.faults.below(u64::MAX), Arc::new(clock))
     }
 
-    /// The catalog and store through which one writer of `pipeline` reaches the table.
+    /// Creates the catalog and store clients for one writer of `pipeline`.
     pub(super) fn access(&self, pipeline: &str, instance: &WriterInstance) -> TableAccess {
         let store = self.store();
         let catalog: Box<dyn Catalog> = if self.has_catalog() {
@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// Tags the current snapshot, and returns its id if that has surely worked.
+    /// Tags the current snapshot, and returns its id. After `None`, the tag may or may not exist.
     pub(super) async fn tag(&self) -> Option<i64> {
         let tagged = |text: &[u8]| {
             let mut json: Value = serde_json::from_slice(text).expect("JSON");
@@ -212,12 +212,12 @@ impl World {
     }
 
     /// Simulates one trip of a message between a writer and the catalog.
-    async fn travel(&self) -> Result<&Mutex<CatalogState>, Error> {
+    async fn simulate_trip(&self) -> Result<&Mutex<CatalogState>, Error> {
         let catalog = self.catalog.as_ref().expect("a catalog");
         if self.is_faulty {
-            self.faults.disturb(3).await?;
+            self.faults.delay_or_fail(3).await?;
             let mut state = catalog.lock();
-            if let Some((request, updates)) = state.late.pop_if(|_| self.faults.below(3) == 0) {
+            if let Some((request, updates)) = state.late_commits.pop_if(|_| self.faults.below(3) == 0) {
                 state.commit(&request, &updates);
             }
         }
@@ -228,8 +228,8 @@ impl World {
 impl Catalog for World {
     fn load<'a>(&'a mut self, _: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>> {
         Box::pin(async {
-            let table = self.travel().await?.lock().table.clone();
-            self.travel().await.map(|_| table)
+            let table = self.simulate_trip().await?.lock().table.clone();
+            self.simulate_trip().await.map(|_| table)
         })
     }
 
@@ -237,8 +237,8 @@ impl Catalog for World {
         Box::pin(async {
             let first =
                 Metadata::parse(&table.first_metadata("uuid", URL, 0), None).expect("valid");
-            self.travel().await?.lock().table.get_or_insert(first);
-            self.travel().await.map(drop)
+            self.simulate_trip().await?.lock().table.get_or_insert(first);
+            self.simulate_trip().await.map(drop)
         })
     }
 
@@ -249,13 +249,13 @@ impl Catalog for World {
     ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
             let request = base.commit_request(updates);
-            let catalog = self.travel().await?;
+            let catalog = self.simulate_trip().await?;
             if self.is_faulty && self.faults.below(10) == 0 {
-                catalog.lock().late.push((request, updates.to_vec()));
+                catalog.lock().late_commits.push((request, updates.to_vec()));
                 return Err(Error::Outage("timed out".into()));
             }
             let next = catalog.lock().commit(&request, updates);
-            self.travel().await.map(|_| next.into())
+            self.simulate_trip().await.map(|_| next.into())
         })
     }
 

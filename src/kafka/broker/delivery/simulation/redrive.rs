@@ -1,7 +1,7 @@
-//! Simulates *redrives* of one dead-letter partition, with the client's real decision logic. A
-//! redrive (or *run*) writes the *letters* in that partition back to their *source* topic as new
-//! jobs. The *ledger* stores which letters are done, and the *intent*, the batch that a run is
-//! about to write.
+//! Simulates *redrives* of one dead-letter partition, with the client's real decision logic. The
+//! partition's records are *letters*. A redrive, which is a `Run` here, writes them back to the
+//! *source* topic that they came from. It keeps its progress in a shared *ledger*: which letters
+//! are done, and which batch it is about to write (its *intent*).
 //!
 //! Runs overlap and are killed at any step, their batches arrive late, records become invalid
 //! meanwhile, and the cluster is copied, which gives the ledger a new producer id.
@@ -34,7 +34,7 @@ struct Run {
     /// The run's producer epoch. The run is fenced once the ledger has a higher one.
     epoch: i16,
     /// Whether the run also sends the letters whose records are invalid.
-    forces: bool,
+    sends_invalid: bool,
     /// The letters that this run knows to be done.
     done: Done,
     phase: Phase,
@@ -48,24 +48,24 @@ type Letters<'a> = &'a [Option<Offset>];
 #[derive(Default)]
 pub(super) struct Redrives {
     runs: Vec<Run>,
-    /// The ledger: its producer id and epoch, the text of the intent, and the letters that are
-    /// done.
+    /// The ledger's producer id. The next three fields are the rest of the ledger: its producer
+    /// epoch, the text of the intent, and the letters that are done.
     id: i64,
     epoch: i16,
     intent: String,
     done: Done,
     /// The length of each producer's batch in the source.
-    batches: BTreeMap<Producer, usize>,
+    batch_lengths: BTreeMap<Producer, usize>,
     /// The batches that killed runs have sent, and that have not arrived yet.
-    late: Vec<Intent>,
+    late_batches: Vec<Intent>,
     /// The source offsets of the letters that some run has read.
-    sources: BTreeMap<Offset, Offset>,
+    source_offsets: BTreeMap<Offset, Offset>,
     /// The offsets of the letters whose records have become invalid.
     invalid: BTreeSet<Offset>,
     /// The offsets of the letters that were written to the source.
     sent: BTreeSet<Offset>,
     /// The highest epoch that the source has seen of each producer id.
-    highest: BTreeMap<ProducerId, i16>,
+    highest_epoch: BTreeMap<ProducerId, i16>,
     /// The safeguard that this simulation leaves out, to show that it is needed.
     pub(super) omitted: Option<Safeguard>,
     /// The original offsets of the redriven records, which `World` appends to the source's log.
@@ -81,13 +81,13 @@ impl Redrives {
         match random.below(100) {
             0..3 if self.runs.len() < RUNS_MAX => self.start(random.chance(40)),
             3..6 => _ = self.invalid.insert(Offset(letters.len() as i64 - random.below(4) as i64)),
-            6..14 if !self.late.is_empty() => {
-                let intent = self.late.remove(0);
+            6..14 if !self.late_batches.is_empty() => {
+                let intent = self.late_batches.remove(0);
                 self.write(&intent)?;
             }
             15 if random.chance(20) => {
                 self.id += 1;
-                (self.epoch, self.runs, self.late, self.highest) = Default::default();
+                (self.epoch, self.runs, self.late_batches, self.highest_epoch) = Default::default();
             }
             _ if self.runs.is_empty() => {}
             14 => drop(self.runs.remove(index)),
@@ -95,7 +95,7 @@ impl Redrives {
                 let run = self.runs.remove(index);
                 match &run.phase {
                     Phase::Send(attempt) if attempt.step() == Step::Write && random.chance(40) => {
-                        self.late.push(attempt.intent().clone());
+                        self.late_batches.push(attempt.intent().clone());
                     }
                     // The run stalls before it closes, so that other runs overtake it.
                     Phase::Close if random.chance(90) => self.runs.push(run),
@@ -106,26 +106,27 @@ impl Redrives {
         Ok(())
     }
 
-    /// A forced run without faults must leave every letter sent, whatever arrives afterwards.
+    /// Makes a last run without faults, which also sends invalid letters, and delivers the late
+    /// batches. Then checks that every letter was sent.
     pub(super) fn finish(&mut self, letters: Letters<'_>) -> CheckResult {
         self.start(true);
         while let Some(run) = self.runs.pop() {
             self.advance(run, letters)?;
         }
-        for intent in std::mem::take(&mut self.late) {
+        for intent in std::mem::take(&mut self.late_batches) {
             self.write(&intent)?;
         }
-        match present(letters).find(|(at, _)| !self.sent.contains(at)) {
+        match present_letters(letters).find(|(at, _)| !self.sent.contains(at)) {
             Some((at, _)) => Err(format!("letter {at} was never redriven")),
             None => Ok(()),
         }
     }
 
-    fn start(&mut self, forces: bool) {
+    fn start(&mut self, sends_invalid: bool) {
         self.epoch += 1;
         self.runs.push(Run {
             epoch: self.epoch,
-            forces,
+            sends_invalid,
             done: Done::default(),
             phase: Phase::ReadIntent,
         });
@@ -135,22 +136,22 @@ impl Redrives {
     /// exactly this batch.
     fn write(&mut self, intent: &Intent) -> Result<bool, String> {
         let (id, ProducerEpoch(epoch)) = intent.producer;
-        let highest = self.highest.entry(id).or_default();
-        *highest = epoch.max(*highest);
-        if epoch < *highest {
+        let highest_epoch = self.highest_epoch.entry(id).or_default();
+        *highest_epoch = epoch.max(*highest_epoch);
+        if epoch < *highest_epoch {
             self.reached.push("a redriven batch is fenced");
             return Ok(false);
         }
-        if let Some(&count) = self.batches.get(&intent.producer) {
+        if let Some(&count) = self.batch_lengths.get(&intent.producer) {
             self.reached.push("a redriven batch arrives twice");
             return Ok(count == intent.letters().len());
         }
-        self.batches.insert(intent.producer, intent.letters().len());
+        self.batch_lengths.insert(intent.producer, intent.letters().len());
         for at in intent.letters() {
             if !self.sent.insert(*at) {
                 return Err(format!("letter {at} was redriven twice"));
             }
-            self.jobs.push(self.sources[at]);
+            self.jobs.push(self.source_offsets[at]);
             self.reached.push("a letter is redriven");
         }
         Ok(true)
@@ -159,9 +160,9 @@ impl Redrives {
     /// One step of a run, which goes back into the list unless it has ended.
     fn advance(&mut self, mut run: Run, letters: Letters<'_>) -> CheckResult {
         let is_fenced = run.epoch < self.epoch;
-        let mut valid = BTreeMap::from_iter(present(letters));
+        let mut valid = BTreeMap::from_iter(present_letters(letters));
         valid.retain(|at, _| {
-            run.done.next_open(*at) == *at && (run.forces || !self.invalid.contains(at))
+            run.done.next_open(*at) == *at && (run.sends_invalid || !self.invalid.contains(at))
         });
         run.phase = match run.phase {
             Phase::ReadIntent => {
@@ -183,7 +184,7 @@ impl Redrives {
                 run.epoch = self.epoch;
                 let target = ("jobs".into(), 0);
                 let batch = valid.keys().take(3).copied().collect();
-                self.sources.extend(valid);
+                self.source_offsets.extend(valid);
                 Phase::Send(Attempt::begin(Intent::new(
                     target,
                     (ProducerId(self.id), ProducerEpoch(self.epoch)),
@@ -218,7 +219,7 @@ impl Redrives {
     ) -> Result<Phase, String> {
         let producer = attempt.intent().producer;
         match attempt.step() {
-            Step::Search => attempt.searched(self.batches.get(&producer).copied(), done),
+            Step::Search => attempt.searched(self.batch_lengths.get(&producer).copied(), done),
             Step::Validate => attempt.validated(|at| valid.contains_key(&at)),
             Step::Announce => {
                 self.intent = attempt.intent().to_text();
@@ -232,7 +233,7 @@ impl Redrives {
             }
             Step::Fence => {
                 if self.omitted != Some(Safeguard::FencedBatch) {
-                    self.highest.insert(ProducerId(self.id), self.epoch);
+                    self.highest_epoch.insert(ProducerId(self.id), self.epoch);
                 }
                 attempt.fenced();
             }
@@ -242,7 +243,7 @@ impl Redrives {
     }
 }
 
-/// The offset of each letter, and that of its record.
-fn present(letters: Letters<'_>) -> impl Iterator<Item = (Offset, Offset)> {
+/// Yields each letter's offset in the dead-letter partition, and its original offset in the source.
+fn present_letters(letters: Letters<'_>) -> impl Iterator<Item = (Offset, Offset)> {
     (0..).zip(letters).filter_map(|(at, source)| Some((Offset(at), (*source)?)))
 }

@@ -23,16 +23,16 @@ use purlin_metadata::state::configs::{
 use purlin_settings::broker::KEPT_SETTINGS;
 use std::collections::HashMap;
 
-const OUTDATED: &str = "this node restarted without a quorum, so its configs may be outdated";
+const OUTDATED_MESSAGE: &str = "this node restarted without a quorum, so its configs may be outdated";
 
-const TOO_LARGE: &str = "the response would not fit the node's memory; ask for fewer resources";
+const TOO_LARGE_MESSAGE: &str = "the response would not fit the node's memory; ask for fewer resources";
 
 /// About the length of a config's documentation.
 const DOCUMENTATION_BYTES: usize = 160;
 
 /// In the memory estimate, a resource counts as at least this many configs even if the request
 /// names fewer, because all of its configs are looked up.
-const CONFIGS_MIN: usize = 8;
+const ESTIMATED_CONFIGS_MIN: usize = 8;
 
 /// Configs that are computed rather than set. Tools that copy a topic request them by name, and
 /// they are not listed otherwise.
@@ -67,7 +67,7 @@ pub(in crate::kafka) async fn handle(
         if resource.resource_type != resources::TOPIC {
             if bytes_left == 0 {
                 result.error_code = ErrorCode::PolicyViolation;
-                result.error_message = Some(Str::from_static(TOO_LARGE));
+                result.error_message = Some(Str::from_static(TOO_LARGE_MESSAGE));
                 return result;
             }
             bytes_left = bytes_left.saturating_sub(resource_bytes(
@@ -77,12 +77,12 @@ pub(in crate::kafka) async fn handle(
                 resource,
             ));
         }
-        match rows(&broker.context, &image, resource) {
+        match describe_resource(&broker.context, &image, resource) {
             // Outdated configs are refused, except a broker's, because tools read those to identify
             // a node that has no quorum and only serves reads.
             _ if is_outdated && resource.resource_type != resources::BROKER => {
                 result.error_code = ErrorCode::LeaderNotAvailable;
-                result.error_message = Some(Str::from_static(OUTDATED));
+                result.error_message = Some(Str::from_static(OUTDATED_MESSAGE));
             }
             Ok(rows) => {
                 let wanted = rows.into_iter().filter(|row| is_wanted(resource, &row.name));
@@ -125,7 +125,7 @@ pub(super) fn resource_bytes(
     requested: &DescribeConfigsResource,
 ) -> usize {
     let state = image.state();
-    let (count, stored) = match target(context, requested) {
+    let (count, stored) = match resolve_target(context, requested) {
         Ok(Target::Standard(resource)) => match &resource {
             ConfigResource::Topic(name) if image.topic_by_name(name.as_str()).is_none() => {
                 return ROW_BYTES;
@@ -142,7 +142,7 @@ pub(super) fn resource_bytes(
     };
     let count = match requested.configuration_keys.as_ref().map_or(0, Vec::len) {
         0 => count,
-        keys => keys.max(CONFIGS_MIN).min(count),
+        keys => keys.max(ESTIMATED_CONFIGS_MIN).min(count),
     };
     let values: usize = stored.into_iter().flat_map(|set| set.values()).map(String::len).sum();
     let copies = if request.include_synonyms { 2 } else { 1 };
@@ -151,7 +151,7 @@ pub(super) fn resource_bytes(
 }
 
 /// Resolves the type and name of a requested resource.
-fn target(context: &Context, requested: &DescribeConfigsResource) -> Result<Target, ResourceError> {
+fn resolve_target(context: &Context, requested: &DescribeConfigsResource) -> Result<Target, ResourceError> {
     let local_node = context.node_id;
     let standard = |kind, name: &str| resources::described_resource(kind, name, local_node);
     resources::target(requested.resource_type, &requested.resource_name, local_node, standard)
@@ -165,14 +165,14 @@ fn is_wanted(resource: &DescribeConfigsResource, name: &Str) -> bool {
     }
 }
 
-fn rows(
+fn describe_resource(
     context: &Context,
     image: &Image,
     requested: &DescribeConfigsResource,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ResourceError> {
-    Ok(match target(context, requested)? {
+    Ok(match resolve_target(context, requested)? {
         Target::Standard(resource) => {
-            entries(context, image, resource)?.into_iter().map(row).collect()
+            entries(context, image, resource)?.into_iter().map(to_response_row).collect()
         }
         Target::Named(resource) => named::describe(context, image, &resource),
         Target::Loggers => loggers::describe(),
@@ -194,13 +194,13 @@ fn entries(
             })?;
             let mut entries =
                 image.in_force(Some(topic), context.node_id, &statics, |all| all.describe_topic());
-            entries.extend(replicas_target(topic).into_iter().chain(copy_synced(image, topic)));
+            entries.extend(replicas_target_entry(topic).into_iter().chain(copy_synced_entry(image, topic)));
             Ok(entries)
         }
         ConfigResource::Broker(_) => {
             let mut entries = layers(None).describe_broker();
             entries.iter_mut().for_each(|entry| in_force::correct(context, image, entry));
-            entries.extend(kept_settings(image));
+            entries.extend(kept_settings_entry(image));
             Ok(entries)
         }
         // Of the defaults of all brokers, only what was set is listed.
@@ -215,20 +215,20 @@ fn entries(
 }
 
 /// The config that reports the replication factor that the topic grows to, if it has one.
-fn replicas_target(topic: &Topic) -> Option<ConfigEntry> {
+fn replicas_target_entry(topic: &Topic) -> Option<ConfigEntry> {
     let doc = "The replication factor that the topic grows to as nodes join.";
-    Some(derived(REPLICAS_TARGET_CONFIG, topic.replenish_to()?.into(), doc))
+    Some(derived_entry(REPLICAS_TARGET_CONFIG, topic.replenish_to()?.into(), doc))
 }
 
 /// The config that reports when a mirrored topic last had all records of its source.
-fn copy_synced(image: &Image, topic: &Topic) -> Option<ConfigEntry> {
+fn copy_synced_entry(image: &Image, topic: &Topic) -> Option<ConfigEntry> {
     let synced = image.state().upstream_synced_at(topic)?;
     let doc = "When the copy last had all records of its source.";
-    Some(derived(COPY_SYNCED_CONFIG, synced.0, doc))
+    Some(derived_entry(COPY_SYNCED_CONFIG, synced.0, doc))
 }
 
 /// The config that lists the settings which an upgrade has stored, if there are any.
-fn kept_settings(image: &Image) -> Option<ConfigEntry> {
+fn kept_settings_entry(image: &Image) -> Option<ConfigEntry> {
     let list = image.state().configs(&ConfigResource::BrokerDefault)?.get(KEPT_SETTINGS.name)?;
     Some(ConfigEntry {
         name: KEPT_SETTINGS.name,
@@ -243,7 +243,7 @@ fn kept_settings(image: &Image) -> Option<ConfigEntry> {
 }
 
 /// Builds a read-only topic config with a computed value.
-fn derived(name: &'static str, value: i64, doc: &'static str) -> ConfigEntry {
+fn derived_entry(name: &'static str, value: i64, doc: &'static str) -> ConfigEntry {
     ConfigEntry {
         name,
         value: Some(value.to_string()),
@@ -265,7 +265,7 @@ fn cluster_default(mut entry: ConfigEntry) -> Option<ConfigEntry> {
     Some(entry)
 }
 
-fn row(entry: ConfigEntry) -> DescribeConfigsResourceResult {
+fn to_response_row(entry: ConfigEntry) -> DescribeConfigsResourceResult {
     let shown = |value: Option<String>| value.map(|value| Str::from(canonical(entry.kind, &value)));
     let synonym = |synonym: ConfigSynonymValue| DescribeConfigsSynonym {
         name: Str::from_static(synonym.name),

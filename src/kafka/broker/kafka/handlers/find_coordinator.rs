@@ -23,9 +23,9 @@ use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
 use purlin_metadata::limits::METADATA_SUSPICION_MS;
 
 /// The key types that are served: group and transactional id. Type 2, for share state, is not.
-const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
+const SERVED_KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
 /// The key type of a group id.
-const GROUP: i8 = 0;
+const GROUP_KEY_TYPE: i8 = 0;
 /// The key type of a transactional id.
 pub(in crate::kafka) const TRANSACTION: i8 = 1;
 /// The port in a response that names no coordinator.
@@ -40,12 +40,13 @@ pub(in crate::kafka) async fn handle(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let key_type = request.key_type;
-    // `rotation` is set only while this node has no metadata quorum. `find` explains its use.
+    // `rotation` is set only while this node has no metadata quorum. It makes successive requests
+    // name different replicas as the coordinator.
     let rotation = ReadOnlyMode::of(broker, call)
         .filter(ReadOnlyMode::is_without_quorum)
         .map(|mode| mode.next_rotation());
-    if key_type == GROUP && rotation.is_none() {
-        ensure_topic(broker).await;
+    if key_type == GROUP_KEY_TYPE && rotation.is_none() {
+        ensure_offsets_topic(broker).await;
     } else if key_type == TRANSACTION && rotation.is_none() {
         transactions::ensure_topic(broker).await;
     }
@@ -53,7 +54,7 @@ pub(in crate::kafka) async fn handle(
         wait_for_coordinator_metadata(broker, call, &request).await;
     }
     if call.version < BATCHED_SINCE {
-        let resolved = row(broker, call, key_type, request.key, rotation);
+        let resolved = coordinator_entry(broker, call, key_type, request.key, rotation);
         return FindCoordinatorResponse {
             error_code: resolved.error_code,
             error_message: resolved.error_message,
@@ -64,13 +65,13 @@ pub(in crate::kafka) async fn handle(
         };
     }
     let keys = request.coordinator_keys.into_iter();
-    let coordinators = keys.map(|key| row(broker, call, key_type, key, rotation)).collect();
+    let coordinators = keys.map(|key| coordinator_entry(broker, call, key_type, key, rotation)).collect();
     FindCoordinatorResponse { coordinators, ..Default::default() }
 }
 
 /// Creates the offsets topic on first use, and waits a little for its leaders, so that the client
 /// need not ask again.
-async fn ensure_topic(broker: &Broker) {
+async fn ensure_offsets_topic(broker: &Broker) {
     let context = &broker.context;
     if context.metadata.image().topic_by_name(OFFSETS_TOPIC).is_some() {
         return;
@@ -99,7 +100,7 @@ async fn wait_for_coordinator_metadata(
     let mut others = BTreeSet::new();
     for key in keys {
         others.extend(
-            find(broker, call, request.key_type, key, None).map(|resolved| resolved.node_id),
+            coordinator_address(broker, call, request.key_type, key, None).map(|resolved| resolved.node_id),
         );
     }
     others.remove(&broker.context.node_id);
@@ -112,7 +113,7 @@ async fn wait_for_coordinator_metadata(
 }
 
 /// The response's entry for one key: the address of its coordinator, or an error.
-fn row(
+fn coordinator_entry(
     broker: &Broker,
     call: &Call,
     key_type: i8,
@@ -122,7 +123,7 @@ fn row(
     let refusal = (key_type == TRANSACTION).then(|| transactions::refusal(call.version, &key));
     let resolved = match refusal.flatten() {
         Some((code, message)) => Err((code, Str::from(message))),
-        None => find(broker, call, key_type, &key, rotation)
+        None => coordinator_address(broker, call, key_type, &key, rotation)
             .map_err(|code| (code, Str::from_static(code.message()))),
     };
     match resolved {
@@ -148,20 +149,20 @@ fn row(
 /// The address of the coordinator of `key`. `rotation` counts the connection's requests, and is set
 /// only while this node has no metadata quorum. Any other replica may be the coordinator then, so
 /// successive requests get each of them in turn.
-fn find(
+fn coordinator_address(
     broker: &Broker,
     call: &Call,
     key_type: i8,
     key: &str,
     rotation: Option<usize>,
 ) -> Result<NodeAddress, ErrorCode> {
-    if !KEY_TYPES.contains(&key_type) {
+    if !SERVED_KEY_TYPES.contains(&key_type) {
         return Err(ErrorCode::InvalidRequest);
     }
     let unavailable = ErrorCode::CoordinatorNotAvailable;
     let context = &broker.context;
     let (topic, index) = match key_type {
-        GROUP => (OFFSETS_TOPIC, context.coordinators.partition_of(key)),
+        GROUP_KEY_TYPE => (OFFSETS_TOPIC, context.coordinators.partition_of(key)),
         _ => (TRANSACTIONS_TOPIC, context.coordinators.transactions().partition_of(key)),
     };
     let index = index.ok_or(unavailable)?;

@@ -2,7 +2,8 @@
 //! ("the engine"), which matches subscription patterns against topic names.
 //!
 //! Groups and operators are alike in both, and are left for the engine to check. Escapes, classes
-//! and braces differ, so they are parsed here. A class keeps only its ASCII members.
+//! and braces differ, so they are parsed here. A class keeps only its ASCII members, because topic
+//! names are ASCII.
 
 /// A class without members.
 const EMPTY_CLASS: &str = r"[^\x00-\xFF]";
@@ -10,18 +11,18 @@ const EMPTY_CLASS: &str = r"[^\x00-\xFF]";
 /// Translates an RE2 pattern into the engine's syntax. Returns `None` if an escape or a character
 /// class is not valid.
 pub(super) fn to_rust(pattern: &str) -> Option<String> {
-    let mut translator = Translator { rest: pattern, rust: String::with_capacity(pattern.len()) };
+    let mut translator = Translator { rest: pattern, translation: String::with_capacity(pattern.len()) };
     while !translator.rest.is_empty() {
-        translator.token()?;
+        translator.translate_token()?;
     }
-    Some(translator.rust)
+    Some(translator.translation)
 }
 
 struct Translator<'a> {
     /// The part of the RE2 pattern that has yet to be read.
     rest: &'a str,
     /// The translation so far.
-    rust: String,
+    translation: String,
 }
 
 impl<'a> Translator<'a> {
@@ -54,48 +55,48 @@ impl<'a> Translator<'a> {
     /// Moves the next `bytes` bytes of the input to the translation unchanged.
     fn copy(&mut self, bytes: usize) -> Option<()> {
         let text = self.take(bytes)?;
-        self.rust.push_str(text);
+        self.translation.push_str(text);
         Some(())
     }
 
     fn push_literal(&mut self, ch: char) {
         if ch.is_ascii() && !ch.is_ascii_alphanumeric() {
-            self.rust.push_str(&format!(r"\x{:02X}", u32::from(ch)));
+            self.translation.push_str(&format!(r"\x{:02X}", u32::from(ch)));
         } else {
-            self.rust.push(ch);
+            self.translation.push(ch);
         }
     }
 
     /// Translates the next character, escape or character class.
-    fn token(&mut self) -> Option<()> {
+    fn translate_token(&mut self) -> Option<()> {
         match self.rest.as_bytes() {
-            [b'\\', b'p' | b'P', ..] => self.unicode_class()?,
+            [b'\\', b'p' | b'P', ..] => self.translate_unicode_class()?,
             [b'\\', b'A' | b'z' | b'b' | b'B' | b'd' | b'D' | b's' | b'S' | b'w' | b'W', ..] => {
                 self.copy(2)?;
             }
             [b'\\', b'C', ..] => {
                 self.take(2)?;
-                self.rust.push_str("(?s:.)");
+                self.translation.push_str("(?s:.)");
             }
             [b'\\', b'Q', ..] => {
                 self.take(2)?;
                 let quoted = self.take_until(r"\E").or_else(|| self.take(self.rest.len()))?;
                 quoted.chars().for_each(|ch| self.push_literal(ch));
             }
-            [b'[', ..] => self.class()?,
+            [b'[', ..] => self.translate_class()?,
             [b'{', ..] if is_repetition_count(self.rest) => self.copy(1)?,
             [b'\\' | b'{', ..] => {
-                let ch = self.literal()?;
+                let ch = self.take_literal()?;
                 self.push_literal(ch);
             }
             _ => match after_group_name(self.rest) {
                 Some(rest) => {
                     self.rest = rest;
-                    self.rust.push('(');
+                    self.translation.push('(');
                 }
                 None => {
                     let ch = self.next_char()?;
-                    self.rust.push(ch);
+                    self.translation.push(ch);
                 }
             },
         }
@@ -103,7 +104,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Takes a character, or an escape that stands for one.
-    fn literal(&mut self) -> Option<char> {
+    fn take_literal(&mut self) -> Option<char> {
         if !self.skip(r"\") {
             return self.next_char();
         }
@@ -112,10 +113,10 @@ impl<'a> Translator<'a> {
         // An octal escape starts with 0 or has several digits. A single digit other than 0 would be
         // a back reference, which is rejected below.
         if octal_digits > 1 || self.rest.starts_with('0') {
-            return character(self.take(octal_digits)?, 8);
+            return char_from_code(self.take(octal_digits)?, 8);
         }
         match self.next_char()? {
-            'x' => character(if self.skip("{") { self.take_until("}") } else { self.take(2) }?, 16),
+            'x' => char_from_code(if self.skip("{") { self.take_until("}") } else { self.take(2) }?, 16),
             'a' => Some('\x07'),
             'f' => Some('\x0C'),
             'n' => Some('\n'),
@@ -127,56 +128,56 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates a character class in square brackets.
-    fn class(&mut self) -> Option<()> {
+    fn translate_class(&mut self) -> Option<()> {
         self.copy(if self.rest.starts_with("[^") { 2 } else { 1 })?;
         // Non-ASCII members are dropped, and the engine rejects `[]`, so every class starts with a
         // nested class that matches nothing.
-        self.rust.push_str(EMPTY_CLASS);
+        self.translation.push_str(EMPTY_CLASS);
         // The first member is read before looking for the end, because a `]` there is a literal.
-        self.member()?;
+        self.translate_class_member()?;
         while !self.rest.starts_with(']') {
-            self.member()?;
+            self.translate_class_member()?;
         }
         self.copy(1)
     }
 
     /// Translates one item of a character class: a named class, a range or a character.
-    fn member(&mut self) -> Option<()> {
+    fn translate_class_member(&mut self) -> Option<()> {
         match self.rest.as_bytes() {
             [b'[', b':', ..] if self.rest.contains(":]") => self.copy(self.rest.find(":]")? + 2),
-            [b'\\', b'p' | b'P', ..] => self.unicode_class(),
+            [b'\\', b'p' | b'P', ..] => self.translate_unicode_class(),
             [b'\\', b'd' | b'D' | b's' | b'S' | b'w' | b'W', ..] => self.copy(2),
-            _ => self.range(),
+            _ => self.translate_range(),
         }
     }
 
     /// Translates a range, or a single member.
-    fn range(&mut self) -> Option<()> {
-        let first = self.literal()?;
+    fn translate_range(&mut self) -> Option<()> {
+        let first = self.take_literal()?;
         let has_last = !self.rest.starts_with("-]") && self.skip("-");
-        let last = if has_last { self.literal()? } else { first };
+        let last = if has_last { self.take_literal()? } else { first };
         if first.is_ascii() {
             self.push_literal(first);
-            self.rust.push('-');
+            self.translation.push('-');
             self.push_literal(last.min('\x7F'));
         }
         (first <= last).then_some(())
     }
 
     /// Translates `\pL`, `\p{Lu}`, `\p{^Lu}` and their opposites with `\P`.
-    fn unicode_class(&mut self) -> Option<()> {
+    fn translate_unicode_class(&mut self) -> Option<()> {
         let is_negated_escape = self.take(2)? == r"\P";
         let name = if self.skip("{") { self.take_until("}") } else { self.take(1) }?;
         let negated = name.strip_prefix('^');
-        self.rust.push_str(if is_negated_escape == negated.is_some() { "[" } else { "[^" });
-        self.rust.push_str(ascii_members(negated.unwrap_or(name))?);
-        self.rust.push(']');
+        self.translation.push_str(if is_negated_escape == negated.is_some() { "[" } else { "[^" });
+        self.translation.push_str(ascii_members(negated.unwrap_or(name))?);
+        self.translation.push(']');
         Some(())
     }
 }
 
 /// The character whose code is `digits` in the base `radix`.
-fn character(digits: &str, radix: u32) -> Option<char> {
+fn char_from_code(digits: &str, radix: u32) -> Option<char> {
     char::from_u32(u32::from_str_radix(digits, radix).ok()?)
 }
 

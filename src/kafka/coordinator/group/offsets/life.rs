@@ -21,39 +21,39 @@ const TOPICS: [&str; 3] = ["a", "t", "u"];
 const PARTITIONS: i32 = 3;
 const RETENTION_MS: i64 = 10_000;
 /// How often the shard looks for expired offsets.
-const CHECK_MS: i64 = 1_000;
+const EXPIRY_CHECK_MS: i64 = 1_000;
 
 /// The model's entry for one partition: the committed offset, and when it expires.
 #[derive(Debug, Clone, Copy)]
-struct Known {
+struct ExpectedOffset {
     offset: i64,
     expires_ms: i64,
     /// Whether the record lacks a topic id. A commit with its own retention time is stored in an
     /// old format that has none.
-    is_bare: bool,
+    lacks_topic_id: bool,
 }
 
 /// The expected offsets, by index in `GROUPS`, index in `TOPICS` and partition.
-type Model = BTreeMap<(usize, usize, i32), Known>;
+type Model = BTreeMap<(usize, usize, i32), ExpectedOffset>;
 
 /// One random run: the shard under test, and its model.
-struct Life {
+struct Simulation {
     /// The shard, with its simulated clock and topics.
     script: Script,
     random: Seeded,
     model: Model,
     /// The offset of the latest commit. Each commit uses a higher one, so that any step back shows.
-    next: i64,
+    last_offset: i64,
 }
 
-impl Life {
+impl Simulation {
     /// A random number below `end`.
     fn below(&mut self, end: usize) -> usize {
         self.random.below(end as u64) as usize
     }
 
     /// Picks a random key of the model.
-    fn any_row(&mut self) -> (usize, usize, i32) {
+    fn random_key(&mut self) -> (usize, usize, i32) {
         let group = self.below(GROUPS.len());
         let topic = self.below(TOPICS.len());
         (group, topic, self.below(PARTITIONS as usize) as i32)
@@ -75,35 +75,35 @@ impl Life {
             70..74 => self.change_topic(),
             74..78 => self.script.fail_over(),
             _ => {
-                let by_ms = self.random.below(CHECK_MS as u64) as i64;
+                let by_ms = self.random.below(EXPIRY_CHECK_MS as u64) as i64;
                 self.script.advance(by_ms);
             }
         }
     }
 
     fn commit(&mut self) {
-        let row @ (group, topic, partition) = self.any_row();
-        self.next += 1;
-        let mut request = commit(TOPICS[topic], partition, self.next);
+        let row @ (group, topic, partition) = self.random_key();
+        self.last_offset += 1;
+        let mut request = commit(TOPICS[topic], partition, self.last_offset);
         request.group_id = GROUPS[group].into();
-        let mut kept_ms = RETENTION_MS;
-        let is_bare = self.random.below(5) == 0;
-        if is_bare {
-            kept_ms = self.random.below(2 * RETENTION_MS as u64) as i64;
-            request.retention_time_ms = kept_ms;
+        let mut retention_ms = RETENTION_MS;
+        let lacks_topic_id = self.random.below(5) == 0;
+        if lacks_topic_id {
+            retention_ms = self.random.below(2 * RETENTION_MS as u64) as i64;
+            request.retention_time_ms = retention_ms;
         }
         let codes = send(&mut self.script, 4, request);
         if self.exists(topic) {
             assert_eq!(codes, [ErrorCode::None]);
-            let expires_ms = self.now_ms() + kept_ms;
-            self.model.insert(row, Known { offset: self.next, expires_ms, is_bare });
+            let expires_ms = self.now_ms() + retention_ms;
+            self.model.insert(row, ExpectedOffset { offset: self.last_offset, expires_ms, lacks_topic_id });
         } else {
             assert_eq!(codes, [ErrorCode::UnknownTopicOrPartition]);
         }
     }
 
     fn delete(&mut self) {
-        let row @ (group, topic, partition) = self.any_row();
+        let row @ (group, topic, partition) = self.random_key();
         let partition_index = PartitionIndex(partition);
         let partitions = vec![OffsetDeletePartition { partition_index, ..Default::default() }];
         let topics = vec![OffsetDeleteTopic {
@@ -131,9 +131,9 @@ impl Life {
                 // The topic is created again only if all its offsets have a topic id. An offset
                 // without one could not be told from an offset of the new topic.
                 let of_topic = self.model.iter().filter(|(row, _)| row.1 == topic);
-                let bare = of_topic.clone().any(|(_, known)| known.is_bare);
+                let any_lacks_topic_id = of_topic.clone().any(|(_, known)| known.lacks_topic_id);
                 self.script.topics.delete(name);
-                if !bare {
+                if !any_lacks_topic_id {
                     self.script.topics.create(name, PARTITIONS);
                 }
                 self.script.fail_over();
@@ -180,26 +180,26 @@ fn acknowledged_commits_never_regress() {
         println!("PURLIN_TEST_SEED={seed}");
         let config = GroupConfig {
             offsets_retention_ms: RETENTION_MS,
-            offsets_retention_check_ms: CHECK_MS,
+            offsets_retention_check_ms: EXPIRY_CHECK_MS,
             ..Default::default()
         };
-        let mut life = Life {
+        let mut simulation = Simulation {
             script: Script::new(config),
             random: Seeded::new(seed),
             model: Model::new(),
-            next: 0,
+            last_offset: 0,
         };
         for _ in 0..300 {
-            life.step();
-            life.check();
+            simulation.step();
+            simulation.check();
         }
         // After the longest retention without commits, no offsets or groups may be left.
-        life.script.advance(2 * RETENTION_MS + 3 * CHECK_MS);
+        simulation.script.advance(2 * RETENTION_MS + 3 * EXPIRY_CHECK_MS);
         assert!(
-            life.script.groups.table.groups.is_empty(),
+            simulation.script.groups.table.groups.is_empty(),
             "{:?}",
-            life.script.groups.table.groups
+            simulation.script.groups.table.groups
         );
-        assert_eq!(life.script.groups.table.offsets.store.bytes(), 0);
+        assert_eq!(simulation.script.groups.table.offsets.store.bytes(), 0);
     }
 }
