@@ -44,8 +44,8 @@ pub struct Context {
     pub(crate) has_topic_per_table: bool,
     /// The sink's topic, as the pipeline file names it.
     pub(crate) sink_topic: Option<String>,
-    /// Access to the stored record of which pipelines write which tables to which topics. It is set
-    /// only when a source is opened.
+    /// Tells which pipelines have sent which database tables to the sink's topic. It is set only
+    /// when a source is opened.
     pub(crate) captures: Option<Captures>,
     /// Whether the pipeline has a dead-letter topic. Without one, a bad record stops the pipeline.
     pub has_dead_letters: bool,
@@ -120,7 +120,8 @@ pub(crate) trait Source: Send {
     /// future is dropped only together with the source.
     fn read(&mut self) -> Reply<'_, Batch>;
 
-    /// The tables whose topics are created at the start, because a sink may wait for all of them.
+    /// The tables that the source reads. The runner creates their topics at the start, because a
+    /// sink may wait for all of them.
     fn described_tables(&self) -> Vec<String> {
         Vec::new()
     }
@@ -133,9 +134,8 @@ pub(crate) struct Batch {
     pub(crate) records: Vec<Record>,
     /// The positions after the records. A batch without records may change positions too.
     pub(crate) positions: PositionChanges,
-    /// A function that returns the positions from which reading would resume at a given record of
-    /// this batch. With it, a pipeline that stops at a bad record first commits the records before
-    /// it.
+    /// Given a record of this batch, this function returns the positions just before it. A pipeline
+    /// that stops at a bad record uses it to commit the earlier records.
     pub(crate) positions_before: Option<PositionsBefore>,
     /// What the source still holds back. It applies only to an empty batch.
     pub(crate) rest: HeldBackInput,
@@ -319,9 +319,9 @@ pub trait Sink: Send {
     /// empty. Returns [`Error::Outage`] if a stored offset is not [`Advance::from`].
     fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()>;
 
-    /// Does a bounded amount of maintenance, and returns whether more remains. It is called only
-    /// while all that was written is committed: after commits, ever less often while idle, and with
-    /// `is_last` until nothing remains, before a run with `--exit-at-end` exits.
+    /// Does a bounded amount of maintenance, and returns whether more remains. The runner calls it
+    /// only while no write is uncommitted: after commits, and ever less often while idle. Before a
+    /// run with `--exit-at-end` exits, the runner calls it with `is_last` until no work remains.
     fn upkeep(&mut self, _is_last: bool) -> Reply<'_, bool> {
         Box::pin(async { Ok(false) })
     }
@@ -347,12 +347,12 @@ pub struct Bookmark {
     pub basis: Option<Basis>,
 }
 
-/// What the runner knew of the partition's log when it stored an offset, by which it can later tell
-/// whether the sink has missed records. A basis is valid only for that offset, so a sink must
+/// Facts about the partition's log that are stored with an offset. The runner later uses them to
+/// tell whether the sink has missed records. A basis is valid only for that offset, so a sink must
 /// replace or remove the two together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
-    /// A leader epoch at whose end the log had all records that the sink has read.
+    /// When this leader epoch ended, the log had all the records that the sink has read.
     pub leader_epoch: i32,
     /// The topic's partition count when the sink first stored a basis. The sink must read
     /// partitions that were added later from offset 0.

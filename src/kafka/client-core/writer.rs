@@ -196,7 +196,7 @@ impl<'a> BatchResult<'a> {
         }
     }
 
-    /// Whether this is an error in spite of which the leader may have appended the batch.
+    /// Whether the leader may have appended the batch although it returned an error.
     pub fn is_indeterminate(self) -> bool {
         matches!(
             self.code(),
@@ -222,7 +222,7 @@ impl<'a> BatchResult<'a> {
         self.0.error_message.as_deref()
     }
 
-    /// The indexes of the records because of which the batch was refused (KIP-467).
+    /// The indexes of the records that caused the batch to be refused (KIP-467).
     pub fn invalid_records(self) -> Vec<i32> {
         self.0.record_errors.iter().map(|error| error.batch_index).collect()
     }

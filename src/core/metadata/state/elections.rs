@@ -22,8 +22,8 @@ pub(super) fn elect(
 ) -> Vec<ElectionResult> {
     let mut statuses = BrokerStatuses::of(state);
     // Normally a replica outside the ISR must report its log to the controller before it may lead.
-    // An unclean election waives that. If a replica had reported, the controller would already have
-    // elected a leader, so no report can be expected for a partition that still has none.
+    // An unclean election waives that, because no report can be expected. If a replica had
+    // reported, the controller would already have elected a leader.
     statuses.need_reports &= command.kind != ElectionKind::Unclean;
     let mut elect = |topic: &str, partition| ElectionResult {
         topic: topic.to_owned(),

@@ -27,14 +27,14 @@ pub(super) fn alter(
     let statuses = BrokerStatuses::of(state);
     let mut under_way = state.reassignments().count();
     let allows_factor_change = command.allow_replication_factor_change;
-    // `load` counts each node's replicas, to enforce the limit per node.
-    let mut load = ReplicaCounts::default();
+    // These counts enforce the limit of replicas per node.
+    let mut replica_counts = ReplicaCounts::default();
     let mut alter = |request: Reassignment| {
         let (topic, before) = sweep::by_name(state, &request.topic, request.partition)?;
         let config = sweep::shared_config(state, &topic.name);
         let election = sweep::election(&config, &statuses).of(topic.id, request.partition);
         let mut next = match &request.replicas {
-            None => cancelled(&before)?,
+            None => with_reassignment_cancelled(&before)?,
             Some(replicas) => {
                 check_assignment(state, replicas, &before.replicas, None)?;
                 started(&before, replicas, allows_factor_change)?
@@ -44,7 +44,7 @@ pub(super) fn alter(
         // The limit of replicas per node is not checked if the topic is growing toward its target
         // replication factor.
         if !topic.may_grow(&before, state.metadata_version()) {
-            load.check_move(state, &request.topic, &before, &next)?;
+            replica_counts.check_move(state, &request.topic, &before, &next)?;
         }
         // `settle` updates the ISR, the ELR and the leader, and completes the move if it can.
         let changed = election.settle(&mut next, &before, &[]);
@@ -61,7 +61,7 @@ pub(super) fn alter(
         }
         under_way = under_way.saturating_add_signed(moves.into());
         if changed {
-            load.record_move(&before.replicas, &next.replicas);
+            replica_counts.record_move(&before.replicas, &next.replicas);
             sweep::put(state, delta, &topic, vec![(request.partition, next)]);
         }
         Ok(())
@@ -84,20 +84,20 @@ impl Partition {
 }
 
 /// The replicas before any reassignment.
-fn original(partition: &Partition) -> Vec<NodeId> {
+fn original_replicas(partition: &Partition) -> Vec<NodeId> {
     let stays = |id: &NodeId| !partition.adding.contains(id);
     partition.replicas.iter().copied().filter(stays).collect()
 }
 
 /// The partition with its reassignment cancelled, so that only the original replicas remain.
-fn cancelled(before: &Partition) -> Result<Partition, Refusal> {
+fn with_reassignment_cancelled(before: &Partition) -> Result<Partition, Refusal> {
     if !before.is_reassigning() {
         return Err(Refusal::new(
             RefusalKind::NoReassignmentInProgress,
             "the partition is not being moved",
         ));
     }
-    let replicas = original(before);
+    let replicas = original_replicas(before);
     Ok(with_replicas(before, replicas, Vec::new(), Vec::new()))
 }
 
@@ -108,7 +108,7 @@ fn started(
     target: &[NodeId],
     allows_factor_change: bool,
 ) -> Result<Partition, Refusal> {
-    let original = original(before);
+    let original = original_replicas(before);
     if !allows_factor_change && original.len() != target.len() {
         return Err(Refusal::new(
             RefusalKind::InvalidReplicationFactor,
@@ -139,8 +139,8 @@ fn with_replicas(
     Partition { replicas, adding, removing, isr, elr, ..before.clone() }
 }
 
-/// Refuses a change that would immediately drop too many of the replicas that have all committed
-/// records, which are those in the ISR and the ELR.
+/// Refuses a change that would leave too few replicas in the ISR and the ELR. Those replicas have
+/// all committed records.
 fn check_enough_copies(
     election: &Election<'_>,
     next: &Partition,

@@ -70,7 +70,7 @@ pub(super) enum FlushDisposition {
 }
 
 impl Inbox {
-    fn with<T>(&self, work: impl FnOnce(&mut Contents) -> T) -> T {
+    fn with_contents<T>(&self, work: impl FnOnce(&mut Contents) -> T) -> T {
         let mut contents = self.contents.lock();
         let output = work(&mut contents);
         let has_fetches = contents.tally().is_some_and(|tally| tally.has_fetches());
@@ -85,7 +85,7 @@ impl Inbox {
     /// Takes the flush job that an append has left, for the flusher to run.
     pub(super) fn take_job(&self) -> Option<FlushJob> {
         let is_prepared = |flush: &mut Flush| matches!(flush, Flush::Prepared(_));
-        match self.with(|contents| contents.flush.take_if(is_prepared)) {
+        match self.with_contents(|contents| contents.flush.take_if(is_prepared)) {
             Some(Flush::Prepared(job)) => Some(job),
             _ => None,
         }
@@ -93,7 +93,7 @@ impl Inbox {
 
     /// Offers the result of a finished flush to the inbox.
     pub(super) fn post_flush(&self, flush: LoggedFlush) -> FlushDisposition {
-        self.with(|contents| {
+        self.with_contents(|contents| {
             let upto = flush.upto();
             if contents.in_flight != Some(upto) && !Mutant::TruncatedFlushReported.is_active() {
                 return FlushDisposition::Refused;
@@ -117,7 +117,7 @@ impl Inbox {
 
     /// Offers a follower's acknowledgement to the inbox, which keeps it if it completes no commit.
     pub(super) fn post_fetch(&self, fetch: CommitInput) -> TallyOutcome {
-        self.with(|contents| {
+        self.with_contents(|contents| {
             contents.tally().map_or(TallyOutcome::NeedsSlowPath, |tally| tally.hold(fetch))
         })
     }
@@ -130,33 +130,34 @@ impl Inbox {
         }
     }
 
-    /// Applies everything that waits to the replica, in one step with `flushed`, the offset of a
-    /// flush that has just ended.
+    /// Applies the inbox's contents to the replica. If a flush has just ended, `flushed` is its
+    /// offset, and is applied in the same step.
     pub(super) fn deliver(&self, inner: &mut Inner, flushed: Option<Offset>) {
-        self.with(|contents| contents.deliver(inner, flushed));
+        self.with_contents(|contents| contents.deliver(inner, flushed));
     }
 
     /// As [`Self::deliver`], with a fetch that may complete a commit. Returns false if the fetch
     /// could no longer be counted on the fast path.
     pub(super) fn deliver_with(&self, inner: &mut Inner, fetch: CommitInput) -> bool {
-        self.with(|contents| {
+        self.with_contents(|contents| {
             let is_regular = contents.tally().is_some_and(|tally| tally.add(fetch));
             contents.deliver(inner, None);
             is_regular
         })
     }
 
-    /// Empties a follower's inbox. Returns the flushed offset that its next step has to take.
+    /// Empties a follower's inbox. If a flush has ended, returns its offset, which the caller must
+    /// pass to the replica's next step.
     pub(super) fn take_flushed(&self, inner: &mut Inner) -> Option<Offset> {
-        self.has_pending().then(|| self.with(|contents| contents.end_flush(inner)))?
+        self.has_pending().then(|| self.with_contents(|contents| contents.end_flush(inner)))?
     }
 
     /// Runs before the partition's lock is released after a change. It delivers what has arrived
-    /// meanwhile, prepares the flush job if the append just made is all that is unflushed, and
-    /// records the partition's role. Returns whether the replica leads on the fast path of
+    /// meanwhile, and notes the partition's role. If only the latest append is unflushed, it also
+    /// prepares the flush job. Returns whether the replica leads on the fast path of
     /// `replica::fast_path`.
     pub(super) fn refresh(&self, inner: &mut Inner, node: NodeId) -> bool {
-        self.with(|contents| {
+        self.with_contents(|contents| {
             contents.deliver(inner, None);
             let epoch = inner.replica.leader_epoch();
             let deferred = &inner.deferred;

@@ -9,9 +9,9 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use std::ops::Range;
 
-/// Keeps a leader's high watermark from stopping among records of old epochs, unless the cluster
-/// metadata has recorded a commit up to that offset. The high watermark may still pass all of them
-/// together with a newer record.
+/// Guards a range of records from old epochs. A leader's high watermark may not advance into this
+/// range until the cluster metadata has recorded the commit. It may still pass the whole range once
+/// a newer record is replicated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Barrier {
     /// The offsets of the old records for which the metadata has recorded no commit yet.
@@ -38,14 +38,14 @@ impl Barrier {
     }
 }
 
-/// The offsets of the records that the leader of `epoch` may commit only by recording the commit in
-/// the metadata. They are at least two epochs old, so a replica whose disk was rolled back could
-/// have records of an epoch in between, and its log would then count as newer. Raft has a similar
-/// rule against committing entries of earlier terms by counting replicas.
+/// Returns the offsets for the `Barrier` of the leader of `epoch`. They are at least two epochs
+/// old, and the metadata has recorded no commit for them. Replication alone does not make them
+/// safe: a replica whose disk was rolled back could have records of an epoch in between, and its
+/// log would then count as newer. Raft has a similar rule against committing entries of earlier
+/// terms by counting replicas.
 ///
-/// `recorded` is the commit that the metadata already has. `end_of` gives the offset below which
-/// the log has no later epoch than its argument, and `epoch_before` the epoch of the record before
-/// an offset.
+/// `recorded` is the commit that the metadata already has. `end_of` returns the offset at which an
+/// epoch ends in the log. `epoch_before` returns the epoch of the record before an offset.
 pub fn unrecorded(
     epoch: LeaderEpoch,
     recorded: Option<Commit>,
@@ -114,29 +114,29 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     // The barrier is skipped if the partition commits records before they are flushed, because
     // those may be lost even if the metadata records the commit.
     let lowest = if commit_rule.is_cached { lowest } else { state.barrier.limit(lowest) };
-    set(state, lowest, effects);
+    raise_high_watermark(state, lowest, effects);
 }
 
 /// Moves a follower's high watermark to its leader's, but not beyond its own log end.
 pub(super) fn follow(state: &mut State, effects: &mut Vec<Effect>) {
     let Role::Follower(follower) = &state.role else { return };
     if let Some(leader_watermark) = follower.leader_watermark {
-        set(state, leader_watermark.min(state.log.end), effects);
+        raise_high_watermark(state, leader_watermark.min(state.log.end), effects);
     }
 }
 
 /// Raises the log start offset. Records below it are gone, so they count as committed. The flushed
-/// offset stays unless the start passes the log end. If it were raised, the leader would get no
-/// report of a flush that is still running.
+/// offset is raised only if the start passes the log end. If it were always raised, the leader
+/// would get no report of a flush that is still running.
 pub(super) fn raise_start(state: &mut State, start: Offset, effects: &mut Vec<Effect>) {
     state.log.start = state.log.start.max(start);
     if state.log.end < state.log.start {
         (state.log.end, state.log.flushed) = (state.log.start, state.log.start);
     }
-    set(state, state.log.start, effects);
+    raise_high_watermark(state, state.log.start, effects);
 }
 
-fn set(state: &mut State, high_watermark: Offset, effects: &mut Vec<Effect>) {
+fn raise_high_watermark(state: &mut State, high_watermark: Offset, effects: &mut Vec<Effect>) {
     if high_watermark > state.high_watermark {
         state.high_watermark = high_watermark;
         effects.push(Effect::AdvanceHighWatermark(high_watermark));

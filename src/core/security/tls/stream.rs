@@ -145,7 +145,7 @@ async fn linger(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
 }
 
 /// Reads all TLS records that have arrived and fit into the buffer. rustls returns one at a time.
-fn read_records(
+fn read_tls_records(
     session: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
     buffer: &mut ReadBuf<'_>,
@@ -174,7 +174,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(context, buffer),
-            Self::Tls(session) => read_records(session, context, buffer),
+            Self::Tls(session) => read_tls_records(session, context, buffer),
             Self::Pipe(pipe) => Pin::new(&mut pipe.reader).poll_read(context, buffer),
         }
     }
@@ -188,7 +188,7 @@ impl AsyncRead for ReadHalf {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(context, buffer),
-            Self::Tls(session) => read_records(session, context, buffer),
+            Self::Tls(session) => read_tls_records(session, context, buffer),
             Self::Pipe(pipe) => Pin::new(pipe).poll_read(context, buffer),
         }
     }

@@ -3,8 +3,8 @@
 //! The dirty range is the part of the log that no earlier round has compacted. The rest is clean.
 //!
 //! A round's `Plan` lists its *sources*, the old segments that it reads. The plan is *stale* once
-//! the log has been truncated or rewritten by anything else. Its `is_hint` says that the end of the
-//! clean range is known only from a checkpoint.
+//! the log has been truncated or rewritten by anything else. If its `is_hint` is set, the start of
+//! the dirty range comes from a checkpoint file, and may be wrong.
 
 use super::filter::{AbortedTransactions, Filter};
 use super::keys::KeyMap;
@@ -36,14 +36,14 @@ struct Throttle<'a> {
 
 impl Throttle<'_> {
     /// Reports the bytes that were counted since the last call.
-    fn end(&mut self) {
+    fn report_remainder(&mut self) {
         if self.bytes > 0 {
             // The work is done, so a cancellation is ignored.
             let _ = (self.pace)(std::mem::take(&mut self.bytes));
         }
     }
 
-    fn count(&mut self, bytes: usize) -> Result<(), Error> {
+    fn count_and_pace(&mut self, bytes: usize) -> Result<(), Error> {
         self.bytes += bytes as u64;
         if self.bytes < COMPACT_PACE_BYTES || (self.pace)(std::mem::take(&mut self.bytes)) {
             Ok(())
@@ -67,14 +67,14 @@ pub fn compact(
     pace: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Option<CompactionStats>, Error> {
     let lacks_space = |result: &Result<_, Error>| matches!(result, Err(Error::Io { source, .. }) if is_full(source));
-    let full_round = round(target, limits, expiry, 0, pace);
+    let full_round = plan_and_run_round(target, limits, expiry, 0, pace);
     if !lacks_space(&full_round) {
         return full_round;
     }
     // The disk is too full for a whole round, so rounds that skip the first 1, 2, 4, … segments are
     // tried. Later segments may be mostly superseded records, which need no space.
     let mut partial_rounds =
-        (0..usize::BITS).map(|power| round(target, limits, Expiry::Deferred, 1 << power, pace));
+        (0..usize::BITS).map(|power| plan_and_run_round(target, limits, Expiry::Deferred, 1 << power, pace));
     match partial_rounds.find(|result| !lacks_space(result)) {
         Some(Ok(Some(stats))) if stats.bytes_after < stats.bytes_before => Ok(Some(stats)),
         Some(Err(error)) => Err(error),
@@ -83,7 +83,7 @@ pub fn compact(
 }
 
 /// Plans and runs one round, which leaves out the first `skipped` segments.
-fn round(
+fn plan_and_run_round(
     target: &impl CompactTarget,
     limits: &CompactionLimits,
     expiry: Expiry,
@@ -94,7 +94,7 @@ fn round(
     let Some(mut plan) = planned?.and_then(|plan| plan.skipping(skipped)) else { return Ok(None) };
     let mut throttle = Throttle { pace, bytes: 0 };
     let stats = run(target, &mut plan, limits, expiry, &mut throttle);
-    throttle.end();
+    throttle.report_remainder();
     match stats {
         // If the log changed during the round, the error is reported as `Moved`, because it does
         // not show a disk fault.
@@ -125,7 +125,7 @@ fn run(
     let count = plan.sources.iter().take_while(|source| source.files.base < upto).count();
     let mut at = 0;
     while at < count {
-        let written = write_next(plan, &plan.sources[at..count], &mut filter, throttle);
+        let written = write_next_segment(plan, &plan.sources[at..count], &mut filter, throttle);
         let (source_count, finished) = match written {
             Ok(written) => written,
             Err(error) => {
@@ -142,9 +142,9 @@ fn run(
         at += source_count;
         if let Some(finished) = finished {
             let base = finished.base;
-            let expires = std::mem::take(&mut filter.has_expired_any)
+            let expired_tombstones_end = std::mem::take(&mut filter.has_expired_any)
                 .then_some(filter.tombstones_removed_below);
-            install_segment(target, plan, finished, expires)
+            install_segment(target, plan, finished, expired_tombstones_end)
                 .inspect_err(|_| discard(plan, base))?;
         }
     }
@@ -175,8 +175,8 @@ fn read_keys(
     let mut upto = plan.first_dirty;
     for source in plan.sources.iter().filter(|source| source.end > plan.first_dirty) {
         let mut full_at = None;
-        each_batch(plan, source, |header, batch, _| {
-            throttle.count(batch.len())?;
+        for_each_batch(plan, source, |header, batch, _| {
+            throttle.count_and_pace(batch.len())?;
             if header.last_offset() < plan.first_dirty {
                 return Ok(true);
             }
@@ -213,8 +213,8 @@ fn read_tombstones(
 ) -> Result<Option<Offset>, Error> {
     let mut full_at = None;
     for source in plan.sources.iter().take_while(|source| source.files.base < plan.first_dirty) {
-        each_batch(plan, source, |header, batch, _| {
-            throttle.count(batch.len())?;
+        for_each_batch(plan, source, |header, batch, _| {
+            throttle.count_and_pace(batch.len())?;
             let is_clean = header.base_offset < plan.first_dirty;
             if is_clean && !note_keys(plan, header, batch, keys) {
                 full_at = Some(header.base_offset);
@@ -252,7 +252,7 @@ fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap)
 
 /// Writes the next segment from as many old ones as fit. Returns how many those are, and the new
 /// segment unless nothing has changed.
-fn write_next(
+fn write_next_segment(
     plan: &Plan,
     sources: &[SourceSegment],
     filter: &mut Filter,
@@ -265,12 +265,12 @@ fn write_next(
         if source_count > 0 && !output.has_capacity_for(source) {
             break;
         }
-        each_batch(plan, source, |header, batch, position| {
+        for_each_batch(plan, source, |header, batch, position| {
             let filtered =
                 filter.filter_batch(header, batch, output.growth_max(source.size - position));
             output.add(header, batch, filtered)?;
             // The batch counts twice, because it is read and mostly written again.
-            throttle.count(2 * batch.len())?;
+            throttle.count_and_pace(2 * batch.len())?;
             Ok(true)
         })?;
         output.end_source(source);
@@ -280,7 +280,7 @@ fn write_next(
 }
 
 /// Passes each verified batch of a segment to `visit`, until that returns false.
-fn each_batch(
+fn for_each_batch(
     plan: &Plan,
     source: &SourceSegment,
     mut visit: impl FnMut(&BatchHeader, &[u8], u64) -> Result<bool, Error>,
@@ -327,17 +327,17 @@ fn each_batch(
 }
 
 /// Puts a finished segment in the place of the old ones. Recovery can complete the replacement
-/// after any step, and the directory is synced without the lock. `expires` is set if expired
-/// tombstones or markers were removed, and holds the offset after the last such tombstone.
+/// after any step, and the directory is synced without the lock. `expired_tombstones_end` is set if
+/// expired tombstones or markers were removed, and holds the offset after the last such tombstone.
 fn install_segment(
     target: &impl CompactTarget,
     plan: &mut Plan,
     finished: CompactedSegment,
-    expires: Option<Offset>,
+    expired_tombstones_end: Option<Offset>,
 ) -> Result<(), Error> {
     let swap_marker = swap_marker_path(&plan.dir, finished.base);
     let replaced = target.with_log(|log| {
-        if let Some(tombstones_below) = expires {
+        if let Some(tombstones_below) = expired_tombstones_end {
             log.compacted.note_expiry(tombstones_below);
         }
         log.editor().replace_segments(finished, &plan.rewrites)

@@ -3,9 +3,10 @@
 //! A mirror copies topics from a source cluster. A cut-over ends the copying and makes the topics
 //! writable: a promotion is a planned one, and a failover an unplanned one. A partition's fork is
 //! the offset at which its copy ended. To fence the source is to make it refuse writes. A failback
-//! makes the old source a copy of this cluster. An item is one thing to copy, such as a topic or an
-//! ACL, and a gap is an item that is left out or behind. A waiver lets a cut-over go ahead despite
-//! a gap. A site is one of the two clusters.
+//! makes the old source a copy of this cluster. The two clusters are also called sites.
+//!
+//! An item is one thing to copy, such as a topic or an ACL. An item that is left out or lags is a
+//! gap, and a waiver lets a cut-over go ahead despite it.
 
 pub(crate) mod items;
 
@@ -69,8 +70,8 @@ pub enum Command {
     /// The older form of `VerifyRecords`, which is sent only to a cluster whose release lacks
     /// `Readiness`. This release refuses it.
     Verify(i32),
-    /// Starts or continues the [`Verification`] with this id, of the records of the topics that
-    /// match.
+    /// Starts or continues the [`Verification`] with this id. It covers the topics that match these
+    /// patterns.
     VerifyRecords(i32, Vec<String>),
     /// Replies with a [`Readiness`]. The stored waivers apply in addition to those of the scope.
     Readiness(Scope),
@@ -91,8 +92,8 @@ pub enum Command {
     },
     /// One of the requests that `mirror::site` defines, which concern both clusters.
     Site(super::site::Request),
-    /// Makes a source refuse writes, because the topics move `to` that cluster, or accept them
-    /// again if `to` is `None`. Replies with the topics' end offsets.
+    /// Makes a source refuse writes to these topics, because they move to the cluster `to`. If `to`
+    /// is `None`, the source accepts writes again. Replies with the topics' end offsets.
     Move {
         topics: Vec<TopicId>,
         to: Option<String>,

@@ -103,7 +103,7 @@ pub(super) struct Transform {
     records_to_isolate: usize,
     /// The `fault_stage` to give the next bad record. It tells whether the filter has dropped a
     /// record since the last bad one, which affects the count of consecutive bad records.
-    next_fault: FaultStage,
+    next_fault_stage: FaultStage,
 }
 
 impl Transform {
@@ -113,7 +113,7 @@ impl Transform {
             record_bytes_max,
             process: None,
             records_to_isolate: 0,
-            next_fault: FaultStage::Filter,
+            next_fault_stage: FaultStage::Filter,
         }
     }
 
@@ -138,7 +138,7 @@ impl Transform {
         };
         let is_isolating = self.records_to_isolate > 0;
         let (request, sent) =
-            encode(input, if is_isolating { 1 } else { limits::BATCH_RECORDS_MAX }, &self.program);
+            encode_request(input, if is_isolating { 1 } else { limits::BATCH_RECORDS_MAX }, &self.program);
         self.program.columns.check(input.range(..sent))?;
         let response = match process.exchange(&request).await {
             Ok((process, response)) => {
@@ -159,14 +159,14 @@ impl Transform {
             }
         };
         self.records_to_isolate = self.records_to_isolate.saturating_sub(1);
-        decode(frame::Fields::new(response), input, &self.program, &mut self.next_fault)
+        decode(frame::Fields::new(response), input, &self.program, &mut self.next_fault_stage)
             .ok_or_else(|| Error::Fatal("the jq process sent a malformed response".to_owned()))
     }
 }
 
 /// Builds a request for the child process from the first records of `input`. Returns it, and how
 /// many records it has.
-fn encode(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec<u8>, usize) {
+fn encode_request(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec<u8>, usize) {
     let mut request = Vec::new();
     let mut count = 0;
     for record in input.iter().take(count_max) {
@@ -195,7 +195,7 @@ fn decode(
     mut response: frame::Fields,
     input: &mut VecDeque<Record>,
     program: &Program,
-    next_fault: &mut FaultStage,
+    next_fault_stage: &mut FaultStage,
 ) -> Option<Vec<Record>> {
     let mut output = Vec::new();
     while let Some(tag) = response.tag() {
@@ -221,7 +221,7 @@ fn decode(
             }
             worker::DONE => {
                 if input.pop_front()?.result == 0 {
-                    *next_fault = FaultStage::FilterAfterDrop;
+                    *next_fault_stage = FaultStage::FilterAfterDrop;
                 }
             }
             worker::UNCHANGED => output.push(input.pop_front()?),
@@ -242,7 +242,7 @@ fn decode(
         if let (worker::UNCHANGED | worker::FAILED, Some(last)) = (tag, output.last_mut())
             && last.fault.is_some()
         {
-            last.fault_stage = std::mem::replace(next_fault, FaultStage::Filter);
+            last.fault_stage = std::mem::replace(next_fault_stage, FaultStage::Filter);
         }
     }
     Some(output)

@@ -54,7 +54,7 @@ const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 
 /// The longest `commit_interval` until the first commit after a takeover. Instances that are
 /// restarted whenever they are fenced would otherwise never commit.
-const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
+const TAKEOVER_COMMIT_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// How long a starting instance waits after another instance was fenced, so that the instance which
 /// did the fencing can commit first.
@@ -147,9 +147,9 @@ struct Claim {
     /// The offset below which the sink needs no tombstones. See [`Basis::tombstones_from`].
     tombstones_from: Offset,
     /// The leader epoch in which `next` was checked against the log.
-    checked: Option<LeaderEpoch>,
+    checked_in_epoch: Option<LeaderEpoch>,
     /// Whether the next commit stores its position, even without records.
-    is_dirty: bool,
+    must_store_position: bool,
     /// The same partition in the topics from which this one was restored.
     ancestor_partitions: Vec<AncestorPartition>,
 }
@@ -158,7 +158,7 @@ impl Claim {
     /// Whether the position was checked under the current leader epoch. Records of a new leader
     /// must wait for that, since they may follow a fork.
     fn is_checked(&self, cluster: &Cluster) -> bool {
-        self.checked.is_some() && self.checked == forks::current_epoch(cluster, &self.partition)
+        self.checked_in_epoch.is_some() && self.checked_in_epoch == forks::current_epoch(cluster, &self.partition)
     }
 
     /// Returns the facts about the log that the sink stores with the offset, or `None` if the
@@ -219,13 +219,13 @@ impl Export<'_> {
         let mut input = VecDeque::new();
         let opened = Instant::now();
         let mut due = opened;
-        self.claim().await?;
+        self.claim_assigned_partitions().await?;
         while !runner.options.shutdown.has_begun() {
             if self.pending.is_none() {
                 let now = Instant::now();
                 let mut interval = runner.pipeline.commit_interval;
                 if self.is_taking_over {
-                    interval = interval.min(TAKEOVER_INTERVAL);
+                    interval = interval.min(TAKEOVER_COMMIT_INTERVAL_MAX);
                 }
                 // The deadline is set before the upkeep, because records keep arriving during it.
                 due = now + interval;
@@ -246,7 +246,7 @@ impl Export<'_> {
             if !matches_claims {
                 input.clear();
                 self.commit().await?;
-                self.claim().await?;
+                self.claim_assigned_partitions().await?;
                 continue;
             }
             let is_checked = self.validate_claims(&mut input).await?;
@@ -336,7 +336,7 @@ impl Export<'_> {
     }
 
     /// Makes a `Claim` for each assigned partition, and moves the reader to the sink's offsets.
-    async fn claim(&mut self) -> Result<(), Error> {
+    async fn claim_assigned_partitions(&mut self) -> Result<(), Error> {
         self.claims.clear();
         self.order.iter_mut().for_each(KeyOrder::reset);
         self.epoch = self.reader.epoch();
@@ -381,16 +381,16 @@ impl Export<'_> {
                 evidence,
                 initial_partition_count,
                 tombstones_from: Offset(basis.map_or(0, |basis| basis.tombstones_from)),
-                checked: None,
-                is_dirty: false,
+                checked_in_epoch: None,
+                must_store_position: false,
                 ancestor_partitions,
             };
             self.claims.insert(topic_partition, claim);
         }
         Box::pin(self.set_needed_tombstones(&unread_partitions)).await?;
         self.validate_claims(&mut VecDeque::new()).await?;
-        // The positions count as corrected only if the reader was a member of its group throughout,
-        // because it has no positions otherwise.
+        // The reader is at the sink's offsets only if it was a member of its group throughout.
+        // Otherwise it had no positions to move.
         if self.epoch.is_some() && self.reader.epoch() == self.epoch {
             self.reader.done();
             self.attempt.set_running();
@@ -457,8 +457,8 @@ impl Export<'_> {
                 let claim =
                     self.claims.get_mut(&topic_partition).expect("invariant: it was listed above");
                 if let Some(&(position, epoch)) = validated.get(&index) {
-                    claim.is_dirty |= position.supersedes(old);
-                    (claim.next, claim.evidence, claim.checked) =
+                    claim.must_store_position |= position.supersedes(old);
+                    (claim.next, claim.evidence, claim.checked_in_epoch) =
                         (position.offset, position.evidence, Some(epoch));
                     claim.committed = claim.committed.min(claim.next);
                 }
@@ -603,7 +603,7 @@ impl Export<'_> {
         });
         for Advance { partition, to, .. } in &advances {
             if let Some(claim) = self.claim_of(partition) {
-                (claim.stored, claim.committed, claim.is_dirty) = (Some(*to), *to, false);
+                (claim.stored, claim.committed, claim.must_store_position) = (Some(*to), *to, false);
                 claim
                     .ancestor_partitions
                     .iter_mut()
@@ -638,7 +638,7 @@ impl Export<'_> {
         let mut advances = Vec::new();
         for (topic_partition, claim) in &self.claims {
             let to = unwritten.get(topic_partition).or(positions.get(topic_partition));
-            if let Some(&to) = to.filter(|to| **to > claim.committed || claim.is_dirty) {
+            if let Some(&to) = to.filter(|to| **to > claim.committed || claim.must_store_position) {
                 advances.push(Advance {
                     partition: claim.partition.clone(),
                     from: claim.stored,

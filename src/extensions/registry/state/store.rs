@@ -47,14 +47,15 @@ pub struct Store {
     guids: BTreeSet<(Guid, Name, i32)>,
     /// The id, subject and number of each version. The subject implies the id's context.
     uses: BTreeSet<(i32, Name, i32)>,
-    /// A subject and version, then the context and id of a schema that refers to it.
+    /// One row for each reference. It has the target's subject and version, and then the referring
+    /// schema's context and id.
     referrers: BTreeSet<(Name, i32, Name, i32)>,
     /// Every entry, by serial.
-    order: BTreeMap<u64, Key>,
+    keys_by_serial: BTreeMap<u64, Key>,
     /// The highest serial that an entry has had.
     pub(super) last_serial: u64,
     /// Counts calls of [`Self::set`].
-    changes: u64,
+    change_count: u64,
     /// The total size of all entries.
     bytes: usize,
 }
@@ -64,22 +65,22 @@ struct Subject {
     /// The versions with their serials, by version number.
     versions: BTreeMap<i32, (u64, VersionEntry)>,
     /// How many of the versions are not soft-deleted.
-    live: usize,
-    /// The value of `Store::changes` when one of the versions last changed.
+    undeleted_count: usize,
+    /// The value of `Store::change_count` when one of the versions last changed.
     revision: u64,
 }
 
 impl Store {
     /// Replaces or deletes an entry.
     pub(super) fn set(&mut self, key: &Key, value: Option<StoredEntry>) {
-        self.changes += 1;
+        self.change_count += 1;
         if let Some(old) = self.get(key) {
-            self.order.remove(&old.serial);
+            self.keys_by_serial.remove(&old.serial);
             self.bytes -= old.entry.bytes();
             self.remove(old.entry);
         }
         if let Some(StoredEntry { serial, entry }) = value {
-            self.order.insert(serial, entry.key());
+            self.keys_by_serial.insert(serial, entry.key());
             self.last_serial = self.last_serial.max(serial);
             self.bytes += entry.bytes();
             self.insert(serial, entry);
@@ -98,8 +99,8 @@ impl Store {
             Entry::Version(version) => {
                 self.uses.insert((version.id, Arc::clone(&version.subject), version.version));
                 let subject = self.subjects.entry(Arc::clone(&version.subject)).or_default();
-                subject.live += usize::from(!version.deleted);
-                subject.revision = self.changes;
+                subject.undeleted_count += usize::from(!version.deleted);
+                subject.revision = self.change_count;
                 subject.versions.insert(version.version, (serial, version));
             }
             Entry::Config { scope, config } => _ = self.configs.insert(scope, (serial, config)),
@@ -117,8 +118,8 @@ impl Store {
             Entry::Version(VersionEntry { subject: name, version, id, deleted }) => {
                 self.uses.remove(&(id, Arc::clone(&name), version));
                 let Some(subject) = self.subjects.get_mut(&name) else { return };
-                subject.live -= usize::from(!deleted);
-                subject.revision = self.changes;
+                subject.undeleted_count -= usize::from(!deleted);
+                subject.revision = self.change_count;
                 subject.versions.remove(&version);
                 if subject.versions.is_empty() {
                     self.subjects.remove(&name);
@@ -153,7 +154,7 @@ impl Store {
 
     /// The entries that were created after `serial`, each with its serial.
     pub fn entries_after(&self, serial: u64) -> impl Iterator<Item = (u64, Entry)> {
-        let keys = self.order.range((Excluded(serial), Unbounded));
+        let keys = self.keys_by_serial.range((Excluded(serial), Unbounded));
         keys.filter_map(|(serial, key)| Some((*serial, self.get(key)?.entry)))
     }
 
@@ -198,8 +199,8 @@ impl Store {
         last.filter(|((other, _), _)| &**other == context).map_or(0, |((_, id), _)| *id)
     }
 
-    /// An id that a context never had: the next one or, if an import took the highest possible id,
-    /// the first of the widest gap.
+    /// Returns an id that the context never had. This is normally the highest id plus one. If an
+    /// import took the highest possible id, it is the first id of the widest unused range.
     pub(super) fn free_id(&self, context: &str) -> Option<i32> {
         self.highest_id(context).checked_add(1).or_else(|| {
             let all =
@@ -224,12 +225,12 @@ impl Store {
     pub fn subjects(&self, prefix: &str) -> impl Iterator<Item = (&Name, bool)> {
         let from = self.subjects.range::<str, _>((Included(prefix), Unbounded));
         let within = from.take_while(move |(name, _)| name.starts_with(prefix));
-        within.map(|(name, subject)| (name, subject.live > 0))
+        within.map(|(name, subject)| (name, subject.undeleted_count > 0))
     }
 
     /// Whether the subject has a version, counting soft-deleted ones only if `deleted`.
     pub(crate) fn has_subject(&self, subject: &str, deleted: bool) -> bool {
-        self.subjects.get(subject).is_some_and(|subject| deleted || subject.live > 0)
+        self.subjects.get(subject).is_some_and(|subject| deleted || subject.undeleted_count > 0)
     }
 
     /// A number that changes whenever one of the subject's versions does. It is kept only in

@@ -25,8 +25,8 @@ use std::sync::Arc;
 pub(crate) struct Table {
     /// The table's metadata and files as they were last read, and the means to reach the table.
     view: TableView,
-    /// The position that this writer has committed last or, before its claim, the one that it has
-    /// read.
+    /// The position that this writer last committed. Before its claim, it is the position that was
+    /// read from the table.
     position: Position,
     /// Whether this instance has claimed the table, and so may commit.
     is_claimed: bool,
@@ -212,10 +212,9 @@ impl Table {
     /// Commits the next epoch, which fences other instances. Those may have moved the position
     /// before that commit, so it can differ from the one that was read earlier.
     ///
-    /// After an outage, an instance that still owns the stored epoch keeps it, because each new
-    /// epoch adds a snapshot, and one for each retry would push useful snapshots out of the
-    /// history. If a commit from before the outage arrives late, the next commit finds the position
-    /// moved.
+    /// After an outage, an instance that still owns the stored epoch keeps it. Each new epoch adds
+    /// a snapshot, so an epoch for each retry would push useful snapshots out of the history. If a
+    /// commit from before the outage arrives late, the next commit finds the position moved.
     pub(super) async fn claim(&mut self) -> Result<(), Error> {
         self.view.access.catalog.probe().await?;
         self.view.reload().await?;
@@ -268,8 +267,8 @@ impl Table {
         self.view.access.catalog.publish().await
     }
 
-    /// Commits `change`, which must have been planned for the files that the table shows at this
-    /// call. A conflict deletes its [derived files](Change::derived).
+    /// Commits `change`, which must have been planned against the table's current `files`. A
+    /// conflict deletes its [derived files](Change::derived).
     pub(crate) async fn commit(&mut self, change: &Change) -> Result<Outcome, Error> {
         assert!(self.is_claimed, "invariant: a writer claims an epoch before it commits");
         let id = self.view.access.instance.new_id();

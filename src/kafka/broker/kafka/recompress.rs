@@ -25,7 +25,7 @@ use std::io;
 const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The bytes that are compressed between two checks of the CPU time that the batch has used.
-const STEP_BYTES: usize = 128 * 1024;
+const BYTES_PER_CPU_CHECK: usize = 128 * 1024;
 
 /// The work that a topic's configs require for one batch.
 #[derive(Debug, Clone, Copy)]
@@ -124,7 +124,7 @@ impl Job {
             .map_err(|error| {
                 rejected(ErrorCode::UnknownServerError, format!("compression failed: {error}"))
             })?;
-        Ok(assemble(header, target, &body))
+        Ok(assemble_batch(header, target, &body))
     }
 }
 
@@ -152,14 +152,14 @@ fn compress(target: Compression, level: i32, records: &[u8]) -> io::Result<Vec<u
             // The window is limited to 1 MiB, because the tables of the highest levels take about
             // 17 times the window's size in memory.
             zstd.window_log(20)?;
-            feed(&mut zstd, records)?;
+            write_within_cpu_limit(&mut zstd, records)?;
             zstd.finish()
         }
         // Level -1 selects gzip's default.
         (Compression::Gzip, Ok(level)) => {
             let mut gzip =
                 flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(level));
-            feed(&mut gzip, records)?;
+            write_within_cpu_limit(&mut gzip, records)?;
             gzip.finish()
         }
         _ => Ok(codec::compress(target, records)),
@@ -168,9 +168,9 @@ fn compress(target: Compression, level: i32, records: &[u8]) -> io::Result<Vec<u
 
 /// Writes `records` to the encoder in steps, and fails once that has taken `BATCH_CPU_MS_MAX` of
 /// CPU time.
-fn feed(encoder: &mut impl io::Write, records: &[u8]) -> io::Result<()> {
+fn write_within_cpu_limit(encoder: &mut impl io::Write, records: &[u8]) -> io::Result<()> {
     let until = usage::thread_time() + Duration::from_millis(BATCH_CPU_MS_MAX);
-    records.chunks(STEP_BYTES).try_for_each(|step| {
+    records.chunks(BYTES_PER_CPU_CHECK).try_for_each(|step| {
         if usage::thread_time() > until {
             Err(io::ErrorKind::TimedOut.into())
         } else {
@@ -180,7 +180,7 @@ fn feed(encoder: &mut impl io::Write, records: &[u8]) -> io::Result<()> {
 }
 
 /// A batch with the header's producer, sequence and timestamps around a new body.
-fn assemble(mut header: BatchHeader, target: Compression, body: &[u8]) -> Bytes {
+fn assemble_batch(mut header: BatchHeader, target: Compression, body: &[u8]) -> Bytes {
     const CODEC_BITS: i16 = 0b111;
     header.attributes = header.attributes & !CODEC_BITS | target as i16;
     let length = BatchHeader::SIZE - BatchHeader::LENGTH_PREFIX + body.len();

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The versions of OffsetFetch that take several groups, and name topics instead of using ids.
-const FETCH_BY_NAME: RangeInclusive<i16> = 8..=9;
+const FETCH_BY_NAME_VERSIONS: RangeInclusive<i16> = 8..=9;
 /// The versions of OffsetFetch that may be used when the topic ids are known.
-const FETCH: RangeInclusive<i16> = 8..=10;
+const FETCH_VERSIONS: RangeInclusive<i16> = 8..=10;
 /// The last version of OffsetCommit that identifies topics by name.
-const COMMIT_BY_NAME_MAX: i16 = 9;
+const COMMIT_BY_NAME_VERSION_MAX: i16 = 9;
 
 /// A member as a request names it: id and epoch.
 pub(super) type Identity = (Str, i32);
@@ -43,7 +43,7 @@ impl TopicIdPartition {
 pub struct Committed {
     /// The next offset to be read.
     pub offset: Offset,
-    /// Epoch of the leader that took the record before it, or [`LeaderEpoch::NONE`].
+    /// The leader epoch of the record before that offset, or [`LeaderEpoch::NONE`].
     pub leader_epoch: LeaderEpoch,
     /// The metadata string that was committed with it.
     pub metadata: Option<String>,
@@ -82,7 +82,7 @@ pub(crate) async fn fetch_as(
     if let Some((id, epoch)) = member {
         (group.member_id, group.member_epoch) = (Some(id), epoch);
     }
-    let versions = if by_id { FETCH } else { FETCH_BY_NAME };
+    let versions = if by_id { FETCH_VERSIONS } else { FETCH_BY_NAME_VERSIONS };
     let what = "reading the offsets";
     let response = coordinator.call(what, &request, versions, fetch_error_code).await?;
     coordinator.check(what, fetch_error_code(&response))?;
@@ -125,7 +125,7 @@ pub(crate) async fn fetch_details(
 ) -> Result<Vec<requests::CommittedPosition>, Error> {
     let request = requests::positions(&[&coordinator.group]);
     let what = "reading the offsets";
-    let response = coordinator.call(what, &request, FETCH_BY_NAME, fetch_error_code).await?;
+    let response = coordinator.call(what, &request, FETCH_BY_NAME_VERSIONS, fetch_error_code).await?;
     coordinator.check(what, fetch_error_code(&response))?;
     Ok(response.groups.iter().flat_map(requests::committed_positions).collect())
 }
@@ -220,7 +220,7 @@ pub(crate) async fn commit(
     let mut request = commit_request(coordinator, rows);
     (request.member_id, request.generation_id_or_member_epoch) = member.unwrap_or((Str::EMPTY, -1));
     let by_id = offsets.iter().all(|(topic_partition, _, _)| !topic_partition.topic_id.is_zero());
-    let version_max = if by_id { i16::MAX } else { COMMIT_BY_NAME_MAX };
+    let version_max = if by_id { i16::MAX } else { COMMIT_BY_NAME_VERSION_MAX };
     let response =
         coordinator.send_request(&request, 2..=version_max, timeout, first_error).await?;
     let mut codes = Vec::new();

@@ -43,7 +43,7 @@ const ALIASES: [(&str, &str); 8] = [
 /// Keys that are accepted and ignored. The type and password of a keystore or truststore are not
 /// needed: its format is recognised by its content, and an encrypted store is an error when it is
 /// read.
-const IGNORED: [&str; 10] = [
+const IGNORED_KEYS: [&str; 10] = [
     "enable.sasl.oauthbearer.unsecure.jwt",
     "sasl.login.callback.handler.class",
     "sasl.oauthbearer.header.urlencode",
@@ -57,7 +57,7 @@ const IGNORED: [&str; 10] = [
 ];
 
 /// librdkafka's switch for checking certificates. Only `true` is accepted.
-const VERIFICATION: &str = "enable.ssl.certificate.verification";
+const VERIFICATION_KEY: &str = "enable.ssl.certificate.verification";
 
 /// Whether `key` has the prefix of a security setting, even if it is not a supported one.
 pub(super) fn is_key(key: &str) -> bool {
@@ -80,13 +80,13 @@ impl Settings {
     }
 
     /// The value, with a reference to a variable or file replaced if `expands` is set.
-    fn resolved(&self, value: &str) -> Result<Secret, String> {
+    fn expand_if_enabled(&self, value: &str) -> Result<Secret, String> {
         if self.expands { expanded(value) } else { Ok(Secret::new(value)) }
     }
 
     /// Sets a key, or removes it if the value is empty. No error quotes the value.
     pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let value = self.resolved(value).map_err(|why| format!("{}: {why}", key.escape_debug()))?;
+        let value = self.expand_if_enabled(value).map_err(|why| format!("{}: {why}", key.escape_debug()))?;
         let value = value.expose();
         match key {
             "sasl.jaas.config" => self.set_jaas(value)?,
@@ -94,14 +94,14 @@ impl Settings {
             "ssl.endpoint.identification.algorithm" if value.is_empty() => {
                 self.store("ssl.endpoint.identification.algorithm", "none");
             }
-            VERIFICATION if value.eq_ignore_ascii_case("true") => {}
-            VERIFICATION => {
+            VERIFICATION_KEY if value.eq_ignore_ascii_case("true") => {}
+            VERIFICATION_KEY => {
                 return Err(format!(
-                    "{VERIFICATION}=false is not supported; set ssl.ca.location, and if the host \
+                    "{VERIFICATION_KEY}=false is not supported; set ssl.ca.location, and if the host \
                      name differs, ssl.endpoint.identification.algorithm=none"
                 ));
             }
-            _ if IGNORED.contains(&key) => {}
+            _ if IGNORED_KEYS.contains(&key) => {}
             _ => {
                 let alias = ALIASES
                     .iter()
@@ -147,7 +147,7 @@ impl Settings {
                     continue;
                 }
             };
-            let value = self.resolved(value.expose())?;
+            let value = self.expand_if_enabled(value.expose())?;
             self.store(key, value.expose());
         }
         self.store("sasl.oauthbearer.extensions", &extensions.join(","));

@@ -6,8 +6,8 @@
 //! partition leader claims the share-partition to become its owner, and gets a fencing token.
 //!
 //! A *step* is a set of operations whose records are appended together. A range is *archiving*
-//! while its records are still to be copied to the dead-letter topic. A *hold* is an offset of a
-//! dead-letter partition from which on retention must keep the records.
+//! while its records are still to be copied to the dead-letter topic. A *hold* is an offset in a
+//! dead-letter partition: retention must keep the records from there on.
 
 use super::api::{
     ClaimedState, DeadLetterMark, ExpiredCount, Holds, IndexPage, Key, ListedPartition, Operation,
@@ -28,15 +28,17 @@ use std::sync::Arc;
 
 /// The most ranges that a record lists one by one. A record with more stores them in a compact
 /// binary ("packed") form.
-const PLAIN_RANGES_MAX: usize = 32_768;
-/// Bytes of the packed ranges of one share-partition, which a snapshot has in one record.
+const UNPACKED_RANGES_MAX: usize = 32_768;
+/// The limit on the packed size of one share-partition's ranges. A snapshot stores them all in one
+/// record.
 const PACKED_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Finished ranges that a summary of a share-partition lists exactly.
+/// A summary of a share-partition lists at most this many finished ranges exactly.
 const SUMMARY_RANGES_MAX: usize = 1_024;
 /// A state with at most this many ranges is always written as a snapshot.
-const SNAPSHOT_RANGES_SMALL: usize = 16;
-/// Updates between two snapshots of a small share-partition, and of a large one.
-const UPDATES_PER_SNAPSHOT: [usize; 2] = [64, 4_096];
+const ALWAYS_SNAPSHOT_RANGES_MAX: usize = 16;
+/// A snapshot is forced after a number of updates that grows with the share-partition's ranges.
+/// These are the lower and upper bounds of that number.
+const UPDATES_PER_SNAPSHOT_BOUNDS: [usize; 2] = [64, 4_096];
 
 /// The token of a share-partition without an owner.
 const NO_OWNER: Token = Token(0);
@@ -55,7 +57,7 @@ pub struct Store {
     /// progress.
     indexes: Indexes,
     /// Entries of `topics` whose topic was deleted.
-    obsolete: BTreeSet<(Arc<str>, TopicId)>,
+    topics_to_sweep: BTreeSet<(Arc<str>, TopicId)>,
 }
 
 /// The state of one group in one topic.
@@ -117,7 +119,7 @@ impl Batch {
 impl TopicState {
     /// The state of a partition without a record. One that was added later starts at 0, because
     /// `latest` would skip its first records (KAFKA-20742).
-    fn initial(&self, partition: PartitionIndex) -> SharePartitionState {
+    fn initial_partition_state(&self, partition: PartitionIndex) -> SharePartitionState {
         SharePartitionState {
             token: NO_OWNER,
             leader_epoch: LeaderEpoch(0),
@@ -133,7 +135,7 @@ impl TopicState {
     }
 
     fn get(&self, partition: PartitionIndex) -> SharePartitionState {
-        self.partitions.get(&partition).cloned().unwrap_or_else(|| self.initial(partition))
+        self.partitions.get(&partition).cloned().unwrap_or_else(|| self.initial_partition_state(partition))
     }
 }
 
@@ -148,12 +150,12 @@ impl SharePartitionState {
 
     /// Builds the record for `changes`, which are applied already. It is an update, or a snapshot
     /// once the updates since the last one have cost about as much as a snapshot.
-    fn record(&mut self, key: &Key, changes: &[Range]) -> EncodedRecord {
-        let [updates_min, updates_max] = UPDATES_PER_SNAPSHOT;
+    fn update_or_snapshot(&mut self, key: &Key, changes: &[Range]) -> EncodedRecord {
+        let [updates_min, updates_max] = UPDATES_PER_SNAPSHOT_BOUNDS;
         let len = self.ranges.len();
         self.updated_ranges += changes.len();
-        if len <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len()).max(self.updated_ranges / 2)
-            || changes.len() > PLAIN_RANGES_MAX
+        if len <= ALWAYS_SNAPSHOT_RANGES_MAX.max(2 * changes.len()).max(self.updated_ranges / 2)
+            || changes.len() > UNPACKED_RANGES_MAX
             || usize::from(self.updates.unsigned_abs())
                 >= (len / 16).clamp(updates_min, updates_max)
         {
@@ -171,7 +173,7 @@ impl SharePartitionState {
 
     fn snapshot(&mut self, key: &Key) -> EncodedRecord {
         (self.updates, self.updated_ranges) = (0, 0);
-        let value = if self.ranges.len() > PLAIN_RANGES_MAX {
+        let value = if self.ranges.len() > UNPACKED_RANGES_MAX {
             self.packed_value(self.ranges.pack())
         } else {
             self.value(self.ranges.iter())
@@ -181,7 +183,7 @@ impl SharePartitionState {
 
     /// Lists up to `count` finished ranges. If there are more, one extra range stands for them, of
     /// which only the length is exact.
-    fn finished(&self, count: usize) -> Vec<(Offset, Offset)> {
+    fn finished_ranges(&self, count: usize) -> Vec<(Offset, Offset)> {
         let mut all = self.ranges.iter().filter(|range| range.state.is_finished());
         let mut listed: Vec<_> =
             all.by_ref().take(count).map(|range| (range.first, range.last)).collect();
@@ -233,7 +235,7 @@ impl SharePartitionState {
 }
 
 impl Key {
-    fn of_topic(&self) -> (Arc<str>, TopicId) {
+    fn group_and_topic(&self) -> (Arc<str>, TopicId) {
         (Arc::clone(&self.group), self.topic)
     }
 }
@@ -275,13 +277,13 @@ impl Store {
                 self.write(&write, Some(expired), pages, batch)?
             }
             Operation::ReadIndex { key, token, from } => {
-                self.owned(&key, token).map(|_| self.indexes.read(&key, from))?
+                self.state_for_owner(&key, token).map(|_| self.indexes.read(&key, from))?
             }
             Operation::InitialEpoch { key } => {
-                let topic = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?;
+                let topic = self.topics.get(&key.group_and_topic()).ok_or(StateError::Gone)?;
                 Outcome::InitialEpoch(topic.initial_epochs.get(key.partition.0 as usize).copied())
             }
-            Operation::Check { key, token } => self.owned(&key, token).map(|_| Outcome::Done)?,
+            Operation::Check { key, token } => self.state_for_owner(&key, token).map(|_| Outcome::Done)?,
             Operation::Reset { key, start, finished } => {
                 self.initialize(topics, &key.group, key.topic, batch)?;
                 self.reset(&key, start, Ranges::default(), &finished, batch)?
@@ -352,7 +354,7 @@ impl Store {
         leader_epoch: LeaderEpoch,
         batch: &mut Batch,
     ) -> Result<ClaimedState, StateError> {
-        let old = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?.get(key.partition);
+        let old = self.topics.get(&key.group_and_topic()).ok_or(StateError::Gone)?.get(key.partition);
         if leader_epoch < old.leader_epoch {
             return Err(StateError::Fenced);
         }
@@ -363,7 +365,7 @@ impl Store {
         self.check_capacity(key, &new)?;
         // The claim is written as a small update where possible, because deliveries wait for it,
         // and a snapshot may have megabytes.
-        batch.push(new.record(key, &[]));
+        batch.push(new.update_or_snapshot(key, &[]));
         self.put(key, new);
         self.last_token = token.0;
         self.write_last_token(batch);
@@ -379,7 +381,7 @@ impl Store {
         offsets: RangeInclusive<Offset>,
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
-        let stored = self.owned(key, token)?;
+        let stored = self.state_for_owner(key, token)?;
         if stored.mark.is_none_or(|mark| mark.topic != topic || mark.is_sealed) {
             return Err(StateError::Fenced);
         }
@@ -411,8 +413,8 @@ impl Store {
     }
 
     /// Returns the share-partition's state if `token` is its current owner's.
-    fn owned(&self, key: &Key, token: Token) -> Result<&SharePartitionState, StateError> {
-        let topic = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?;
+    fn state_for_owner(&self, key: &Key, token: Token) -> Result<&SharePartitionState, StateError> {
+        let topic = self.topics.get(&key.group_and_topic()).ok_or(StateError::Gone)?;
         let stored = topic.partitions.get(&key.partition);
         stored.filter(|stored| stored.token == token).ok_or(StateError::Fenced)
     }
@@ -426,7 +428,7 @@ impl Store {
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
         let Write { key, sequence, mark, .. } = write;
-        let old = self.owned(key, write.token)?;
+        let old = self.state_for_owner(key, write.token)?;
         if *sequence <= old.sequence {
             return Ok(Outcome::Done);
         }
@@ -448,7 +450,7 @@ impl Store {
         new.start = Some(new.ranges.overlay(&changes, start));
         (new.sequence, new.mark) = (*sequence, *mark);
         new.expired = expired.unwrap_or(new.expired);
-        batch.push(new.record(key, &changes));
+        batch.push(new.update_or_snapshot(key, &changes));
         self.put(key, new);
         let mut outcome = Outcome::Done;
         for page in pages {
@@ -505,11 +507,11 @@ impl Store {
     }
 
     fn stored(&self, key: &Key) -> Option<&SharePartitionState> {
-        self.topics.get(&key.of_topic())?.partitions.get(&key.partition)
+        self.topics.get(&key.group_and_topic())?.partitions.get(&key.partition)
     }
 
     fn topic_entry(&mut self, key: &Key) -> &mut TopicState {
-        self.topics.entry(key.of_topic()).or_insert_with(|| {
+        self.topics.entry(key.group_and_topic()).or_insert_with(|| {
             self.bytes += ROW_BYTES + key.group.len();
             TopicState::default()
         })
@@ -522,13 +524,13 @@ impl Store {
     }
 
     fn remove(&mut self, key: &Key) -> Option<SharePartitionState> {
-        let old = self.topics.get_mut(&key.of_topic())?.partitions.remove(&key.partition)?;
+        let old = self.topics.get_mut(&key.group_and_topic())?.partitions.remove(&key.partition)?;
         self.bytes -= old.bytes();
         Some(old)
     }
 
     fn remove_topic(&mut self, key: &Key) {
-        if let Some(old) = self.topics.remove(&key.of_topic()) {
+        if let Some(old) = self.topics.remove(&key.group_and_topic()) {
             let partitions: usize = old.partitions.values().map(SharePartitionState::bytes).sum();
             self.bytes -=
                 ROW_BYTES + key.group.len() + partitions + size_of_val(&*old.initial_epochs);
@@ -536,7 +538,7 @@ impl Store {
     }
 
     /// The topics of a group, starting at `from`.
-    fn of_group(
+    fn topics_of_group(
         &self,
         group: &Arc<str>,
         from: TopicId,
@@ -551,7 +553,7 @@ impl Store {
         topic: Option<TopicId>,
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
-        let ids = self.of_group(group, TopicId::ZERO).map(|(id, _)| id);
+        let ids = self.topics_of_group(group, TopicId::ZERO).map(|(id, _)| id);
         let ids: Vec<TopicId> = ids.filter(|id| topic.is_none_or(|topic| topic == *id)).collect();
         if ids.is_empty() {
             return Err(StateError::Gone);
@@ -568,7 +570,7 @@ impl Store {
                 batch.push(tombstone);
                 continue;
             }
-            let Some(state) = self.topics.get(&key.of_topic()) else { return true };
+            let Some(state) = self.topics.get(&key.group_and_topic()) else { return true };
             let Some(partition) = state.partitions.keys().next().copied() else {
                 self.remove_topic(&key);
                 batch.push(KeyLayout::of(&key, 0).tombstone(record::TOPIC));
@@ -593,7 +595,7 @@ impl Store {
     ) -> Outcome {
         let mut rows = Vec::new();
         let mut bytes = 0;
-        for (topic, state) in self.of_group(group, after.map_or(TopicId::ZERO, |id| id.topic_id)) {
+        for (topic, state) in self.topics_of_group(group, after.map_or(TopicId::ZERO, |id| id.topic_id)) {
             let count = topics.by_id(topic).map_or(0, |known| known.partition_count);
             let partitions = (0..count).map(PartitionIndex);
             for partition in
@@ -605,7 +607,7 @@ impl Store {
                 let stored = state.get(partition);
                 let start = stored.start;
                 let leader_epoch = stored.leader_epoch;
-                let finished = stored.finished(ranges_max);
+                let finished = stored.finished_ranges(ranges_max);
                 let row = Progress { topic, partition, start, leader_epoch, finished };
                 bytes += row.bytes();
                 rows.push(row);
@@ -635,19 +637,19 @@ impl Store {
 
     /// Schedules the state of deleted topics for [`Self::sweep`].
     pub(crate) fn mark_deleted_topics(&mut self, is_deleted: &dyn Fn(TopicId) -> bool) {
-        self.obsolete.extend(self.topics.keys().filter(|(_, id)| is_deleted(*id)).cloned());
+        self.topics_to_sweep.extend(self.topics.keys().filter(|(_, id)| is_deleted(*id)).cloned());
     }
 
     pub(crate) fn needs_sweep(&self) -> bool {
-        !self.obsolete.is_empty()
+        !self.topics_to_sweep.is_empty()
     }
 
     /// Deletes as much state of deleted topics as fits the batch.
     pub(crate) fn sweep(&mut self, batch: &mut Batch) {
-        while let Some((group, topic)) = self.obsolete.first().cloned()
+        while let Some((group, topic)) = self.topics_to_sweep.first().cloned()
             && self.delete_topic(&group, topic, batch)
         {
-            self.obsolete.pop_first();
+            self.topics_to_sweep.pop_first();
         }
     }
 

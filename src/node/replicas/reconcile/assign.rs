@@ -152,8 +152,9 @@ impl<F: Fetchers> Reconciler<F> {
             electing,
         );
         if partition_state.offline.contains(&self.node) {
-            // The metadata lists this open replica as offline, so the controller is told again that
-            // it only lacks records. A retried report of its failure can overtake that report.
+            // This replica is open, but the metadata lists it as offline. That happens if a retried
+            // report of its failure arrives after the report that it only lacks records. So the
+            // second report is sent again.
             self.controller_requests.lost(PartitionId::new(topic.id, index));
         }
         let leader = partition_state.leader.filter(|leader| *leader != self.node);

@@ -1,7 +1,7 @@
-//! `purlin mirror failback`: reverses a mirror, after its promotion or failover, so that the
-//! cluster that it copied from (`old`, the old source) copies from this cluster (`new`). Records
-//! that only the old source has are saved to a backup, and then truncated. An interrupted run can
-//! be repeated. A partition's "fork" is the offset at which the two clusters' logs diverge.
+//! `purlin mirror failback`: reverses a mirror after its promotion or failover. The old source
+//! (`old`) then copies from this cluster (`new`). Records that only the old source has are saved to
+//! a backup, and then truncated. An interrupted run can be repeated. A partition's "fork" is the
+//! offset at which the two clusters' logs diverge.
 
 use super::{Mirror, MirrorArgs, addresses, failback_plan, login};
 use crate::cluster::backup::{location, with_progress};
@@ -124,7 +124,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ..Outcome::default()
     };
     if !is_done {
-        check_unused(&old, &mirror).await?;
+        check_no_group_reads(&old, &mirror).await?;
         check_unprotected(&old, &mirror).await?;
         outcome.plan = failback.preview().await?;
     }
@@ -187,7 +187,7 @@ async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(),
 
 /// Fails if a group still reads the topics at the old source. A client that ignores leader epochs
 /// would skip the records that replace those it has read.
-async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
+async fn check_no_group_reads(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
     let admin = Admin::new(old.cluster.clone());
     let mirrored_topics = BTreeSet::of(mirror.topics.iter().map(|topic| &topic.topic));
     for listed in
@@ -322,7 +322,7 @@ impl<'a> Failback<'a> {
     }
 
     /// Builds the command that has the old source truncate its topics and start the reverse mirror.
-    fn command(&self, Split { forks, starts }: Split, dry_run: bool) -> Command {
+    fn failback_command(&self, Split { forks, starts }: Split, dry_run: bool) -> Command {
         let settings = self.settings.clone();
         let cluster = self.cluster.clone();
         Command::Failback { settings, cluster, forks, starts, dry_run }
@@ -330,7 +330,7 @@ impl<'a> Failback<'a> {
 
     /// Finds where each partition forks and where its backup starts. `ends` are the old source's
     /// end offsets.
-    async fn split(&self, ends: &TopicOffsets) -> Result<Split, Failure> {
+    async fn find_forks_and_starts(&self, ends: &TopicOffsets) -> Result<Split, Failure> {
         let mut split = Split::default();
         for topic in &self.mirror.topics {
             let mut forks = Vec::from_iter(
@@ -364,8 +364,8 @@ impl<'a> Failback<'a> {
     /// Has the old source check the failback in a dry run, and shows the plan. It changes nothing.
     async fn preview(&self) -> Result<Option<Vec<failback_plan::Row>>, Failure> {
         let ends = self.current_end_offsets().await?;
-        let split = self.split(&ends).await?;
-        let checked = self.old.change::<Vec<String>>(self.command(split.clone(), true)).await;
+        let split = self.find_forks_and_starts(&ends).await?;
+        let checked = self.old.change::<Vec<String>>(self.failback_command(split.clone(), true)).await;
         let flag =
             printable(&format!("-b {}", self.args.from.as_ref().unwrap_or(&self.mirror.from)));
         let recopied = checked.map_err(|failure| match failure {
@@ -409,17 +409,17 @@ impl<'a> Failback<'a> {
         let topics = self.mirror.topics.iter().map(source_id).collect();
         let to = Some(self.cluster.clone());
         let ends: TopicOffsets = self.old.change(Command::Move { topics, to }).await?;
-        let split = self.split(&ends).await?;
+        let split = self.find_forks_and_starts(&ends).await?;
         let starts = starts_to_save(&split, &ends);
         if !starts.is_empty() {
             self.save(starts, meter, outcome).await?;
         }
         meter.begin("truncating", 0);
-        outcome.copied_afresh = self.old.change(self.command(split, false)).await?;
+        outcome.copied_afresh = self.old.change(self.failback_command(split, false)).await?;
         Ok(())
     }
 
-    fn location(&self) -> Result<Location, Failure> {
+    fn backup_location(&self) -> Result<Location, Failure> {
         let Description { name, source_cluster, .. } = self.mirror;
         let default = || {
             Location::parse(format!("failback-{name}-{}", source_cluster.replace('/', "_")).into())
@@ -431,7 +431,7 @@ impl<'a> Failback<'a> {
     /// Checks that the backup location is writable. This leaves at most an empty directory with its
     /// lock file.
     async fn check_store(&self) -> Result<(), Failure> {
-        open_store(&self.location()?).await?.close().await;
+        open_store(&self.backup_location()?).await?.close().await;
         Ok(())
     }
 
@@ -442,7 +442,7 @@ impl<'a> Failback<'a> {
         meter: &Meter<'_>,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
-        let location = self.location()?;
+        let location = self.backup_location()?;
         let options = BackupOptions {
             full: true,
             keep: None,

@@ -51,7 +51,7 @@ pub(crate) struct Plan {
     /// Routine maintenance to perform instead of faults, and the runner for its commands.
     pub(crate) routine: Option<(Routine, CommandRunner)>,
     pub(crate) fault_targets: Vec<FaultTarget>,
-    /// How long a fault lasts, about.
+    /// The approximate duration of a fault.
     pub(crate) interval: Duration,
     /// The signal that ends the faults early.
     pub(crate) stop: Shutdown,

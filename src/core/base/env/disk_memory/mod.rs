@@ -243,7 +243,7 @@ impl DiskFile for MemoryFile {
         let mut state = self.disk.0.lock();
         let end = position.saturating_add(buffer.len() as u64);
         let is_released =
-            state.released.iter().any(|released| released.start < end && position < released.end);
+            state.released.iter().any(|evicted| evicted.start < end && position < evicted.end);
         if is_released || state.boot != self.boot {
             return None;
         }

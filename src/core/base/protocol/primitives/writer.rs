@@ -6,7 +6,7 @@ use super::TaggedFields;
 use crate::protocol::ErrorCode;
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// A piece of what was written.
+/// A contiguous part of the message. `into_chunks` returns each piece as one chunk.
 #[derive(Debug, Clone)]
 enum Piece {
     /// Bytes that the writer copied into its own buffer.
@@ -29,7 +29,7 @@ const SHARE_BYTES_MIN: usize = 1024;
 
 /// The initial capacity of a frame's buffer. It is at least 1 KiB, because only then does
 /// `BytesMut` allocate that capacity again when the buffer has been split and must grow.
-const FRAME_BYTES_USUAL: usize = 1024;
+const FRAME_CAPACITY_INITIAL: usize = 1024;
 
 /// Collects one message: small values are copied into buffers of its own, large [`Bytes`] (record
 /// batches) are kept as they are and never copied.
@@ -38,13 +38,13 @@ pub struct Writer {
     pieces: Vec<Piece>,
     /// The buffer that is being filled. Its bytes follow those of `pieces`.
     current: BytesMut,
-    /// Bytes in `pieces`.
+    /// The size of `pieces`, plus the deferred bytes between them.
     bytes_in_pieces: usize,
     /// Whether the first four bytes are reserved for the frame's length.
     framed: bool,
     /// The distinct error codes that were written into the message.
     errors: Vec<ErrorCode>,
-    /// Is set once `defer` has announced bytes that the sender inserts later.
+    /// It is set once `defer` has announced bytes that the sender inserts later.
     deferred: Option<Box<Deferred>>,
 }
 
@@ -70,7 +70,7 @@ impl Writer {
     #[must_use]
     pub fn framed() -> Self {
         let mut writer =
-            Self { current: BytesMut::with_capacity(FRAME_BYTES_USUAL), ..Self::default() };
+            Self { current: BytesMut::with_capacity(FRAME_CAPACITY_INITIAL), ..Self::default() };
         writer.put(&[0; 4]);
         writer.framed = true;
         writer

@@ -79,7 +79,7 @@ impl Run {
     }
 
     /// Starts one process after another, and kills each at a random time.
-    async fn supervise(&self, name: &str, gap_ms_max: u64) -> CheckResult {
+    async fn start_and_kill_processes(&self, name: &str, gap_ms_max: u64) -> CheckResult {
         loop {
             self.pause(gap_ms_max).await;
             let lifetime = Duration::from_millis(self.below(8000));
@@ -171,7 +171,7 @@ impl Run {
     }
 
     /// Checks that one pipeline process without faults cleans up after all earlier processes.
-    async fn recover(&self) -> CheckResult {
+    async fn check_cleanup(&self) -> CheckResult {
         let mut table = self.claim(PIPELINE, &self.world.instance()).await?;
         while table.upkeep(true).await? {}
         let mut others = self.audit().await?;
@@ -191,12 +191,12 @@ impl Run {
     }
 
     /// Audits the stored data at intervals. For a table, it finally checks the cleanup.
-    async fn watch(&self) -> CheckResult {
+    async fn audit_at_intervals(&self) -> CheckResult {
         for _ in 0..AUDITS {
             self.pause(2000).await;
             Box::pin(self.frozen().audit()).await?;
         }
-        if self.is_journal { Ok(()) } else { Box::pin(self.frozen().recover()).await }
+        if self.is_journal { Ok(()) } else { Box::pin(self.frozen().check_cleanup()).await }
     }
 }
 
@@ -215,10 +215,10 @@ fn simulate(seed: u64) -> CheckResult<Vec<Value>> {
     runtime.block_on(async {
         tokio::select! {
             biased;
-            result = run.watch() => result,
-            result = run.supervise(PIPELINE, 500) => result,
-            result = run.supervise(PIPELINE, 5000) => result,
-            result = run.supervise(FOREIGN, 500) => result,
+            result = run.audit_at_intervals() => result,
+            result = run.start_and_kill_processes(PIPELINE, 500) => result,
+            result = run.start_and_kill_processes(PIPELINE, 5000) => result,
+            result = run.start_and_kill_processes(FOREIGN, 500) => result,
         }
     })?;
     Ok(run.confirmed.take())

@@ -118,7 +118,7 @@ impl SharePartition {
             this.restore(Run { state, deliveries, ..Run::fresh(offsets) }, &mut lookup);
         }
         // Jobs after the last range were never delivered.
-        this.restore_indexed(&mut Run::fresh(this.runs.end()..log_end), &mut lookup);
+        this.restore_jobs_from_index(&mut Run::fresh(this.runs.end()..log_end), &mut lookup);
         this.scanned = if policy.scans() { this.first_unread() } else { Offset::ZERO };
         this.index = lookup.into_index(this.scanned);
         this.keys.shrink();
@@ -126,8 +126,9 @@ impl SharePartition {
         this
     }
 
-    /// Takes the jobs that the index has from the front of `run`.
-    fn restore_indexed(
+    /// Restores the jobs at the front of `run` one by one, for as long as the index has them. It
+    /// removes their offsets from `run`.
+    fn restore_jobs_from_index(
         &mut self,
         run: &mut Run,
         lookup: &mut IndexLookup<impl Iterator<Item = Page>>,
@@ -156,11 +157,11 @@ impl SharePartition {
         }
     }
 
-    /// Adds a range of the stored state, as waiting jobs if possible, and otherwise as an active
-    /// run.
+    /// Restores a range of the stored state. Its records go to `waiting` as separate jobs if
+    /// possible, and otherwise to `runs` as one run.
     fn restore(&mut self, mut run: Run, lookup: &mut IndexLookup<impl Iterator<Item = Page>>) {
         if run.state != State::Finished {
-            self.restore_indexed(&mut run, lookup);
+            self.restore_jobs_from_index(&mut run, lookup);
         }
         if run.state == State::Finished || run.offsets.is_empty() {
             return self.runs.skip_to(run.offsets.end);
@@ -168,7 +169,8 @@ impl SharePartition {
         if self.policy.scans() {
             run.readiness = Readiness::Unread;
         }
-        // Beyond the tracking limit, the run stays whole unless its separate jobs take less memory.
+        // If its jobs would exceed `tracked_max`, the run stays whole unless its separate jobs take
+        // less memory.
         let fits = run.len()
             <= (self.policy.tracked_max - self.waiting.len())
                 .max((size_of::<Run>() / size_of::<Job>()) as i64);
@@ -186,8 +188,8 @@ impl SharePartition {
             || self.runs.iter().any(|run| run.durability == Durability::Unwritten)
     }
 
-    /// All changes since the last write, if there are any. [`Self::take_pages`] must follow at
-    /// once, and later [`Self::end_write`].
+    /// Starts a write, and returns all changes since the last one, or `None` if there are none. The
+    /// caller must call [`Self::take_pages`] at once, and [`Self::end_write`] later.
     pub(crate) fn begin_write(&mut self) -> Option<Stored> {
         if !self.needs_write() {
             return None;

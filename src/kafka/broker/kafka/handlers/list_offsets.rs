@@ -78,7 +78,7 @@ pub(in crate::kafka) async fn handle(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let listed = look_ups.next().await.expect("invariant: one result for each partition");
-            let mut row = row(partition.partition_index, listed);
+            let mut row = partition_response(partition.partition_index, listed);
             if wants_horizon && listed.is_ok() {
                 add_horizon(broker, image, &topic.name, &mut row);
             }
@@ -96,9 +96,10 @@ fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> boo
         .is_some_and(|topic| topic.bounds(requested.partition_index).pointer().is_some())
 }
 
-/// Adds two tagged fields: the compaction horizon, below which compaction may have removed
-/// tombstones and markers, and which tombstones the leader has removed. A reader that keeps its own
-/// copy of the partition, such as a backup, learns from them whether it may have missed deletions.
+/// Adds two tagged fields. One is the compaction horizon: below it, compaction may have removed
+/// tombstones and markers. The other says which tombstones the leader has removed. They tell a
+/// reader with its own copy of the partition, such as a backup, whether it may have missed
+/// deletions.
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
     let hosted =
         topics::local_replica_by_name(&broker.context, image, name, row.partition_index).ok();
@@ -111,7 +112,7 @@ fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsets
     }
 }
 
-fn row(
+fn partition_response(
     partition_index: PartitionIndex,
     listed: Result<ListedOffset, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {
@@ -141,7 +142,7 @@ async fn look_up(
 ) -> Result<ListedOffset, ErrorCode> {
     let version = call.version;
     let spec = OffsetSpec::from_wire(requested.timestamp)
-        .filter(|spec| version >= first_version(*spec))
+        .filter(|spec| version >= version_min_for(*spec))
         .ok_or(ErrorCode::UnsupportedVersion)?;
     let partition =
         topics::local_replica_by_name(&broker.context, image, name, requested.partition_index)?;
@@ -184,8 +185,8 @@ async fn look_up(
         .map_err(|error| errors::list_offsets_code(&error, version))
 }
 
-/// The version in which clients learned of a special timestamp.
-fn first_version(spec: OffsetSpec) -> i16 {
+/// The first ListOffsets version that may ask for `spec`.
+fn version_min_for(spec: OffsetSpec) -> i16 {
     match spec {
         OffsetSpec::Timestamp(_) | OffsetSpec::Latest | OffsetSpec::Earliest => 0,
         OffsetSpec::MaxTimestamp => 7,
@@ -202,7 +203,7 @@ mod tests {
 
     #[test]
     fn trap_6_special_meaning_and_version() {
-        let first = |timestamp| OffsetSpec::from_wire(timestamp).map(first_version);
+        let first = |timestamp| OffsetSpec::from_wire(timestamp).map(version_min_for);
         assert_eq!([-1, -2, 0, 5].map(first), [Some(0); 4]);
         assert_eq!([-3, -4, -5, -6].map(first), [Some(7), Some(8), Some(9), Some(11)]);
         assert_eq!(first(-7), None);
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn trap_6_time_nothing_found() {
-        let row = row(PartitionIndex(0), Ok(ListedOffset::NOTHING));
+        let row = partition_response(PartitionIndex(0), Ok(ListedOffset::NOTHING));
         assert_eq!(row.error_code, ErrorCode::None);
         assert_eq!((row.offset.0, row.timestamp, row.leader_epoch.0), (-1, -1, -1));
     }

@@ -51,7 +51,7 @@ use purlin_base::types::TimestampMs;
 use std::collections::BTreeMap;
 
 /// The first version of DescribeGroups in which an unknown group is an error (KIP-1043).
-const NOT_FOUND_FROM: i16 = 6;
+const GROUP_NOT_FOUND_VERSION_MIN: i16 = 6;
 
 /// The classic group of that name.
 fn classic_group<'a>(
@@ -108,7 +108,7 @@ impl GroupTable {
             // Any other group is reported as dead, because other types have their own describe
             // requests.
             _ => {
-                let is_error = caller.version >= NOT_FOUND_FROM;
+                let is_error = caller.version >= GROUP_NOT_FOUND_VERSION_MIN;
                 let is_known = self.groups.contains_key(name);
                 let why = if is_known { "is not a classic group" } else { "not found" };
                 let message = || format!("Group {name} {why}.").into();
@@ -193,9 +193,9 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// The time from which retention is counted for the offsets of topics that no member subscribes
-    /// to. `TimestampMs::NONE` means that the commit time counts, and `None` that no offset may
-    /// expire.
+    /// Offsets can expire in topics that no member subscribes to. Returns the time at which their
+    /// retention period starts. `TimestampMs::NONE` means each offset's commit time. `None` means
+    /// that no offset may expire.
     pub(super) fn offset_expiry_start(&self) -> Option<TimestampMs> {
         match (&self.protocol_type, self.state) {
             (None, _) => Some(TimestampMs::NONE),

@@ -144,7 +144,7 @@ impl ConsumerGroups<'_> {
             return Err((ErrorCode::MemberIdRequired, id));
         }
 
-        let identity = group.admit_classic(&id, is_new, request.group_instance_id.as_ref());
+        let identity = group.identify_joining_member(&id, is_new, request.group_instance_id.as_ref());
         let identity = identity.map_err(fail)?;
         let old = match &identity {
             MemberIdentity::Replaces(other) => group.members.get(other),
@@ -155,7 +155,7 @@ impl ConsumerGroups<'_> {
             // The member was removed, and does not know yet that it has lost its partitions.
             return Err(fail(ErrorCode::UnknownMemberId));
         }
-        let metadata = metadata(caller, request, subscription, old);
+        let metadata = classic_member_value(caller, request, subscription, old);
         self.check_capacity(group, &identity, old, Some(&metadata)).map_err(fail)?;
         Ok(ValidatedJoin { id, identity, metadata, owned })
     }
@@ -282,7 +282,7 @@ impl ConsumerGroups<'_> {
         let mut members = Vec::with_capacity(leaving.len());
         let mut left = BTreeSet::new();
         for LeavingMember { member_id, group_instance_id, .. } in leaving {
-            let resolved_id = self.leaving_member(&name, &member_id, group_instance_id.as_ref());
+            let resolved_id = self.resolve_leaving_member(&name, &member_id, group_instance_id.as_ref());
             left.extend(resolved_id.clone());
             let error_code = resolved_id.err().unwrap_or(ErrorCode::None);
             let row = LeftMember { member_id, group_instance_id, error_code, ..Default::default() };
@@ -304,7 +304,7 @@ impl ConsumerGroups<'_> {
 
     /// Resolves the id of a leaving member. An operator may remove a member of either protocol, and
     /// may identify a static one by its instance id alone.
-    fn leaving_member(
+    fn resolve_leaving_member(
         &self,
         name: &Str,
         id: &Str,
@@ -351,7 +351,7 @@ impl ConsumerGroup {
 
     /// Decides whether a joining member is known, new, or replaces a static member. `is_new` says
     /// that its request had no member id.
-    fn admit_classic(
+    fn identify_joining_member(
         &self,
         id: &Str,
         is_new: bool,
@@ -377,7 +377,7 @@ impl ConsumerGroup {
 }
 
 /// Builds the stored metadata of a classic member from its JoinGroup.
-fn metadata(
+fn classic_member_value(
     caller: &Caller,
     request: &JoinGroupRequest,
     subscription: Subscription,

@@ -40,9 +40,9 @@ pub enum GroupType {
     Streams,
 }
 
-/// The offset to store for a commit by a member that joined its group at the source. It is capped
-/// at the fork, the offset up to which the partition was mirrored, because later offsets hold
-/// different records in the two clusters.
+/// The offset to store when a member that joined at the source commits here. It is capped at the
+/// fork, which is where mirroring of the partition ended. Later offsets hold different records in
+/// the two clusters.
 pub(super) fn capped_source_offset(
     topics: &dyn Topics,
     topic: &Topic,
@@ -53,8 +53,8 @@ pub(super) fn capped_source_offset(
 }
 
 impl super::Offsets {
-    /// The partitions of cut-over topics in which the group still has the offset that the mirror
-    /// copied, because nobody has committed here.
+    /// Returns the partitions in which nobody has committed since the cut-over. The group's offset
+    /// there is still the one that the mirror copied.
     pub(in crate::group) fn unclaimed(
         &self,
         topics: &dyn Topics,
@@ -69,8 +69,8 @@ impl super::Offsets {
             .collect_tree()
     }
 
-    /// Classifies where the group's offsets came from, which decides whether members that joined at
-    /// the source may still finish their work here (a handover).
+    /// Classifies where the group's offsets came from. The result decides whether there may be a
+    /// handover, in which members that joined at the source finish their work here.
     pub(in crate::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
         let origins =
             self.store.of_group(group, None).map(|(_, _, commit)| match commit.author() {

@@ -110,8 +110,8 @@ impl<'a> StreamsGroups<'a> {
         self.edit_streams(step, name, |editor| editor.remove(id));
     }
 
-    /// Records which offsets a member's commit moves back, so that delayed commits of its older
-    /// epochs cannot undo that.
+    /// A rewind is a commit that moves an offset back. This notes a member's rewinds, so that
+    /// delayed commits from its older epochs cannot undo them.
     pub(super) fn record_streams_rewinds(
         &mut self,
         step: &mut Step<'_>,

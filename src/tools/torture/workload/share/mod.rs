@@ -1,6 +1,6 @@
-//! The workload `share`: share groups work off queues, with delays, retries, dead letters and redrives.
+//! The workload `share`: share groups process queues, with delays, retries and dead letters.
 //!
-//! Each queue has its own topic, group and dead-letter topic, and features that the seed draws. A
+//! Each queue has its own topic, group and dead-letter topic, and the seed chooses its features. A
 //! job is a record of a queue. A redrive resends dead letters to their queue.
 //!
 //! The `World` is what all clients of one torture run share. A *process* is one such client's task.
@@ -41,7 +41,7 @@ const MEMBERS: usize = 3;
 const HTTP_WORKERS: usize = 2;
 
 /// How often a partition's leader epoch is polled.
-const WATCH_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The node setting that lets a group's record locks be as short as one second.
 pub(super) const SHORT_LOCKS: &str = "group.share.min.record.lock.duration.ms=1000";
@@ -140,7 +140,7 @@ impl QueueWorkload {
             running.push(spawn::spawn("torture jobs", self.clone().transact()));
         }
         for partition in 0..PARTITIONS {
-            running.push(spawn::spawn("torture epochs", self.clone().watch(partition)));
+            running.push(spawn::spawn("torture epochs", self.clone().watch_leader_epoch(partition)));
         }
         if self.is_tiered() {
             running.push(spawn::spawn("torture tiers", self.clone().watch_tier()));
@@ -166,15 +166,15 @@ impl QueueWorkload {
     /// Counts how often the group's first unfinished record is only in the bucket.
     async fn watch_tier(self) {
         while !self.world.is_over() {
-            if self.starts_remotely().await == Some(true) {
+            if self.is_group_start_only_in_bucket().await == Some(true) {
                 self.record_reached("queue waited for remote records");
             }
-            tokio::time::sleep(5 * WATCH_EVERY).await;
+            tokio::time::sleep(5 * POLL_INTERVAL).await;
         }
     }
 
     /// Whether the group's start offset in partition 0 is below the leader's local log start.
-    async fn starts_remotely(&self) -> Option<bool> {
+    async fn is_group_start_only_in_bucket(&self) -> Option<bool> {
         let cluster = self.cluster().await.ok()?;
         let name = self.name();
         let leader = Leader::of(&cluster, &name, 0).await.ok()?;
@@ -184,16 +184,16 @@ impl QueueWorkload {
     }
 
     /// Records each partition's leader and epoch, because a fetch response lacks the epoch.
-    async fn watch(self, partition: i32) {
+    async fn watch_leader_epoch(self, partition: i32) {
         while !self.world.is_over() {
             if let Ok(cluster) = self.cluster().await {
                 while !self.world.is_over()
                     && self.query_leader(&cluster, partition).await.is_some()
                 {
-                    tokio::time::sleep(WATCH_EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
-            tokio::time::sleep(WATCH_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -256,9 +256,9 @@ impl QueueWorkload {
     }
 }
 
-/// The acknowledgement with which every worker fails this job, if its id selects it for that. A
-/// redriven copy (`is_original` is false) is never selected. Many jobs fail, so that crashes often
-/// coincide with the writing of dead letters.
+/// Some job ids are planned to fail on every worker. Returns the acknowledgement that fails such a
+/// job, and `None` for other jobs. A redriven copy (`is_original` is false) never fails this way.
+/// Many jobs fail, so that crashes often coincide with the writing of dead letters.
 fn fixed_failure((_, id, _): Job, is_original: bool) -> Option<Ack> {
     match id % 50 {
         0 if is_original => Some(Ack::Release),
