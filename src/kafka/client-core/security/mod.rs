@@ -168,7 +168,7 @@ impl Inner {
 type Pem = (Zeroizing<Vec<u8>>, String);
 
 /// The value of `ssl.<kind>.pem`, or the file of `ssl.<kind>.location`.
-fn read_pem(settings: &Settings, kind: &str) -> Result<Option<Pem>, String> {
+fn pem(settings: &Settings, kind: &str) -> Result<Option<Pem>, String> {
     let inline = format!("ssl.{kind}.pem");
     let location = format!("ssl.{kind}.location");
     if let Some(text) = settings.get(&inline) {
@@ -182,7 +182,7 @@ fn read_pem(settings: &Settings, kind: &str) -> Result<Option<Pem>, String> {
 }
 
 /// Whether the broker's certificate must match its host name.
-fn verifies_host_name(settings: &Settings) -> Result<bool, String> {
+fn checks_name(settings: &Settings) -> Result<bool, String> {
     match settings.get("ssl.endpoint.identification.algorithm") {
         Some(name) if name.eq_ignore_ascii_case("none") => Ok(false),
         Some(name) if !name.eq_ignore_ascii_case("https") => {
@@ -194,11 +194,11 @@ fn verifies_host_name(settings: &Settings) -> Result<bool, String> {
 
 fn tls_config(settings: &Settings) -> Result<Arc<ClientConfig>, String> {
     let text = |error: tls::Error| error.to_string();
-    let roots = match read_pem(settings, "ca")? {
+    let roots = match pem(settings, "ca")? {
         Some((pem, source)) => tls::trust_store(&pem, &source).map_err(text)?,
         None => tls::system_trust(),
     };
-    let identity = match (read_pem(settings, "certificate")?, read_pem(settings, "key")?) {
+    let identity = match (pem(settings, "certificate")?, pem(settings, "key")?) {
         (Some((chain, source)), key) => {
             let key = key.as_ref().map_or(&chain, |(key, _)| key);
             Some(tls::key_pair(&chain, key, &source).map_err(text)?)
@@ -206,7 +206,7 @@ fn tls_config(settings: &Settings) -> Result<Arc<ClientConfig>, String> {
         (None, Some(_)) => return Err("a private key needs ssl.certificate.location".to_owned()),
         (None, None) => None,
     };
-    tls::client_config(roots, identity, verifies_host_name(settings)?).map_err(text)
+    tls::client_config(roots, identity, checks_name(settings)?).map_err(text)
 }
 
 fn credentials(settings: &Settings) -> Result<Credentials, String> {
