@@ -4,8 +4,7 @@
 //! An *entry* locates a block of record batches or an index *page* within an object. A *home* is
 //! the bucket, cluster id and topic id under which a topic's objects are stored.
 //!
-//! A *manifest* is an index page, and lists entries. A *restore point* is a saved, consistent state
-//! of the cluster's topics.
+//! An index page lists entries, and is decoded as a `Manifest`.
 
 use super::pace::RateLimit;
 use super::{Entry, Error, Home, Manifest};
@@ -24,7 +23,7 @@ use std::time::Duration;
 /// The most objects that one request deletes.
 const DELETE_BATCH: usize = 1_000;
 /// The most buckets of other clusters to which connections are kept.
-const ATTACHED_URLS_MAX: usize = 16;
+const OTHER_BUCKETS_MAX: usize = 16;
 /// The slowest transfer that does not time out.
 const REQUEST_BYTES_PER_MS_MIN: u64 = 100;
 /// The sizes of up to this many objects are requested one by one. More are read from a listing.
@@ -68,12 +67,12 @@ pub struct Store {
     options: ConnectOptions,
     usage: Arc<Usage>,
     /// Connections to other buckets by URL, in which restored topics still have their objects.
-    attached_buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
+    other_buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
 }
 
 impl Store {
     pub(super) fn new(bucket: Bucket, options: ConnectOptions, usage: Arc<Usage>) -> Self {
-        Self { bucket, options, usage, attached_buckets: Arc::default() }
+        Self { bucket, options, usage, other_buckets: Arc::default() }
     }
 
     /// A store for commands that run outside a node. `options` apply to the buckets of restored
@@ -86,8 +85,8 @@ impl Store {
         &self.bucket
     }
 
-    /// The store for the snapshots of a cluster's restore points. Its objects are named as if each
-    /// snapshot were a cluster of its own.
+    /// Returns the store for the snapshots of a cluster's restore points, which are saved states of
+    /// its topics. In an object's name there, the snapshot takes the place of the cluster.
     pub fn snapshots(&self, cluster: ClusterId) -> Result<Self, Error> {
         Ok(Self { bucket: self.bucket.below(&format!("{cluster}/points"))?, ..self.clone() })
     }
@@ -95,15 +94,15 @@ impl Store {
     /// The store that has the objects of `home`.
     pub fn of(&self, home: &Home) -> Result<Self, Error> {
         let Some(url) = &home.url else { return Ok(self.clone()) };
-        let mut attached_buckets = self.attached_buckets.lock();
-        if !attached_buckets.contains_key(url) {
+        let mut other_buckets = self.other_buckets.lock();
+        if !other_buckets.contains_key(url) {
             let bucket = Bucket::open(url, self.options).map_err(Error::Unavailable)?;
-            if attached_buckets.len() == ATTACHED_URLS_MAX {
-                attached_buckets.pop_first();
+            if other_buckets.len() == OTHER_BUCKETS_MAX {
+                other_buckets.pop_first();
             }
-            attached_buckets.insert(url.clone(), bucket);
+            other_buckets.insert(url.clone(), bucket);
         }
-        Ok(Self { bucket: attached_buckets[url].clone(), ..self.clone() })
+        Ok(Self { bucket: other_buckets[url].clone(), ..self.clone() })
     }
 
     /// Runs a request with a time limit that grows with the `bytes` to transfer, and counts its
@@ -121,7 +120,8 @@ impl Store {
         result.inspect_err(|_| self.usage.count(|counts| counts.errors += 1))
     }
 
-    /// The verified bytes of an entry that a page of `home` lists.
+    /// Downloads an entry's bytes, verifies their checksum, and decodes them. They are read from
+    /// `home`, unless the entry names a home of its own.
     pub(super) async fn load<T>(
         &self,
         home: &Home,
@@ -137,7 +137,7 @@ impl Store {
         })
     }
 
-    /// A part of an entry, unverified.
+    /// Downloads a part of an entry's bytes, without verifying them.
     pub(super) async fn range(
         &self,
         home: &Home,
@@ -174,7 +174,7 @@ impl Store {
         self.load(home, index, entry, |bytes| Manifest::decode(entry, bytes)).await
     }
 
-    /// A small object, if it exists.
+    /// Reads a small object. Returns `None` if it does not exist.
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         self.usage.count(|counts| counts.gets += 1);
         Ok(self

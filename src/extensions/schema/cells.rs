@@ -11,18 +11,18 @@ use std::cell::OnceCell;
 
 /// Common spellings of null in exported tables. They are not read as null: an error about such a
 /// cell only suggests the option `null_marker`.
-const NULLS: [&str; 12] =
+const NULL_SPELLINGS: [&str; 12] =
     ["NA", "N/A", "n/a", "#N/A", "<NA>", "NULL", "null", "None", "\\N", "nan", "NaT", "-"];
 
 /// Booleans of databases, and of spreadsheets in the most common languages.
-const TRUE: [&str; 10] =
+const TRUE_SPELLINGS: [&str; 10] =
     ["true", "t", "yes", "y", "1", "wahr", "vrai", "verdadero", "vero", "waar"];
-const FALSE: [&str; 9] = ["false", "f", "no", "n", "0", "falsch", "faux", "falso", "onwaar"];
+const FALSE_SPELLINGS: [&str; 9] = ["false", "f", "no", "n", "0", "falsch", "faux", "falso", "onwaar"];
 
 /// The boolean that a cell spells, in any case.
 pub fn parse_boolean(text: &str) -> Option<bool> {
     let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
-    is_among(&TRUE).then_some(true).or_else(|| is_among(&FALSE).then_some(false))
+    is_among(&TRUE_SPELLINGS).then_some(true).or_else(|| is_among(&FALSE_SPELLINGS).then_some(false))
 }
 
 /// Describes the schema's field that a column maps to.
@@ -42,7 +42,7 @@ pub(super) enum Kind {
     /// Text that should be a date or a time.
     TimeText,
     Date,
-    /// A cell that is parsed as JSON other than a string, and stays text if that fails.
+    /// The cell is parsed as a JSON number, boolean, array or object. It stays text if that fails.
     Json,
     /// An object with named fields.
     Record,
@@ -82,12 +82,12 @@ pub(super) struct CellConverter<'a> {
     /// The warning about the first cell that is valid, but may be misread.
     warning: Option<Mismatch>,
     /// The first column that no field takes.
-    unknown: Option<String>,
+    unknown_column: Option<String>,
 }
 
 impl<'a> CellConverter<'a> {
     pub(super) fn new(fields: &'a dyn Fields, format: &'a CellFormat) -> Self {
-        Self { fields, format, warning: None, unknown: None }
+        Self { fields, format, warning: None, unknown_column: None }
     }
 
     /// Converts a row, given as an object of strings. A column is renamed to the field whose name
@@ -117,13 +117,13 @@ impl<'a> CellConverter<'a> {
                 if is_key {
                     dropped.push(index);
                 } else {
-                    self.unknown.get_or_insert_with(|| name.clone());
+                    self.unknown_column.get_or_insert_with(|| name.clone());
                 }
                 continue;
             };
             let had_warning = self.warning.is_some();
             let given = std::mem::replace(cell, Value::Null.into());
-            match self.typed(column, given).map_err(|mismatch| mismatch.in_field(name))? {
+            match self.convert_cell(column, given).map_err(|mismatch| mismatch.in_field(name))? {
                 Some(typed) => *cell = typed,
                 None => dropped.push(index),
             }
@@ -139,7 +139,7 @@ impl<'a> CellConverter<'a> {
     pub(super) fn single(&mut self, name: &str, text: &str) -> Result<Node, Mismatch> {
         match self.fields.column(None) {
             Some(column) if column.kind != Kind::Record || text.starts_with('{') => {
-                Ok(self.typed(column, text.into())?.unwrap_or_else(|| text.into()))
+                Ok(self.convert_cell(column, text.into())?.unwrap_or_else(|| text.into()))
             }
             _ => self.row(Value::Object(vec![(name.to_owned(), text.into())]).into(), None),
         }
@@ -151,7 +151,7 @@ impl<'a> CellConverter<'a> {
 
     /// Adds a remedy to an encoder's error about an unknown column.
     pub(super) fn explain(&self, error: Error) -> Error {
-        match (error, &self.unknown) {
+        match (error, &self.unknown_column) {
             (Error::Payload(cause), Some(name)) if cause.contains(name) => Error::Payload(format!(
                 "{cause}; leave the column out with {}, or give the columns the fields' names with {}",
                 self.format.syntax.text("skip_column", name),
@@ -163,7 +163,7 @@ impl<'a> CellConverter<'a> {
 
     /// Converts a cell to the column's type. `None` omits the field. A cell that is neither
     /// converted nor refused stays text, for the encoder to validate.
-    fn typed(&mut self, column: Column, cell: Node) -> Result<Option<Node>, Mismatch> {
+    fn convert_cell(&mut self, column: Column, cell: Node) -> Result<Option<Node>, Mismatch> {
         let Column { kind, empty, .. } = column;
         let Some(text) = cell.as_str() else {
             let is_marker = matches!(cell.value, Value::Null) && !self.format.nulls.is_empty();
@@ -184,11 +184,11 @@ impl<'a> CellConverter<'a> {
             }
             _ if text.eq_ignore_ascii_case("true") => Value::Bool(true).into(),
             _ if text.eq_ignore_ascii_case("false") => Value::Bool(false).into(),
-            (Kind::Json | Kind::Record, _) => json(text),
-            (Kind::Boolean, _) => self.boolean(text)?,
-            (Kind::Integer, _) => self.integer(text)?,
-            (Kind::Float | Kind::Decimal, _) => self.number(kind, text)?,
-            _ => self.time(kind, text)?,
+            (Kind::Json | Kind::Record, _) => parse_json_or_string(text),
+            (Kind::Boolean, _) => self.convert_boolean(text)?,
+            (Kind::Integer, _) => self.convert_integer(text)?,
+            (Kind::Float | Kind::Decimal, _) => self.convert_number(kind, text)?,
+            _ => self.convert_time(kind, text)?,
         }))
     }
 
@@ -199,13 +199,13 @@ impl<'a> CellConverter<'a> {
     /// The error for a cell that is not what was `expected`. If the cell looks like a null, advice
     /// on that replaces `advice`.
     fn refusal(&self, expected: &str, text: &str, mut advice: String) -> Mismatch {
-        if NULLS.contains(&text) || text == "NaN" {
+        if NULL_SPELLINGS.contains(&text) || text == "NaN" {
             advice = self.advise_on_null(text);
         }
         Mismatch::new(format!("expected {expected}, found {}{advice}", quoted(text)))
     }
 
-    fn boolean(&self, text: &str) -> Result<Node, Mismatch> {
+    fn convert_boolean(&self, text: &str) -> Result<Node, Mismatch> {
         let boolean = parse_boolean(text);
         Ok(Value::Bool(boolean.ok_or_else(|| self.refusal("a boolean", text, String::new()))?)
             .into())
@@ -214,7 +214,7 @@ impl<'a> CellConverter<'a> {
     /// Parses a whole number. `1.23457E+15` is refused, because spreadsheets round long numbers to
     /// that form. `1.000` is refused unless the user gave a decimal mark, because it may mean a
     /// thousand.
-    fn integer(&self, text: &str) -> Result<Node, Mismatch> {
+    fn convert_integer(&self, text: &str) -> Result<Node, Mismatch> {
         fn whole(plain: &str) -> Option<i128> {
             let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
             whole.parse().ok().filter(|_| fraction.bytes().all(|digit| digit == b'0'))
@@ -234,26 +234,26 @@ impl<'a> CellConverter<'a> {
         })
     }
 
-    fn number(&self, kind: Kind, text: &str) -> Result<Node, Mismatch> {
+    fn convert_number(&self, kind: Kind, text: &str) -> Result<Node, Mismatch> {
         if kind == Kind::Decimal && text.contains("E+") {
             return Err(self.refusal("a number in plain digits", text, String::new()));
         }
         let plain = match self.format.decimal_mark {
             Some(mark) => mark.number(text),
-            None => match json(text) {
+            None => match parse_json_or_string(text) {
                 node if node.as_str().is_none() => return Ok(node),
                 _ if text.bytes().any(|byte| b", '".contains(&byte) || !byte.is_ascii()) => None,
                 _ => DecimalMark::Point.number(text),
             },
         };
         match (plain, text) {
-            (Some(plain), _) => Ok(json(&plain)),
+            (Some(plain), _) => Ok(parse_json_or_string(&plain)),
             // Data frames spell infinity like this.
             (_, "inf" | "Inf") => Ok("Infinity".into()),
             (_, "-inf" | "-Inf") => Ok("-Infinity".into()),
             (_, "NaN") if kind == Kind::Float => Ok(text.into()),
             _ => match self.format.advise_on_number(text, |_| true) {
-                advice if advice.is_empty() && !NULLS.contains(&text) && text != "NaN" => {
+                advice if advice.is_empty() && !NULL_SPELLINGS.contains(&text) && text != "NaN" => {
                     Ok(text.into())
                 }
                 advice => Err(self.refusal("a number", text, advice)),
@@ -261,7 +261,7 @@ impl<'a> CellConverter<'a> {
         }
     }
 
-    fn time(&mut self, kind: Kind, text: &str) -> Result<Node, Mismatch> {
+    fn convert_time(&mut self, kind: Kind, text: &str) -> Result<Node, Mismatch> {
         let syntax = self.format.syntax;
         if self.format.is_ambiguous(text) {
             let advice = format!(
@@ -278,7 +278,7 @@ impl<'a> CellConverter<'a> {
                 && [13, 16, 19].contains(&text.len())
                 && text.parse::<i64>().is_ok() =>
             {
-                return Ok(json(text));
+                return Ok(parse_json_or_string(text));
             }
             _ => match TimeParts::iso(text) {
                 Some(moment) if kind == Kind::Timestamp => moment,
@@ -317,7 +317,7 @@ impl<'a> CellConverter<'a> {
 }
 
 /// Parses `text` if it is a JSON number, array or object. Any other text becomes a string.
-fn json(text: &str) -> Node {
+fn parse_json_or_string(text: &str) -> Node {
     let may_be_json =
         text.starts_with(|first: char| first.is_ascii_digit() || "-[{".contains(first));
     may_be_json.then(|| document::parse(text).ok()).flatten().unwrap_or_else(|| text.into())

@@ -1,16 +1,16 @@
-//! Keeps a copy of a cluster that has taken over the tiering bucket from deleting what the original
-//! cluster needs (decision 081).
+//! A copy of a cluster may take over the tiering bucket. This module keeps that copy from deleting
+//! what the original cluster still needs (decision 081).
 //!
 //! A cluster holds the bucket by its *claim*, a random number that it commits to its metadata and
 //! writes to the bucket. A node that finds an unknown claim is *fenced*.
 //!
 //! A copy of an idle or stopped cluster looks like a restart, and its original then looks like an
 //! outdated copy. So the keeper (the node that writes the catalog) *watches* the bucket's claim,
-//! and every fenced node writes a *dispute*, which blocks deletions. The bucket states the
-//! *notice*: the time that its holder needs to detect a takeover and write a dispute.
+//! and every fenced node writes a *dispute*, which blocks deletions. The bucket also stores a
+//! waiting period, the *notice*. It gives the holder time to detect a takeover and write a dispute.
 //!
-//! Invariant: a node deletes no records from the bucket until the notice that it found at its start
-//! has passed, or while the bucket has another copy's dispute.
+//! Invariant: after its start, a node waits for the stored notice before it deletes records from
+//! the bucket. It deletes none while the bucket has another copy's dispute.
 //!
 //! A cluster's objects are under one *prefix* of the bucket, and the catalog lists them. To *leave*
 //! is to move to a new prefix. `Tiering::competitors` holds what this node knows of disputes and of
@@ -28,16 +28,16 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How many times the claim is read within one notice, so that some reads may fail.
-const WATCHES_PER_NOTICE: u64 = 4;
+const CLAIM_READS_PER_NOTICE: u64 = 4;
 
 /// The stored objection of a copy of the cluster that does not hold the bucket.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Dispute {
     /// A number that its author has committed as a claim, and by which it recognises the dispute.
     number: u64,
-    /// Whether the dispute stays when its author moves to another prefix. It does if the author
-    /// lost the bucket while it ran, and so is likely the original, or overwrote an earlier
-    /// dispute.
+    /// Whether the dispute stays when its author moves to another prefix. It stays if the author
+    /// lost the bucket while running, because the author is then likely the original. It also stays
+    /// if it overwrote an earlier dispute.
     survives_leaving: bool,
 }
 
@@ -79,7 +79,7 @@ impl Tiering {
     /// Whether the claim, which was read at `last`, should be read again.
     pub(super) fn is_watch_due(&self, last: Instant) -> bool {
         let notice_ms = Some(self.notice_ms()).filter(|ms| *ms > 0).unwrap_or(NOTICE_MS_MAX);
-        last.elapsed() >= Duration::from_millis(notice_ms / WATCHES_PER_NOTICE)
+        last.elapsed() >= Duration::from_millis(notice_ms / CLAIM_READS_PER_NOTICE)
     }
 
     /// Whether records under `prefix` may be deleted, which is false while another copy may need
@@ -96,7 +96,7 @@ impl Tiering {
         Ok(!self.competitors.blocks_deletions())
     }
 
-    async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<DisputeAuthor, Error> {
+    async fn read_dispute_author(&self, store: &Store, prefix: ClusterId) -> Result<DisputeAuthor, Error> {
         let Some(bytes) = store.get(&dispute_name(prefix)).await? else {
             return Ok(DisputeAuthor::None);
         };
@@ -111,7 +111,8 @@ impl Tiering {
         Ok(if is_ours() { DisputeAuthor::ThisCluster(dispute) } else { DisputeAuthor::OtherCopy })
     }
 
-    /// Whether another copy of the cluster disputes the bucket.
+    /// Reads from the bucket whether another copy of the cluster disputes it. The answer is stored
+    /// in `competitors`, and returned.
     pub(super) async fn read_dispute(
         &self,
         store: &Store,
@@ -119,7 +120,7 @@ impl Tiering {
     ) -> Result<bool, Error> {
         let started_at = Instant::now();
         let is_disputed =
-            matches!(self.find_dispute(store, prefix).await?, DisputeAuthor::OtherCopy);
+            matches!(self.read_dispute_author(store, prefix).await?, DisputeAuthor::OtherCopy);
         let stored_notice_ms = self.competitors.0.lock().stored_notice_ms;
         match (self.competitors.is_disputed(), is_disputed) {
             (false, true) => purlin_base::error!(
@@ -145,7 +146,7 @@ impl Tiering {
         prefix: ClusterId,
         lost_bucket_while_running: bool,
     ) -> Result<(), Error> {
-        let survives_leaving = match self.find_dispute(store, prefix).await? {
+        let survives_leaving = match self.read_dispute_author(store, prefix).await? {
             DisputeAuthor::ThisCluster(dispute)
                 if dispute.survives_leaving || !lost_bucket_while_running =>
             {
@@ -183,7 +184,7 @@ impl Tiering {
         store: &Store,
         prefix: ClusterId,
     ) -> Result<(), Error> {
-        if let DisputeAuthor::ThisCluster(_) = self.find_dispute(store, prefix).await? {
+        if let DisputeAuthor::ThisCluster(_) = self.read_dispute_author(store, prefix).await? {
             store.remove(&[dispute_name(prefix)]).await?;
         }
         self.competitors.0.lock().dispute_number = None;
@@ -197,7 +198,7 @@ impl Tiering {
         store: &Store,
         prefix: ClusterId,
     ) -> Result<&'static str, Error> {
-        Ok(match self.find_dispute(store, prefix).await? {
+        Ok(match self.read_dispute_author(store, prefix).await? {
             DisputeAuthor::None => "the bucket has no objection to such deletions so far",
             DisputeAuthor::ThisCluster(Dispute { survives_leaving: false, .. }) => {
                 "it no longer objects to such deletions"

@@ -26,11 +26,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long `RestorePoints::save` waits for the uploads. After that, the keeper has to call again.
-const POINT_POLL_MS: u64 = 1_500;
+const SAVE_WAIT_MS: u64 = 1_500;
 /// How long a restore point waits for open transactions to end, before it copies their records.
 const OPEN_TRANSACTION_WAIT_MS: u64 = 500;
 /// The most snapshots that a node extends at once.
-const SNAPSHOTS_MAX: usize = 16;
+const CONCURRENT_COPIES_MAX: usize = 16;
 
 /// A leader's offsets for one partition, from which the keeper plans a restore point.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ enum SaveMode {
 }
 
 /// Looks up the partition, and how a restore point saves its records.
-fn find(
+fn find_partition_and_mode(
     tiering: &Tiering,
     led_partition: LedPartition,
 ) -> Result<(Arc<Partition>, SaveMode), Error> {
@@ -87,7 +87,7 @@ fn find(
 }
 
 /// Formats `error` with the partition's name in front.
-fn explain(tiering: &Tiering, led_partition: LedPartition, error: &Error) -> String {
+fn error_with_partition(tiering: &Tiering, led_partition: LedPartition, error: &Error) -> String {
     let image = tiering.metadata.image();
     let name = image
         .topic_by_id(led_partition.topic)
@@ -108,7 +108,7 @@ impl RestorePoints {
         let interval_ms = tiering.settings(&image).sweep_interval_ms;
         let mut holds = BTreeMap::new();
         let mut poll_partition = |led_partition: LedPartition| {
-            let (partition, mode) = find(tiering, led_partition)?;
+            let (partition, mode) = find_partition_and_mode(tiering, led_partition)?;
             let (cut, hold) = partition
                 .uploads(led_partition.epoch)
                 .snapshot_offsets(point.is_some() && mode == SaveMode::Snapshot)?;
@@ -136,7 +136,7 @@ impl RestorePoints {
             .iter()
             .map(|led_partition| {
                 poll_partition(*led_partition)
-                    .map_err(|error| explain(tiering, *led_partition, &error))
+                    .map_err(|error| error_with_partition(tiering, *led_partition, &error))
             })
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
@@ -178,7 +178,7 @@ impl RestorePoints {
             }
         }
         let outcomes = topics.into_iter().map(|topic| self.jobs.outcome(point, topic));
-        match timeout(Duration::from_millis(POINT_POLL_MS), try_join_all(outcomes)).await {
+        match timeout(Duration::from_millis(SAVE_WAIT_MS), try_join_all(outcomes)).await {
             Ok(copied) => Ok(Some(copied?.concat())),
             Err(_) => Ok(None),
         }
@@ -189,21 +189,21 @@ impl RestorePoints {
 struct PointSaver {
     tiering: Arc<Tiering>,
     /// Limits how many partitions are copied at once.
-    snapshots: Semaphore,
-    /// Makes topics take turns for the permits of `snapshots`.
+    copy_permits: Semaphore,
+    /// Makes topics take turns for the `copy_permits`.
     turns: FairQueue,
     /// The deadline for open transactions to end, after which their records are copied.
     transaction_deadline: Instant,
     /// How often a snapshot's objects are checked for losses.
-    sweep_ms: u64,
+    snapshot_check_ms: u64,
 }
 
 impl PointSaver {
     fn new(tiering: Arc<Tiering>) -> Self {
-        let sweep_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
+        let snapshot_check_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
         let transaction_deadline = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
-        let snapshots = Semaphore::new(SNAPSHOTS_MAX);
-        Self { tiering, snapshots, turns: FairQueue::default(), transaction_deadline, sweep_ms }
+        let copy_permits = Semaphore::new(CONCURRENT_COPIES_MAX);
+        Self { tiering, copy_permits, turns: FairQueue::default(), transaction_deadline, snapshot_check_ms }
     }
 
     /// Saves the partitions of one topic, and waits until each tier has reached its required
@@ -219,14 +219,14 @@ impl PointSaver {
             let this = &self;
             let upload_started = &upload_started;
             copies.push(async move {
-                let _permit = this.turns.wait(order.led.topic, this.snapshots.acquire()).await;
+                let _permit = this.turns.wait(order.led.topic, this.copy_permits.acquire()).await;
                 upload_started.set();
                 // Boxed, so that a partition that waits takes little memory.
-                match Box::pin(copy(tiering, order, hold, this.transaction_deadline, this.sweep_ms))
+                match Box::pin(save_partition(tiering, order, hold, this.transaction_deadline, this.snapshot_check_ms))
                     .await
                 {
                     Ok(copied) => Ok((order.led, copied)),
-                    Err(error) => Err(explain(tiering, order.led, &error)),
+                    Err(error) => Err(error_with_partition(tiering, order.led, &error)),
                 }
             });
         }
@@ -235,9 +235,9 @@ impl PointSaver {
             try_join_all(copies).await?
         {
             if let Some(end) = upto {
-                let start = uploaded(tiering, led_partition, end)
+                let start = wait_until_uploaded(tiering, led_partition, end)
                     .await
-                    .map_err(|error| explain(tiering, led_partition, &error))?;
+                    .map_err(|error| error_with_partition(tiering, led_partition, &error))?;
                 saved.cut.start = saved.cut.start.max(start);
             }
             results.push(UploadResult { saved, has_gaps });
@@ -247,15 +247,15 @@ impl PointSaver {
 }
 
 /// Takes the partition's snapshot if it needs one. Also returns the offset that its tier must reach.
-async fn copy(
+async fn save_partition(
     tiering: &Tiering,
     order: UploadOrder,
     hold: Option<CompactionPause>,
     transaction_deadline: Instant,
-    sweep_ms: u64,
+    snapshot_check_ms: u64,
 ) -> Result<(UploadResult, Option<Offset>), Error> {
     let UploadOrder { led: led_partition, mut cut, previous } = order;
-    let (partition, mode) = find(tiering, led_partition)?;
+    let (partition, mode) = find_partition_and_mode(tiering, led_partition)?;
     let tier = || PartitionTier::new(tiering, &partition, led_partition.epoch, Default::default());
     match mode {
         _ if hold.is_some() != (mode == SaveMode::Snapshot) => Err(Error::Superseded),
@@ -283,7 +283,7 @@ async fn copy(
                 .get(&led_partition)
                 .is_some_and(|snapshot| snapshot.is_corrupt);
             let checked_snapshot = points
-                .checked(led_partition, sweep_ms)
+                .checked(led_partition, snapshot_check_ms)
                 .filter(|cached| cached.saved.snapshot == previous);
             let taken = snapshot::take(
                 &tier,
@@ -322,14 +322,14 @@ async fn copy(
             };
             let upto =
                 snapshot.map_or(cut.end, |snapshot| snapshot.pointer.first.0.max(cut.stable));
-            flush(tiering, led_partition, upto)?;
+            request_upload(tiering, led_partition, upto)?;
             Ok((Saved { cut, snapshot, follows_loss: false }.into(), Some(upto)))
         }
     }
 }
 
 /// Asks the partition's task to upload the records below `end`. Returns whether they are uploaded.
-fn flush(tiering: &Tiering, led_partition: LedPartition, end: Offset) -> Result<bool, Error> {
+fn request_upload(tiering: &Tiering, led_partition: LedPartition, end: Offset) -> Result<bool, Error> {
     let flushed = tiering
         .leaders
         .lock()
@@ -340,14 +340,14 @@ fn flush(tiering: &Tiering, led_partition: LedPartition, end: Offset) -> Result<
 
 /// Waits until the tier reaches `end`. Returns the log start at that time, because records that
 /// were deleted during the wait may never have been uploaded.
-async fn uploaded(
+async fn wait_until_uploaded(
     tiering: &Tiering,
     led_partition: LedPartition,
     end: Offset,
 ) -> Result<Offset, Error> {
     loop {
-        let is_done = flush(tiering, led_partition, end)?;
-        let (partition, SaveMode::Tier) = find(tiering, led_partition)? else {
+        let is_done = request_upload(tiering, led_partition, end)?;
+        let (partition, SaveMode::Tier) = find_partition_and_mode(tiering, led_partition)? else {
             return Err(Error::Superseded);
         };
         let start = partition.in_epoch(led_partition.epoch).offsets()?.log_start;

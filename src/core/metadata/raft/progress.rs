@@ -49,7 +49,8 @@ impl Progress {
         last_served_epochs(state).for_each(|(node, epoch)| self.note_unfenced(node, epoch));
     }
 
-    /// Takes the evidence from a snapshot, which stands for entries that this member never sees.
+    /// Takes the evidence from a Raft snapshot, because this node never sees the entries that the
+    /// snapshot replaces. `served_epochs` has each broker's last unfenced epoch.
     pub(super) fn note_snapshot(
         &mut self,
         served_epochs: impl Iterator<Item = (NodeId, BrokerEpoch)>,
@@ -92,8 +93,8 @@ impl Progress {
         self.0.get(&id)?.held
     }
 
-    /// Records and returns whether a member was rolled back: its log ends at `last`, although it
-    /// once held the index `held`.
+    /// Decides whether a member was rolled back, and remembers the answer. It was if the end of its
+    /// log, `last`, is below the index that it once `held`.
     pub(super) fn check(&mut self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
         let last = last.map(|last| last.index);
         let rolled_back = last < held

@@ -105,7 +105,7 @@ pub(super) fn change_fencing(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let results: Vec<Result<bool, Refusal>> =
-        command.changes.iter().map(|change| change_one(state, change, delta)).collect();
+        command.changes.iter().map(|change| change_broker_fencing(state, change, delta)).collect();
     let changed: Vec<NodeId> = (command.changes.iter().zip(&results))
         .filter(|(_, result)| matches!(result, Ok(true)))
         .map(|(change, _)| change.node_id)
@@ -124,7 +124,7 @@ pub(super) fn change_fencing(
 }
 
 /// Applies one broker's change, and returns whether anything changed.
-fn change_one(
+fn change_broker_fencing(
     state: &mut State,
     change: &FencingChange,
     delta: &mut Delta,
@@ -148,7 +148,7 @@ fn change_one(
     Ok(true)
 }
 
-/// The broker, if this is its current registration.
+/// Returns the broker. Fails unless it is registered with this broker epoch.
 pub(super) fn registered(
     state: &State,
     id: NodeId,

@@ -1,5 +1,5 @@
-//! The leader's appends: those of producers, coordinators, restores from a backup, and copies of an
-//! upstream partition, which is one in another cluster.
+//! Appends batches on the leader. They come from producers, from coordinators, from a backup that
+//! is restored, or from an *upstream* partition in another cluster that is copied.
 //!
 //! Invariants:
 //! - Leadership and the minimum ISR are checked under the same lock as the append, so a deposed
@@ -77,7 +77,7 @@ impl Partition {
         self.append_with(batch, origin, |inner, batch| inner.append(batch, acks, origin))
     }
 
-    /// Gives access to the leader of `epoch`.
+    /// Returns a handle whose calls fail unless this node leads the partition in `epoch`.
     #[must_use]
     pub fn in_epoch(&self, epoch: LeaderEpoch) -> EpochLeader<'_> {
         EpochLeader { partition: self, epoch }
@@ -121,9 +121,9 @@ impl Partition {
     }
 }
 
-/// A leader within one leader epoch, as coordinators, share groups and copiers of an upstream
-/// partition use it. They have loaded their state in that epoch, so every call fails once it is
-/// over.
+/// A handle to a partition whose calls fail once one leader epoch is over. Coordinators, share
+/// groups and copiers of an upstream partition use it, because they have loaded their state in that
+/// epoch.
 #[derive(Debug, Clone, Copy)]
 pub struct EpochLeader<'a> {
     partition: &'a Partition,

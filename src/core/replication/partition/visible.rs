@@ -51,7 +51,7 @@ impl VisibleLog<'_> {
         }
     }
 
-    /// Looks up a position below the local high watermark.
+    /// Finds the offset that `spec` asks for, as in a ListOffsets request.
     pub(super) fn find_offset(
         &self,
         spec: OffsetSpec,
@@ -66,11 +66,11 @@ impl VisibleLog<'_> {
         // The pointer describes the part of the log that is in the remote tier.
         let uploaded = self.history.bounds().pointer().map(|pointer| pointer.end);
         let at =
-            |offset: Option<Offset>| offset.map_or(ListedOffset::NOTHING, |offset| self.at(offset));
+            |offset: Option<Offset>| offset.map_or(ListedOffset::NOTHING, |offset| self.listed_offset(offset));
         match spec {
-            OffsetSpec::Earliest => Ok(self.at(self.log_start())),
-            OffsetSpec::EarliestLocal => Ok(self.at(log.log_start_offset())),
-            OffsetSpec::Latest => Ok(self.at(readable_to)),
+            OffsetSpec::Earliest => Ok(self.listed_offset(self.log_start())),
+            OffsetSpec::EarliestLocal => Ok(self.listed_offset(log.log_start_offset())),
+            OffsetSpec::Latest => Ok(self.listed_offset(readable_to)),
             OffsetSpec::LatestTiered => Ok(at(uploaded.map(|end| end.plus(-1)))),
             OffsetSpec::EarliestPendingUpload => {
                 Ok(at(uploaded.map(|end| end.max(self.log_start()))))
@@ -84,7 +84,7 @@ impl VisibleLog<'_> {
 
     /// The result for `offset`, with its leader epoch and without a timestamp. The offset after the
     /// last record belongs to the current epoch.
-    fn at(&self, offset: Offset) -> ListedOffset {
+    fn listed_offset(&self, offset: Offset) -> ListedOffset {
         let log = self.log;
         let stored_epoch = match self.history.bounds().pointer() {
             Some(pointer) if offset < log.log_start_offset() => Some(pointer.epoch_at(offset)),
@@ -118,9 +118,9 @@ impl VisibleLog<'_> {
         } else {
             let mut plan =
                 log.read(request.offset, upto, request.bytes_max, request.at_least_one)?;
-            // The loop skips batches that have no records. This keeps the last skipped one, which
-            // is sent to advance the reader if no later batch follows.
-            let mut without_records = Bytes::new();
+            // The loop skips batches that have no records. If no other batch follows them, the last
+            // one is sent, so that the reader still advances.
+            let mut last_empty_batch = Bytes::new();
             loop {
                 if let Some(next) = plan.shareable_upto() {
                     upto = next;
@@ -130,10 +130,10 @@ impl VisibleLog<'_> {
                 let (bytes, next) = match without_empty_batches(&bytes, audience) {
                     VisibleBatches::None { last, next } => (last, next),
                     VisibleBatches::Some { batches, .. } => break Records::Ready(batches),
-                    VisibleBatches::Nothing => break Records::Ready(without_records),
+                    VisibleBatches::Nothing => break Records::Ready(last_empty_batch),
                 };
                 match plan.read_on(log, next) {
-                    Some(next_plan) => (plan, without_records) = (next_plan, bytes),
+                    Some(next_plan) => (plan, last_empty_batch) = (next_plan, bytes),
                     None => break Records::Ready(bytes),
                 }
             }

@@ -135,13 +135,13 @@ pub struct State {
     log: LogView,
     high_watermark: Offset,
     role: Role,
-    /// The records of old leader epochs among which the high watermark may stop only at an offset
-    /// that the metadata has recorded.
+    /// A range of offsets from old leader epochs. The high watermark may pass the whole range, but
+    /// may stop inside it only once the metadata has recorded that commit.
     barrier: Barrier,
     /// The range of the log that may hold uncommitted transaction markers.
     markers: Markers,
-    /// Whether lagging followers stay in the ISR, because the leader is stopping and needs one of
-    /// its in-sync followers to succeed it.
+    /// Whether lagging followers stay in the ISR. It is set while the leader is stopping, because
+    /// only an in-sync follower can succeed it.
     keeps_followers: bool,
 }
 
@@ -234,9 +234,9 @@ impl State {
         })
     }
 
-    /// Sets the records of old leader epochs among which the high watermark may stop only at an
-    /// offset that the metadata has recorded (see [`unrecorded`]). This barrier applies from the
-    /// next input on.
+    /// Sets the barrier, a range of offsets from old leader epochs (see [`unrecorded`]). From the
+    /// next input on, the high watermark may stop inside it only once the metadata has recorded
+    /// that commit.
     pub fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
         self.barrier = Barrier::over(unrecorded);
     }
@@ -264,8 +264,8 @@ impl State {
         self.log.flushed < self.log.end && self.commit_rule().needs_flush(self.log.flushed)
     }
 
-    /// The high watermark that this leader will show once the metadata has recorded it, if the
-    /// barrier (see `set_barrier`) holds it back.
+    /// The offset that the high watermark would have reached without the barrier (see
+    /// `set_barrier`). It is `None` unless this node leads and the barrier holds a commit back.
     pub fn withheld(&self) -> Option<Offset> {
         self.leader().and(self.barrier.withheld()).filter(|end| *end > self.high_watermark)
     }

@@ -25,18 +25,18 @@ pub fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let mut names = Vec::new();
     for name in parsed.subject().iter() {
-        names.push(name.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+        names.push(name.iter().map(format_attribute).collect::<Option<Vec<_>>>()?.join("+"));
     }
     names.reverse();
     Some(names.join(","))
 }
 
 /// Formats one attribute of a subject as `KEY=value`, escaped as Java does.
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let oid = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     let mut text = format!("{}=", keyword.unwrap_or(&oid));
-    let Some(value) = keyword.and(string(attribute.attr_value())) else {
+    let Some(value) = keyword.and(decode_string(attribute.attr_value())) else {
         text.push('#');
         for byte in attribute.attr_value().to_der_vec().ok()? {
             let _ = write!(text, "{byte:02x}");
@@ -61,7 +61,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
 
 /// Decodes an attribute's value if it has an ASN.1 string type that Java prints as text. Returns
 /// `None` for the types that Java prints in hex.
-fn string(value: &Any<'_>) -> Option<String> {
+fn decode_string(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String => Some(String::from_utf8_lossy(value.data).into_owned()),
         Tag::PrintableString | Tag::Ia5String | Tag::TeletexString | Tag::GeneralString => {
@@ -113,8 +113,8 @@ impl MappingRules {
                 rules.push(Rule::Default);
                 rest = after;
             } else {
-                let (pattern, after) = rest.strip_prefix("RULE:").and_then(field).ok_or(SYNTAX)?;
-                let (replacement, after) = field(after).ok_or(SYNTAX)?;
+                let (pattern, after) = rest.strip_prefix("RULE:").and_then(split_at_slash).ok_or(SYNTAX)?;
+                let (replacement, after) = split_at_slash(after).ok_or(SYNTAX)?;
                 let case = after.chars().next().filter(|case| matches!(case, 'L' | 'U'));
                 rest = &after[usize::from(case.is_some())..];
                 // The pattern is compiled alone first, because `a)|(b` would escape the anchors.
@@ -125,7 +125,7 @@ impl MappingRules {
                     .map_err(|error| {
                         format!("rule {} has a bad pattern: {error}", rules.len() + 1)
                     })?;
-                let replacement = pieces(replacement, &pattern);
+                let replacement = parse_replacement(replacement, &pattern);
                 rules.push(Rule::Replace { anchored_pattern, pattern, replacement, case });
             }
             rest = rest.trim_start();
@@ -166,8 +166,8 @@ fn replace_all(pattern: &Regex, replacement: &[ReplacementPart], subject: &str) 
         && let Some(matched) = groups.get(0)
     {
         name.push_str(&subject[copied..matched.start()]);
-        for piece in replacement {
-            match piece {
+        for part in replacement {
+            match part {
                 ReplacementPart::Character(character) => name.push(*character),
                 ReplacementPart::Group(index) => {
                     name.extend(groups.get(*index).map(|group| group.as_str()))
@@ -182,7 +182,7 @@ fn replace_all(pattern: &Regex, replacement: &[ReplacementPart], subject: &str) 
 }
 
 /// Splits at the first slash that is not escaped.
-fn field(text: &str) -> Option<(&str, &str)> {
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut escaped = false;
     let end = text.find(|character| {
         let is_end = character == '/' && !escaped;
@@ -194,8 +194,8 @@ fn field(text: &str) -> Option<(&str, &str)> {
 
 /// Parses a rule's replacement. As in Kafka, a reference to a group that does not exist is literal
 /// text.
-fn pieces(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
-    let mut pieces = Vec::new();
+fn parse_replacement(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
+    let mut parts = Vec::new();
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
         if character == '$' && characters.peek() == Some(&'{') {
@@ -204,7 +204,7 @@ fn pieces(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
                 pattern.capture_names().position(|group_name| group_name == Some(&name))
             {
                 characters.nth(name.chars().count() + 1);
-                pieces.push(ReplacementPart::Group(group));
+                parts.push(ReplacementPart::Group(group));
                 continue;
             }
         }
@@ -217,7 +217,7 @@ fn pieces(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
             group = Some(longer);
             characters.next();
         }
-        pieces.push(match group {
+        parts.push(match group {
             Some(group) => ReplacementPart::Group(group),
             None if character == '\\' => {
                 ReplacementPart::Character(characters.next().unwrap_or('\\'))
@@ -225,5 +225,5 @@ fn pieces(replacement: &str, pattern: &Regex) -> Vec<ReplacementPart> {
             None => ReplacementPart::Character(character),
         });
     }
-    pieces
+    parts
 }

@@ -116,8 +116,8 @@ impl DerivedState<'_> {
     }
 
     /// Restores the producers from the newest intact snapshot, and replays the batches after it.
-    /// Also rewrites the transaction indexes of the segments from position `index_from` on.
-    fn replay(&mut self, index_from: Option<usize>) -> Result<(), Error> {
+    /// Also rewrites the transaction indexes of the segments from position `first_reindexed_segment` on.
+    fn replay(&mut self, first_reindexed_segment: Option<usize>) -> Result<(), Error> {
         let now = self.dir.clock.now();
         let first = self.segments.front().map_or(self.segments.start(), Segment::base);
         *self.producers = Producers::default();
@@ -142,8 +142,8 @@ impl DerivedState<'_> {
             self.restore_recent_batches(from)?;
         }
         for segment_index in self.segments.index_of(from)..self.segments.len() {
-            let index = index_from.is_some_and(|index_from| segment_index >= index_from);
-            self.replay_segment(segment_index, from, index, now)?;
+            let rewrites_txn_index = first_reindexed_segment.is_some_and(|first| segment_index >= first);
+            self.replay_segment(segment_index, from, rewrites_txn_index, now)?;
         }
         self.close_compacted_transactions(first..from)
     }
@@ -157,19 +157,19 @@ impl DerivedState<'_> {
         // because each can cost a scan of the whole log.
         let lowest = if self.is_compacted { Offset::ZERO } else { skipped.start };
         for (start, id) in self.producers.open_within(lowest..skipped.end) {
-            let surviving = self.segments.surviving_start(id, start)?;
+            let surviving = self.segments.transaction_start_after_compaction(id, start)?;
             self.producers.move_transaction(id, surviving);
         }
         Ok(())
     }
 
-    /// Replays a segment's batches from the offset `from` on. With `index`, it also rewrites the
+    /// Replays a segment's batches from the offset `from` on. With `rewrites_txn_index`, it also rewrites the
     /// segment's transaction index.
     fn replay_segment(
         &mut self,
         segment_index: usize,
         from: Offset,
-        index: bool,
+        rewrites_txn_index: bool,
         now: TimestampMs,
     ) -> Result<(), Error> {
         let Some(segment) = self.segments.get(segment_index) else {
@@ -183,25 +183,25 @@ impl DerivedState<'_> {
                 .map(|(at, header)| (at, if at == 0 { segment.base() } else { header.base_offset }))
         };
         cursor.map_or(Ok(()), |cursor| {
-            self.replay_from(segment_index, cursor, index.then(Vec::new), now)
+            self.replay_from(segment_index, cursor, rewrites_txn_index.then(Vec::new), now)
         })
     }
 
-    /// Replays a segment from `cursor`, a position and its offset. If `earlier` is given, it holds
+    /// Replays a segment from `cursor`, a position and its offset. If `earlier_aborted` is given, it holds
     /// the segment's aborted transactions before the cursor, and the transaction index is
     /// rewritten.
     fn replay_from(
         &mut self,
         segment_index: usize,
         cursor: (u64, Offset),
-        earlier: Option<Vec<AbortedTransaction>>,
+        earlier_aborted: Option<Vec<AbortedTransaction>>,
         now: TimestampMs,
     ) -> Result<(), Error> {
         let segment = &self.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
         let mut walker = Walker::resume(&*file, self.segments.extent(segment_index), cursor);
-        let index = earlier.is_some();
-        let mut found = earlier.unwrap_or_default();
+        let rewrites_txn_index = earlier_aborted.is_some();
+        let mut found = earlier_aborted.unwrap_or_default();
         while let Some(item) = walker.step().map_err(segment.io())? {
             let (position, header) = match item {
                 Item::Batch { position, header } => (position, header),
@@ -230,7 +230,7 @@ impl DerivedState<'_> {
             let replayed = self.producers.replay(&mut walker, position, &header, now);
             found.extend(replayed.map_err(|error| segment.io()(error))?);
         }
-        if index { self.write_txn_index(segment_index, &found) } else { Ok(()) }
+        if rewrites_txn_index { self.write_txn_index(segment_index, &found) } else { Ok(()) }
     }
 
     /// Restores the recent batches by which each producer's retries are recognised. A snapshot
@@ -242,7 +242,7 @@ impl DerivedState<'_> {
         while bytes_left > 0 && segment_index > 0 {
             segment_index -= 1;
             let headers = match self.segments.get(segment_index) {
-                Some(segment) => idempotent_before(segment, upto, &mut bytes_left)?,
+                Some(segment) => idempotent_headers_before(segment, upto, &mut bytes_left)?,
                 None => Vec::new(),
             };
             for header in headers.iter().rev() {
@@ -255,7 +255,7 @@ impl DerivedState<'_> {
 
 /// The headers of a segment's last idempotent batches before `upto`. It scans about `bytes_left`
 /// bytes, and subtracts what it has scanned.
-fn idempotent_before(
+fn idempotent_headers_before(
     segment: &Segment,
     upto: Offset,
     bytes_left: &mut u64,
@@ -309,9 +309,9 @@ impl Producers {
 }
 
 impl Segments {
-    /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no
-    /// batch is left.
-    fn surviving_start(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
+    /// Returns the offset at which the open transaction of `id` begins now. It began at `start`,
+    /// but compaction may have removed batches since. Returns `None` if none of them is left.
+    fn transaction_start_after_compaction(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
         let first = self.index_of(start);
         let mut next = self.get(first).map_or(start, Segment::base).max(start);
         let mut is_compacted = false;

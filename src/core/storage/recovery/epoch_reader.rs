@@ -28,7 +28,7 @@ pub(crate) struct UnverifiedBatch {
 #[derive(Clone, Default)]
 pub(crate) struct ContradictedEpochs {
     pub(crate) epochs: Epochs,
-    /// Below this offset, its epochs were those of durable batches.
+    /// The checkpoint's epochs below this offset belonged to batches that had been flushed.
     pub(crate) upto: Offset,
 }
 
@@ -38,11 +38,11 @@ struct PendingBatch {
     segment: Offset,
     /// The hole that the batch becomes if its epoch is unverified: its bytes, and its offsets
     /// together with any gap in offsets before it.
-    span: Hole,
+    hole_if_unverified: Hole,
     base: Offset,
     epoch: LeaderEpoch,
     /// The epoch field of the batch before.
-    previous: Option<LeaderEpoch>,
+    previous_epoch: Option<LeaderEpoch>,
 }
 
 /// The leader epoch that the evidence suggests for a batch.
@@ -58,10 +58,10 @@ enum InferredEpoch {
 /// `observe` in log order.
 pub(crate) struct EpochReader {
     /// The epochs as they were loaded from the checkpoint file.
-    in_file: Epochs,
-    /// The result so far: the verified part of `in_file`, and the epochs of the batches since.
+    checkpoint_epochs: Epochs,
+    /// The result so far: the verified part of `checkpoint_epochs`, and the epochs of the batches since.
     epochs: Epochs,
-    /// The offset below which `in_file` is known to be right.
+    /// The offset below which `checkpoint_epochs` is known to be right.
     verified_upto: Offset,
     /// The content of `durable-offsets`, if it has the last flushed batch's epoch.
     durable: Option<DurableOffsets>,
@@ -70,7 +70,7 @@ pub(crate) struct EpochReader {
     /// A discarded checkpoint with which the batches are compared too. It is empty by default.
     contradicted: ContradictedEpochs,
     /// The offset from which peers can supply batches, or `None` without peers.
-    repairable: Option<Offset>,
+    repairable_from: Option<Offset>,
     /// The base offset of the last segment.
     last_segment: Offset,
     pending: Option<PendingBatch>,
@@ -79,7 +79,7 @@ pub(crate) struct EpochReader {
 
 impl EpochReader {
     pub(crate) fn new(
-        in_file: Epochs,
+        checkpoint_epochs: Epochs,
         verified_upto: Offset,
         durable: Option<DurableOffsets>,
         starts: EpochsByOffset,
@@ -87,7 +87,7 @@ impl EpochReader {
         last_segment: Offset,
         has_peers: bool,
     ) -> Self {
-        let mut epochs = in_file.clone();
+        let mut epochs = checkpoint_epochs.clone();
         // The file's epochs are kept only below `verified_upto`. If that is not above the log
         // start, none is kept, because they may be from before the log was replaced.
         epochs.truncate_from_end(if verified_upto > log_start {
@@ -95,16 +95,16 @@ impl EpochReader {
         } else {
             Offset::ZERO
         });
-        let repairable = has_peers.then_some(log_start);
+        let repairable_from = has_peers.then_some(log_start);
         let durable = durable.filter(|durable| durable.last_epoch.is_known());
         Self {
-            in_file,
+            checkpoint_epochs,
             epochs,
             verified_upto,
             durable,
             starts,
             contradicted: ContradictedEpochs::default(),
-            repairable,
+            repairable_from,
             last_segment,
             pending: None,
             unverified: Vec::new(),
@@ -122,24 +122,24 @@ impl EpochReader {
             Item::Batch { position, header } => {
                 let base = header.base_offset;
                 let epoch = header.leader_epoch;
-                let (from, previous) = self
+                let (from, previous_epoch) = self
                     .pending
                     .as_ref()
-                    .map(|batch| (batch.span.offsets.end, batch.epoch))
+                    .map(|batch| (batch.hole_if_unverified.offsets.end, batch.epoch))
                     .unzip();
                 let from = if *position == 0 { segment } else { from.unwrap_or(base) };
                 let bytes = *position..position + header.total_bytes() as u64;
-                let span =
+                let hole_if_unverified =
                     Hole { bytes, offsets: from..header.next_offset(), has_placeholder: false };
                 self.resolve_pending(Some(epoch));
-                self.pending = Some(PendingBatch { segment, span, base, epoch, previous });
+                self.pending = Some(PendingBatch { segment, hole_if_unverified, base, epoch, previous_epoch });
             }
             Item::Hole(hole) if hole.offsets.is_empty() => {}
             // The epochs that began inside a hole are taken from the checkpoint file, because no
             // batch shows them.
             Item::Hole(hole) => {
                 self.resolve_pending(None);
-                for (epoch, start) in self.in_file.between(hole.offsets.start, hole.offsets.end) {
+                for (epoch, start) in self.checkpoint_epochs.between(hole.offsets.start, hole.offsets.end) {
                     if hole.offsets.contains(&start) {
                         self.epochs.assign(epoch, start);
                     }
@@ -151,7 +151,7 @@ impl EpochReader {
     /// Decides the epoch of the pending batch, given the epoch field of the batch `after` it.
     pub(crate) fn resolve_pending(&mut self, after: Option<LeaderEpoch>) {
         let Some(batch) = self.pending.take() else { return };
-        let end = batch.span.offsets.end;
+        let end = batch.hole_if_unverified.offsets.end;
         let has_none = batch.epoch == LeaderEpoch::NONE && !self.starts.contains_key(&batch.base);
         if end <= self.verified_upto || has_none {
             return;
@@ -164,11 +164,11 @@ impl EpochReader {
         };
         match inferred {
             InferredEpoch::Certain(epoch) => self.epochs.assign(epoch, batch.base),
-            unverified if self.repairable.is_some_and(|from| from < end) => {
+            unverified if self.repairable_from.is_some_and(|from| from < end) => {
                 let is_torn = matches!(unverified, InferredEpoch::Unrecorded);
                 self.unverified.push(UnverifiedBatch {
                     segment: batch.segment,
-                    hole: batch.span,
+                    hole: batch.hole_if_unverified,
                     is_torn,
                 });
             }
@@ -188,14 +188,14 @@ impl EpochReader {
             .range(..=batch.base)
             .next_back()
             .is_some_and(|(_, started_epoch)| *started_epoch > epoch);
-        let had_other_epoch = batch.span.offsets.end <= self.contradicted.upto
+        let had_other_epoch = batch.hole_if_unverified.offsets.end <= self.contradicted.upto
             && self.contradicted.epochs.epoch_for(batch.base).is_some_and(|saved| saved != epoch);
         batch.segment < self.last_segment && (has_newer || had_other_epoch)
     }
 
     fn infer_epoch(&self, batch: &PendingBatch, after: Option<LeaderEpoch>) -> InferredEpoch {
         let stored_epoch = batch.epoch;
-        let end = batch.span.offsets.end;
+        let end = batch.hole_if_unverified.offsets.end;
         let before = self.epochs.latest();
         let flushed =
             self.durable.filter(|durable| durable.flushed == end).map(|durable| durable.last_epoch);
@@ -209,14 +209,14 @@ impl EpochReader {
             }
             (_, Some(before)) if Some(before) == after => return InferredEpoch::Certain(before),
             (Some(recorded), _) => return InferredEpoch::Contradicted(recorded),
-            _ if [before, batch.previous].contains(&Some(stored_epoch)) => {
+            _ if [before, batch.previous_epoch].contains(&Some(stored_epoch)) => {
                 return InferredEpoch::Certain(stored_epoch);
             }
             _ => {}
         }
         let covering = self.starts.range(..batch.base).next_back().map(|(_, epoch)| *epoch);
         let is_confirmed = covering == Some(stored_epoch)
-            || self.in_file.epoch_for(batch.base) == Some(stored_epoch);
+            || self.checkpoint_epochs.epoch_for(batch.base) == Some(stored_epoch);
         let starts_later = self.starts.range(end..).any(|(_, epoch)| *epoch == stored_epoch);
         let is_too_new = (after.is_some_and(|after| after < stored_epoch) && before <= after)
             || self
@@ -250,7 +250,7 @@ impl EpochReader {
     /// Returns the epochs of the log, which ends at `end`.
     pub(crate) fn finish(mut self, end: Offset) -> Epochs {
         self.epochs.truncate_from_end(end);
-        self.epochs.mark_saved_if_equal(&self.in_file);
+        self.epochs.mark_saved_if_equal(&self.checkpoint_epochs);
         self.epochs
     }
 }

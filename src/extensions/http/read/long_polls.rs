@@ -28,9 +28,10 @@ const POLL_BYTES: usize = 64 * 1024;
 const INITIAL_WAIT: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// When a reader awaits a position that the current poll does not cover, a poll with a longer wait
-/// than this is abandoned, which closes its connection. A shorter poll is left to finish.
-const UNINTERRUPTED_MAX: Duration = Duration::from_millis(50);
+/// A reader may arrive with a position that the poll in flight does not cover. If that poll's wait
+/// is longer than this, it is abandoned, which closes its connection. Otherwise it is left to
+/// finish.
+const UNINTERRUPTED_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// The pause after a poll in which every partition failed.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
@@ -126,12 +127,12 @@ impl Poll {
     }
 
     /// Whether all readers of a partition were woken recently, and none is back.
-    fn expects_readers(&self) -> bool {
+    fn expects_returning_readers(&self) -> bool {
         self.partitions.values().any(|(_, waiters)| waiters.is_empty())
     }
 
     /// The lowest position that a reader awaits in each partition.
-    fn rows(&self) -> Vec<FetchRow> {
+    fn lowest_positions(&self) -> Vec<FetchRow> {
         let rows = self.partitions.iter().filter_map(|(id, (topic, waiters))| {
             let &(epoch, offset) = waiters.keys().next()?;
             let at = Position::new(id.partition.0, offset);
@@ -205,7 +206,7 @@ impl LongPolls {
             poll.prune();
             *last_pruned = Instant::now();
         }
-        let rows = poll.rows();
+        let rows = poll.lowest_positions();
         if rows.is_empty() {
             polls.remove(&node);
             return None;
@@ -222,7 +223,7 @@ impl LongPolls {
             let fetched = tokio::select! {
                 biased;
                 fetched = fetcher.fetch(node, &rows, wait, POLL_BYTES) => fetched,
-                () = outdated.notified(), if wait > UNINTERRUPTED_MAX => {
+                () = outdated.notified(), if wait > UNINTERRUPTED_WAIT_MAX => {
                     wait = INITIAL_WAIT;
                     continue;
                 }
@@ -237,7 +238,7 @@ impl LongPolls {
             let has_woken = self.deliver(node, &rows, slices, &pool);
             wait = if has_woken {
                 INITIAL_WAIT
-            } else if self.0.lock().get(&node).is_some_and(Poll::expects_readers) {
+            } else if self.0.lock().get(&node).is_some_and(Poll::expects_returning_readers) {
                 (wait * 4).min(WAIT_MAX)
             } else {
                 WAIT_MAX
@@ -290,11 +291,11 @@ mod tests {
         }
         poll.add(row(1), &Arc::default(), 0);
         poll.prune();
-        assert_eq!(poll.rows(), [row(5)]);
+        assert_eq!(poll.lowest_positions(), [row(5)]);
         assert!(!poll.wake(&row(5), Some(Offset(5)), None));
         assert!(poll.wake(&row(5), Some(Offset(9)), None));
-        assert_eq!((woken(), poll.rows()), (vec![3, 0, 1], vec![row(9)]));
+        assert_eq!((woken(), poll.lowest_positions()), (vec![3, 0, 1], vec![row(9)]));
         assert!(poll.wake(&row(9), None, None));
-        assert_eq!((woken(), poll.rows()), (vec![2], vec![]));
+        assert_eq!((woken(), poll.lowest_positions()), (vec![2], vec![]));
     }
 }

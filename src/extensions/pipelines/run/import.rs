@@ -37,25 +37,25 @@ const SUCCESSOR_WAIT_MS: u64 = CLIENT_RETRY_MS;
 /// Identifies this process as the source's reader.
 ///
 /// Each attempt to run the pipeline starts a new producer. A retry presents the previous producer's
-/// epoch, so that the coordinator refuses an instance that was replaced. The stored token is
-/// checked too: a successor replaces the token only after it has raised the epoch, but unlike the
-/// epoch, the token outlasts the expiry of the transactional id.
+/// epoch, so that the coordinator refuses an instance that was replaced. A successor raises the
+/// epoch first, and then replaces the stored token. The token is checked too, because the epoch is
+/// forgotten when the transactional id expires.
 pub(super) struct Ownership {
     /// The random value that identifies this process as the owner.
     token: String,
     /// Whether this process has stored `token` as the owner.
-    is_stored: bool,
+    has_stored_token: bool,
     /// The id and epoch of the previous attempt's producer.
-    producer: Option<Identity>,
+    previous_producer: Option<Identity>,
 }
 
 impl Ownership {
     pub(super) fn new() -> Self {
-        Self { token: TopicId(rng::id_bytes()).to_string(), is_stored: false, producer: None }
+        Self { token: TopicId(rng::id_bytes()).to_string(), has_stored_token: false, previous_producer: None }
     }
 
     /// Fails if the pipeline has another owner, or was deleted.
-    async fn verify(&self, attempt: &Attempt<'_>, view: View) -> Result<(), Error> {
+    async fn check_still_owner(&self, attempt: &Attempt<'_>, view: View) -> Result<(), Error> {
         let stored = store::load(attempt.cluster, &attempt.runner.context.pipeline, view).await?;
         if stored.owner.as_ref() == Some(&self.token) { Ok(()) } else { Err(Error::Fenced) }
     }
@@ -63,7 +63,7 @@ impl Ownership {
     /// Opens the producer of this attempt. Fails if another instance has become the owner.
     async fn open_writer(&self, attempt: &Attempt<'_>) -> Result<Writer, Error> {
         let id = store::client_name(&attempt.runner.context.pipeline);
-        match Writer::open_after(attempt, id.clone(), self.producer).await {
+        match Writer::open_after(attempt, id.clone(), self.previous_producer).await {
             Err(Error::Fenced) => {}
             result => return result,
         }
@@ -73,7 +73,7 @@ impl Ownership {
         let deadline = Instant::now() + Duration::from_millis(SUCCESSOR_WAIT_MS);
         loop {
             let is_last = Instant::now() >= deadline;
-            self.verify(attempt, View::Complete).await?;
+            self.check_still_owner(attempt, View::Complete).await?;
             if is_last {
                 return Writer::open(attempt, id).await;
             }
@@ -88,15 +88,15 @@ pub(super) async fn run(
     sink: &TopicSink,
     ownership: &mut Ownership,
 ) -> Result<(), Error> {
-    if ownership.is_stored {
+    if ownership.has_stored_token {
         // This reads only up to the last stable offset, because `View::Complete` would wait for
         // this instance's own unfinished transaction.
-        ownership.verify(&attempt, View::Stable).await?;
+        ownership.check_still_owner(&attempt, View::Stable).await?;
     }
     let targets = Targets::open(&attempt, sink).await?;
     let mut writer = ownership.open_writer(&attempt).await?;
     let result = run_as_owner(attempt, connector, targets, &mut writer, ownership).await;
-    ownership.producer = Some(writer.close().await);
+    ownership.previous_producer = Some(writer.close().await);
     result
 }
 
@@ -114,7 +114,7 @@ async fn run_as_owner(
     writer.commit().await?;
     // Only now that earlier instances are fenced are the positions final.
     let stored = store::load(cluster, name, View::Complete).await?;
-    ownership.is_stored = true;
+    ownership.has_stored_token = true;
     let (committed, positions) = watch::channel(stored.positions);
     // `captures` gives a PostgreSQL source access to the stored record of which pipelines have sent
     // which tables to the topic.
@@ -131,8 +131,8 @@ async fn run_as_owner(
     let (sender, batches) = mpsc::channel(READ_AHEAD_BATCHES);
     let _reader = Task::start("connect-source", read_ahead(source, sender));
     let token = ownership.token.as_str();
-    let changes = PositionChanges::new();
-    let mut import = Import { attempt, targets, writer, committed, changes, token };
+    let uncommitted_positions = PositionChanges::new();
+    let mut import = Import { attempt, targets, writer, committed, uncommitted_positions, token };
     import.run_loop(batches).await
 }
 
@@ -173,7 +173,7 @@ struct Import<'a> {
     /// Tells the source which positions are committed.
     committed: watch::Sender<Positions>,
     /// The positions of the open transaction.
-    changes: PositionChanges,
+    uncommitted_positions: PositionChanges,
     /// This process's token as the owner.
     token: &'a str,
 }
@@ -235,11 +235,11 @@ impl Import<'_> {
         let mut input = VecDeque::from(batch.records);
         let stop = self.writer.deliver(&mut self.attempt, &mut self.targets, &mut input).await?;
         let Some(error) = stop else {
-            self.changes.extend(batch.positions);
+            self.uncommitted_positions.extend(batch.positions);
             return Ok(());
         };
         if let (Some(positions_before), Some(bad)) = (batch.positions_before, input.front()) {
-            self.changes.extend(positions_before(bad));
+            self.uncommitted_positions.extend(positions_before(bad));
             self.commit(true).await?;
         }
         Err(error)
@@ -254,7 +254,7 @@ impl Import<'_> {
             self.writer.send(store::set(name, Entry::Owner, &self.token)).await?;
             return self.writer.commit().await.map(drop);
         }
-        for (key, position) in &self.changes {
+        for (key, position) in &self.uncommitted_positions {
             let record = match position {
                 Some(position) => store::set(name, Entry::Position(key), position),
                 None => store::remove(name, Entry::Position(key)),
@@ -262,9 +262,9 @@ impl Import<'_> {
             self.writer.send(record).await?;
         }
         context.report.committed(self.writer.commit().await?);
-        let changes = std::mem::take(&mut self.changes);
+        let uncommitted_positions = std::mem::take(&mut self.uncommitted_positions);
         self.committed.send_modify(|positions| {
-            for (key, position) in changes {
+            for (key, position) in uncommitted_positions {
                 match position {
                     Some(position) => positions.insert(key, position),
                     None => positions.remove(&key),

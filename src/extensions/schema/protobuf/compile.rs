@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 const OPTION_DEPTH_MAX: usize = 32;
 
 /// The name that Confluent gives the file of a schema.
-const ROOT: &str = "default";
+const ROOT_FILE_NAME: &str = "default";
 
 /// The number of the field `dependency` in a file's descriptor.
 const IMPORT_TAG: i32 = 3;
@@ -58,20 +58,20 @@ pub(super) fn compile(
     dependencies: &[Dependency],
     checks: Checks,
 ) -> Result<CompiledFile, Error> {
-    let unit = UnlinkedFile::parse(ROOT, text)?;
+    let unlinked = UnlinkedFile::parse(ROOT_FILE_NAME, text)?;
     let mut linker =
-        Linker { pool: DescriptorPool::new(), dependencies, checks, chain: Vec::new() };
-    linker.link(&unit)?;
-    let file = linker.pool.get_file_by_name(ROOT).expect("invariant: the file was just linked");
+        Linker { pool: DescriptorPool::new(), dependencies, checks, import_chain: Vec::new() };
+    linker.link(&unlinked)?;
+    let file = linker.pool.get_file_by_name(ROOT_FILE_NAME).expect("invariant: the file was just linked");
     if checks == Checks::Strict {
-        checks::check(&file).map_err(|(path, cause)| unit.error(&path, cause))?;
+        checks::check(&file).map_err(|(path, cause)| unlinked.error_at(&path, cause))?;
     }
-    let layout = Layout::of(&file, &unit.descriptor, unit.encoded.is_some());
-    Ok(CompiledFile { file, written: unit.descriptor, layout })
+    let layout = Layout::of(&file, &unlinked.descriptor, unlinked.encoded.is_some());
+    Ok(CompiledFile { file, written: unlinked.descriptor, layout })
 }
 
 /// Removes the uninterpreted options that do not affect payloads from a descriptor, at any depth.
-fn drop_options(descriptor: &mut DynamicMessage) {
+fn keep_only_payload_options(descriptor: &mut DynamicMessage) {
     let affects_payloads = |option: &Value| {
         let option = option
             .as_message()
@@ -86,9 +86,9 @@ fn drop_options(descriptor: &mut DynamicMessage) {
                 options.retain(affects_payloads)
             }
             Value::List(items) => {
-                items.iter_mut().filter_map(Value::as_message_mut).for_each(drop_options)
+                items.iter_mut().filter_map(Value::as_message_mut).for_each(keep_only_payload_options)
             }
-            Value::Message(inner) => drop_options(inner),
+            Value::Message(inner) => keep_only_payload_options(inner),
             _ => {}
         }
     }
@@ -96,7 +96,7 @@ fn drop_options(descriptor: &mut DynamicMessage) {
 
 /// The import paths of a text; none if it does not parse.
 pub(super) fn imports(text: &str) -> Vec<String> {
-    UnlinkedFile::parse(ROOT, text).map(|unit| unit.descriptor.dependency).unwrap_or_default()
+    UnlinkedFile::parse(ROOT_FILE_NAME, text).map(|unlinked| unlinked.descriptor.dependency).unwrap_or_default()
 }
 
 /// A file that is not linked yet.
@@ -117,8 +117,8 @@ impl UnlinkedFile {
         // Source text that defines anything has a semicolon or a brace, and base64 has neither.
         let packed = || text.split_ascii_whitespace().collect::<String>();
         let binary = (!text.contains([';', '{'])).then(|| STANDARD.decode(packed()).ok()).flatten();
-        let unit = match binary.and_then(|bytes| UnlinkedFile::decode(name, &bytes)) {
-            Some(unit) => unit,
+        let unlinked = match binary.and_then(|bytes| UnlinkedFile::decode(name, &bytes)) {
+            Some(unlinked) => unlinked,
             None => {
                 let file =
                     File::from_source(name, text).map_err(|e| syntax_error(name, text, &e))?;
@@ -127,8 +127,8 @@ impl UnlinkedFile {
                 UnlinkedFile { descriptor, encoded: None, locations }
             }
         };
-        check_file(&unit.descriptor).map_err(Error::Invalid)?;
-        Ok(unit)
+        check_file(&unlinked.descriptor).map_err(Error::Invalid)?;
+        Ok(unlinked)
     }
 
     fn decode(name: &str, bytes: &[u8]) -> Option<UnlinkedFile> {
@@ -142,9 +142,9 @@ impl UnlinkedFile {
         Some(UnlinkedFile { descriptor, encoded: Some(encoded), ..UnlinkedFile::default() })
     }
 
-    /// An error at the innermost known location on the way to `path`, which names an element of the
-    /// descriptor by field numbers and indexes.
-    fn error(&self, path: &[i32], cause: &str) -> Error {
+    /// Creates an error with the line and column of the element at `path`, or else of the closest
+    /// element that encloses it. A path consists of the descriptor's field numbers and indexes.
+    fn error_at(&self, path: &[i32], cause: &str) -> Error {
         let enclosing = self.locations.location.iter().filter(|at| path.starts_with(&at.path));
         let closest = enclosing.filter(|at| !at.path.is_empty()).max_by_key(|at| at.path.len());
         Error::Invalid(match closest.map(|at| at.span.as_slice()) {
@@ -158,7 +158,7 @@ impl UnlinkedFile {
 
 fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Error {
     if text.lines().any(|line| line.replace(' ', "").starts_with("edition=")) {
-        return Error::Invalid(EDITIONS.to_owned());
+        return Error::Invalid(EDITIONS_UNSUPPORTED.to_owned());
     }
     // Only the `Debug` form has the position: "NAME:LINE:COLUMN: CAUSE".
     let debug = format!("{error:?}");
@@ -181,22 +181,22 @@ struct Linker<'a> {
     dependencies: &'a [Dependency],
     checks: Checks,
     /// The files that are waiting for their imports.
-    chain: Vec<String>,
+    import_chain: Vec<String>,
 }
 
 impl Linker<'_> {
-    fn link(&mut self, unit: &UnlinkedFile) -> Result<(), Error> {
-        self.chain.push(unit.descriptor.name().to_owned());
+    fn link(&mut self, unlinked: &UnlinkedFile) -> Result<(), Error> {
+        self.import_chain.push(unlinked.descriptor.name().to_owned());
         let mut seen = BTreeSet::new();
-        for (name, index) in unit.descriptor.dependency.iter().zip(0..) {
+        for (name, index) in unlinked.descriptor.dependency.iter().zip(0..) {
             let refuse = |why| {
-                Err(unit.error(&[IMPORT_TAG, index], &format!("the import {} {why}", quoted(name))))
+                Err(unlinked.error_at(&[IMPORT_TAG, index], &format!("the import {} {why}", quoted(name))))
             };
             if !seen.insert(name) {
                 return refuse("is listed twice");
-            } else if self.chain.contains(name) {
+            } else if self.import_chain.contains(name) {
                 return refuse("is cyclic");
-            } else if self.chain.len() > REFERENCE_DEPTH_MAX + 2 {
+            } else if self.import_chain.len() > REFERENCE_DEPTH_MAX + 2 {
                 return refuse("is nested too deeply");
             } else if self.pool.get_file_by_name(name).is_some() {
                 continue;
@@ -208,27 +208,27 @@ impl Linker<'_> {
                     None => return refuse("is not built in; add a reference with this name"),
                 },
             };
-            import.and_then(|unit| self.link(&unit)).map_err(|error| error.in_reference(name))?;
+            import.and_then(|unlinked| self.link(&unlinked)).map_err(|error| error.in_reference(name))?;
         }
-        self.chain.pop();
-        match &unit.encoded {
+        self.import_chain.pop();
+        match &unlinked.encoded {
             Some(encoded) => self.pool.decode_file_descriptor_proto(encoded.as_slice()),
             None if self.checks == Checks::AnyOptions => {
-                let mut descriptor = unit.descriptor.transcode_to_dynamic();
-                drop_options(&mut descriptor);
+                let mut descriptor = unlinked.descriptor.transcode_to_dynamic();
+                keep_only_payload_options(&mut descriptor);
                 self.pool.decode_file_descriptor_proto(descriptor.encode_to_vec().as_slice())
             }
-            None => self.pool.add_file_descriptor_proto(unit.descriptor.clone()),
+            None => self.pool.add_file_descriptor_proto(unlinked.descriptor.clone()),
         }
         .map_err(|error| {
             let cause = cause(&error).replace("JSON name ''", "the same JSON name");
-            unit.error(error.path().unwrap_or_default(), &cause)
+            unlinked.error_at(error.path().unwrap_or_default(), &cause)
         })
     }
 }
 
 /// The error message for a file that uses Protobuf editions.
-const EDITIONS: &str = "Protobuf editions are not supported; use the syntax proto2 or proto3";
+const EDITIONS_UNSUPPORTED: &str = "Protobuf editions are not supported; use the syntax proto2 or proto3";
 
 /// The uninterpreted options of a descriptor.
 macro_rules! options {
@@ -238,65 +238,65 @@ macro_rules! options {
 }
 pub(super) use options;
 
-/// Refuses what would make the linker recurse or allocate without bound, and names that are not
-/// identifiers, which a descriptor can hold but a text cannot.
+/// Refuses a file that would make the linker recurse or allocate without bound. It also refuses
+/// names that are not identifiers, which only a descriptor can contain.
 fn check_file(file: &FileDescriptorProto) -> Result<(), String> {
     if file.syntax() == "editions" {
-        return Err(EDITIONS.to_owned());
+        return Err(EDITIONS_UNSUPPORTED.to_owned());
     }
-    let mut scope = 0;
+    let mut prefix_bytes = 0;
     for part in file.package().split('.').filter(|_| !file.package().is_empty()) {
-        scope = check(scope, part, &[])?;
+        prefix_bytes = check_element(prefix_bytes, part, &[])?;
     }
     check_options(options!(file))?;
     for service in &file.service {
-        let scope = check(scope, service.name(), options!(service))?;
+        let prefix_bytes = check_element(prefix_bytes, service.name(), options!(service))?;
         for method in &service.method {
-            check(scope, method.name(), options!(method))?;
+            check_element(prefix_bytes, method.name(), options!(method))?;
         }
     }
-    check_scope(scope, &file.message_type, &file.enum_type, &file.extension)
+    check_scope(prefix_bytes, &file.message_type, &file.enum_type, &file.extension)
 }
 
-/// Checks the elements of one package or message, at any depth. `scope` is as in `check`.
+/// Checks the elements of one package or message, at any depth. `prefix_bytes` is as in `check_element`.
 fn check_scope(
-    scope: usize,
+    prefix_bytes: usize,
     messages: &[DescriptorProto],
     enums: &[EnumDescriptorProto],
     fields: &[FieldDescriptorProto],
 ) -> Result<(), String> {
     for field in fields {
-        check(scope, field.name(), options!(field))?;
+        check_element(prefix_bytes, field.name(), options!(field))?;
     }
     for enumeration in enums {
-        check(scope, enumeration.name(), options!(enumeration))?;
+        check_element(prefix_bytes, enumeration.name(), options!(enumeration))?;
         for value in &enumeration.value {
-            check(scope, value.name(), options!(value))?;
+            check_element(prefix_bytes, value.name(), options!(value))?;
         }
     }
     for message in messages {
-        let scope = check(scope, message.name(), options!(message))?;
+        let prefix_bytes = check_element(prefix_bytes, message.name(), options!(message))?;
         for oneof in &message.oneof_decl {
-            check(scope, oneof.name(), options!(oneof))?;
+            check_element(prefix_bytes, oneof.name(), options!(oneof))?;
         }
         message.extension_range.iter().try_for_each(|range| check_options(options!(range)))?;
-        check_scope(scope, &[], &[], &message.extension)?;
-        check_scope(scope, &message.nested_type, &message.enum_type, &message.field)?;
+        check_scope(prefix_bytes, &[], &[], &message.extension)?;
+        check_scope(prefix_bytes, &message.nested_type, &message.enum_type, &message.field)?;
     }
     Ok(())
 }
 
-/// Checks an element's name and options. `scope` is the length of the enclosing full name with its
+/// Checks an element's name and options. `prefix_bytes` is the length of the enclosing full name with its
 /// dot, and the result is that length for the element.
-fn check(scope: usize, name: &str, options: &[UninterpretedOption]) -> Result<usize, String> {
+fn check_element(prefix_bytes: usize, name: &str, options: &[UninterpretedOption]) -> Result<usize, String> {
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(format!("{} is not a valid name", quoted(name)));
     }
-    if scope + name.len() > NAME_BYTES_MAX {
+    if prefix_bytes + name.len() > NAME_BYTES_MAX {
         return Err(format!("the full name of {} exceeds {NAME_BYTES_MAX} bytes", quoted(name)));
     }
     check_options(options)?;
-    Ok(scope + name.len() + 1)
+    Ok(prefix_bytes + name.len() + 1)
 }
 
 /// Refuses an option that is nested deeper than `OPTION_DEPTH_MAX`.

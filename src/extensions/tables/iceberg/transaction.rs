@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most new files that one manifest lists.
-const ADDED_MAX: usize = 1_000;
+const NEW_FILES_PER_MANIFEST_MAX: usize = 1_000;
 
 /// Identifies a table's columns. It differs once any writer has changed them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,15 +52,15 @@ pub(super) struct Transaction<'a> {
     formats: &'a mut Formats,
     change: &'a Change,
     /// The files and the schema that the change was made for.
-    planned: SnapshotContents,
+    planned_contents: SnapshotContents,
     schema: SchemaVersion,
     /// The manifests of the new files, once they are stored.
-    added: Vec<Arc<Manifest>>,
+    added_manifests: Vec<Arc<Manifest>>,
     last_attempt: Option<AttemptedCommit>,
     /// The URLs of the manifests and manifest lists that all attempts have written.
-    stored: Vec<String>,
-    /// For each attempt, the stored files that its snapshot leads to.
-    attempts: Vec<Vec<String>>,
+    written_urls: Vec<String>,
+    /// For each attempt, the URLs in `written_urls` that its snapshot refers to.
+    urls_by_attempt: Vec<Vec<String>>,
     /// The sequence number of the last snapshot that was refused.
     refused_sequence: Option<i64>,
 }
@@ -73,15 +73,15 @@ impl<'a> Transaction<'a> {
         schema: SchemaVersion,
     ) -> Self {
         Self {
-            planned: view.contents().clone(),
+            planned_contents: view.contents().clone(),
             view,
             formats,
             change,
             schema,
-            added: Vec::new(),
+            added_manifests: Vec::new(),
             last_attempt: None,
-            stored: Vec::new(),
-            attempts: Vec::new(),
+            written_urls: Vec::new(),
+            urls_by_attempt: Vec::new(),
             refused_sequence: None,
         }
     }
@@ -93,18 +93,18 @@ impl<'a> Transaction<'a> {
         let id = self.last_attempt.as_ref().map(|last_attempt| last_attempt.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
             Some(committed_snapshot) => self
-                .attempts
+                .urls_by_attempt
                 .into_iter()
                 .find(|attempt| attempt.contains(&committed_snapshot.manifest_list)),
             None if outcome == Outcome::Conflict => {
-                self.stored.extend(self.change.derived().map(|file| file.path.clone()));
+                self.written_urls.extend(self.change.derived().map(|file| file.path.clone()));
                 Some(Vec::new())
             }
             None => None,
         };
         if let Some(needed) = needed {
-            self.stored.retain(|url| !needed.contains(url));
-            if let Err(error) = self.view.access.store.remove(&self.stored).await {
+            self.written_urls.retain(|url| !needed.contains(url));
+            if let Err(error) = self.view.access.store.remove(&self.written_urls).await {
                 purlin_base::debug!("the files of failed attempts stay for now: {error}");
             }
         }
@@ -112,7 +112,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// The updates that make `schema` current. Fails if another writer has changed the columns.
-    fn evolve(&self, schema: &Schema) -> Result<Vec<Update>, Error> {
+    fn schema_updates(&self, schema: &Schema) -> Result<Vec<Update>, Error> {
         let metadata = self.view.metadata();
         // If another writer has changed the columns, the field ids in this change's data files may
         // now mean other columns. Those files must then be written again.
@@ -140,7 +140,7 @@ impl CommitTarget for Transaction<'_> {
 
     fn attempt(&mut self, to: Position) -> Reply<'_, Attempt> {
         Box::pin(async move {
-            if !self.change.applies(&self.planned, self.view.contents()) {
+            if !self.change.applies(&self.planned_contents, self.view.contents()) {
                 return Ok(Attempt::Inapplicable);
             }
             let view = &*self.view;
@@ -148,15 +148,15 @@ impl CommitTarget for Transaction<'_> {
             let access = &view.access;
             let mut metadata = Cow::Borrowed(view.metadata());
             if let Some(schema) = &self.change.schema {
-                updates = self.evolve(schema)?;
+                updates = self.schema_updates(schema)?;
                 metadata.to_mut().apply(&updates, 0);
             }
-            let first_file = self.stored.len();
+            let first_file = self.written_urls.len();
             let mut builder = SnapshotBuilder {
                 view,
                 metadata: &metadata,
                 formats: self.formats,
-                stored: &mut self.stored,
+                written_urls: &mut self.written_urls,
                 // Files are named with the stored epoch, even in a claim, which is a commit that
                 // takes the next epoch. The files of failed claims thus belong to an earlier epoch,
                 // which allows the writer whose claim wins to delete them.
@@ -164,17 +164,17 @@ impl CommitTarget for Transaction<'_> {
                 id: to.commit(),
                 sequence: metadata.number("last-sequence-number") + 1,
             };
-            self.added = if self.added.is_empty() {
-                builder.add(&self.change.added).await?
+            self.added_manifests = if self.added_manifests.is_empty() {
+                builder.write_new_manifests(&self.change.added).await?
             } else {
-                self.added
+                self.added_manifests
                     .iter()
                     .map(|manifest| Arc::new(manifest.at_sequence(builder.sequence)))
                     .collect()
             };
-            let (snapshot, contents) = builder.finish(self.change, &self.added).await?;
-            let shared = self.added.iter().map(|manifest| manifest.list_entry.url().to_owned());
-            self.attempts.push(self.stored[first_file..].iter().cloned().chain(shared).collect());
+            let (snapshot, contents) = builder.finish(self.change, &self.added_manifests).await?;
+            let shared = self.added_manifests.iter().map(|manifest| manifest.list_entry.url().to_owned());
+            self.urls_by_attempt.push(self.written_urls[first_file..].iter().cloned().chain(shared).collect());
             let sequence = snapshot.sequence;
             updates.extend([
                 Update::Snapshot(snapshot),
@@ -197,8 +197,8 @@ impl CommitTarget for Transaction<'_> {
     }
 
     fn discard(&mut self) -> Reply<'_, ()> {
-        self.stored.extend(self.change.added.iter().map(|file| file.path.clone()));
-        Box::pin(self.view.access.store.remove(&self.stored))
+        self.written_urls.extend(self.change.added.iter().map(|file| file.path.clone()));
+        Box::pin(self.view.access.store.remove(&self.written_urls))
     }
 }
 
@@ -209,7 +209,7 @@ struct SnapshotBuilder<'a> {
     metadata: &'a Metadata,
     formats: &'a mut Formats,
     /// The transaction's list of written URLs, to which each new file is added.
-    stored: &'a mut Vec<String>,
+    written_urls: &'a mut Vec<String>,
     /// Generates the names of the new files.
     names: FileNames,
     id: i64,
@@ -218,10 +218,10 @@ struct SnapshotBuilder<'a> {
 }
 
 impl SnapshotBuilder<'_> {
-    /// Returns the URL for a new file in the manifest directory, and adds it to `stored`.
+    /// Returns the URL for a new file in the manifest directory, and adds it to `written_urls`.
     fn new_url(&mut self, name: &str) -> String {
         let url = format!("{}/{name}", self.view.manifest_directory());
-        self.stored.push(url.clone());
+        self.written_urls.push(url.clone());
         url
     }
 
@@ -243,7 +243,7 @@ impl SnapshotBuilder<'_> {
     }
 
     /// Writes the manifests that list the new `files`.
-    async fn add(&mut self, files: &[DataFile]) -> Result<Vec<Arc<Manifest>>, Error> {
+    async fn write_new_manifests(&mut self, files: &[DataFile]) -> Result<Vec<Arc<Manifest>>, Error> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         let mut manifests = Vec::new();
         for file in files {
@@ -254,7 +254,7 @@ impl SnapshotBuilder<'_> {
             groups.entry(group).or_default().push(file);
         }
         for (group, files) in groups {
-            for files in files.chunks(ADDED_MAX) {
+            for files in files.chunks(NEW_FILES_PER_MANIFEST_MAX) {
                 let mut writer = self.writer(group)?;
                 if files.iter().any(|file| writer.add(file).is_none()) {
                     return Err(Error::Outage(

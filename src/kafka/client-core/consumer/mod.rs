@@ -224,8 +224,8 @@ pub struct Consumer {
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     /// An event that completed when the new fetches were first polled. It is handled next.
     early_event: Option<Event>,
-    /// The look-ups of where to continue after a fetch was out of range. There is at most one per
-    /// partition, because no fetch begins until all of them have ended.
+    /// The pending offset resets, one for each partition whose fetch was out of range. A partition
+    /// never has two, because no fetch begins until all of them have ended.
     resets: VecDeque<Reset>,
     /// The brokers with a fetch in flight.
     fetching: HashSet<NodeId>,
@@ -438,12 +438,12 @@ impl Consumer {
                 let key = (fetched.topic.clone(), fetched.partition);
                 let position = self.positions.get_mut(&key);
                 let Some(position) = position.filter(|position| !position.is_finished()) else {
-                    self.drop_front();
+                    self.drop_oldest_ready();
                     continue;
                 };
                 match fetched.next_batch(position) {
                     Some(batch) => return batch.map(Some),
-                    None => self.drop_front(),
+                    None => self.drop_oldest_ready(),
                 }
             }
             if self.positions.values().all(Position::is_finished) {
@@ -454,14 +454,14 @@ impl Consumer {
                 continue;
             }
             if let Some(event) = self.early_event.take() {
-                self.handle(event).await?;
+                self.handle_event(event).await?;
                 continue;
             }
             self.begin_fetches()?;
             let tick = tokio::time::sleep(Duration::from_millis(100));
             tokio::select! {
                 Some(event) = self.events.next(), if !self.events.is_empty() => {
-                    self.handle(event).await?;
+                    self.handle_event(event).await?;
                 }
                 () = tick => {}
             }
@@ -469,7 +469,7 @@ impl Consumer {
     }
 
     /// Removes the oldest entry of `ready`.
-    fn drop_front(&mut self) {
+    fn drop_oldest_ready(&mut self) {
         if let Some(done) = self.ready.pop_front() {
             self.ready_bytes = self.ready_bytes.saturating_sub(done.bytes);
         }
@@ -554,7 +554,7 @@ impl Consumer {
         }));
     }
 
-    async fn handle(&mut self, event: Event) -> Result<(), Error> {
+    async fn handle_event(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Refreshed(result) => {
                 self.refreshing = false;
@@ -686,8 +686,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Completes the oldest look-up in `resets`, and moves that partition to the offset found. If
-    /// this future is dropped, the next call continues the look-up.
+    /// Completes the offset look-up of the oldest entry in `resets`, and moves that partition to
+    /// the offset found. If this future is dropped, the next call continues the look-up.
     async fn finish_reset(&mut self) -> Result<(), Error> {
         let Some(reset) = self.resets.front_mut() else { return Ok(()) };
         let outcome = reset.lookup.as_mut().await;

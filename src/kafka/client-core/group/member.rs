@@ -3,8 +3,8 @@
 //! it has given it up.
 //!
 //! Invariants:
-//! - One heartbeat is open (in flight) at a time. If its response is lost, the next heartbeat sends
-//!   all fields again.
+//! - One heartbeat is in flight at a time. If its response is lost, the next heartbeat sends all
+//!   fields again.
 //! - What the application holds is reported to the coordinator only after the application has
 //!   applied it: a partition counts as given up when [`Member::set_held`] leaves it out, never
 //!   before.
@@ -100,7 +100,7 @@ pub(super) struct Member {
     /// What the application holds.
     held: Assignment,
     /// Whether the application has to drop all its partitions.
-    lost: bool,
+    must_drop_all: bool,
     /// The last `held` that the coordinator accepted. If it is `None`, the next heartbeat sends all
     /// fields.
     reported: Option<Assignment>,
@@ -127,7 +127,7 @@ impl Member {
             stage: Stage::Joining,
             target: None,
             held: Assignment::new(),
-            lost: false,
+            must_drop_all: false,
             reported: None,
             in_flight: None,
             interval_ms: INTERVAL_MS_DEFAULT,
@@ -147,7 +147,7 @@ impl Member {
     pub(super) fn status(&self) -> MemberStatus {
         match (&self.stage, &self.target) {
             (Stage::Refused(error), _) => MemberStatus::Refused(error.clone()),
-            _ if self.lost => MemberStatus::Lost,
+            _ if self.must_drop_all => MemberStatus::Lost,
             (Stage::Joined, Some(target)) => MemberStatus::Wanted(target.clone()),
             _ => MemberStatus::Waiting,
         }
@@ -172,10 +172,11 @@ impl Member {
     /// Notes that the application has dropped all its partitions.
     pub(super) fn on_all_dropped(&mut self) {
         self.held.clear();
-        self.lost = false;
+        self.must_drop_all = false;
     }
 
-    /// Notes since when the application has been busy, or with `None` that it waits for records.
+    /// Notes when the application last returned from a poll. `None` means that it is waiting for
+    /// records now.
     pub(super) fn set_busy_since(&mut self, since_ms: Option<u64>) {
         self.busy_since_ms = since_ms;
     }
@@ -197,7 +198,7 @@ impl Member {
         match self.stage {
             Stage::Left | Stage::Refused(_) => None,
             Stage::Leaving { .. } => Some(self.not_before_ms),
-            Stage::Joining if self.lost => None,
+            Stage::Joining if self.must_drop_all => None,
             Stage::Joining => Some(self.not_before_ms.min(poll_deadline)),
             Stage::Joined if self.has_unreported_assignment() => {
                 Some(self.not_before_ms.min(poll_deadline))
@@ -222,7 +223,7 @@ impl Member {
         if matches!(self.stage, Stage::Joining | Stage::Joined) && now_ms >= self.poll_deadline_ms()
         {
             // The application has not polled in time, so its partitions go to other members.
-            self.lost = true;
+            self.must_drop_all = true;
             self.busy_since_ms = None;
             self.stage = match self.stage {
                 Stage::Joined => Stage::Leaving { is_permanent: false },
@@ -262,7 +263,7 @@ impl Member {
         request.subscribed_topic_regex = self.config.pattern.as_ref().map(Str::from);
     }
 
-    /// Takes the coordinator's response to the open heartbeat.
+    /// Takes the coordinator's response to the heartbeat in flight.
     pub(super) fn on_response(&mut self, now_ms: u64, response: &ConsumerGroupHeartbeatResponse) {
         let Some(in_flight) = self.in_flight.take() else { return };
         let code = response.error_code;
@@ -289,14 +290,15 @@ impl Member {
                 | ErrorCode::StaleMemberEpoch,
             ) => {
                 self.failed(now_ms, error);
-                self.lost = !self.held.is_empty();
+                self.must_drop_all = !self.held.is_empty();
                 self.join_again();
             }
             _ => self.stage = Stage::Refused(error),
         }
     }
 
-    /// Notes that the open heartbeat got no response of the coordinator.
+    /// Notes that the heartbeat in flight failed, and schedules a retry. The member stops for good
+    /// once heartbeats have failed for `retry_timeout_ms`.
     pub(super) fn failed(&mut self, now_ms: u64, error: Error) {
         self.in_flight = None;
         // The coordinator may not have received this heartbeat, so the next one sends all fields.

@@ -64,7 +64,7 @@ pub(super) async fn find(
     policy: StartPolicy,
 ) -> Result<Vec<StartOffset>, Error> {
     let cluster = &coordinator.cluster;
-    let topic_partitions = topic_partitions(cluster, &partitions, policy.topics.as_deref()).await?;
+    let topic_partitions = resolve_topic_names(cluster, &partitions, policy.topics.as_deref()).await?;
     if topic_partitions.is_empty() {
         return Ok(Vec::new());
     }
@@ -120,7 +120,7 @@ pub(super) fn is_retriable(error: &Error) -> bool {
 
 /// Adds the topics' names to the partitions, and refreshes the metadata if it lacks one of the
 /// topics.
-async fn topic_partitions(
+async fn resolve_topic_names(
     cluster: &Cluster,
     partitions: &Assignment,
     topics: Option<&[String]>,

@@ -24,9 +24,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Registers the broker and opens its partitions. Returns the provisioner, which creates whatever
-/// the settings declare (such as topics) and does not exist yet, or `None` if `interrupt` completes
-/// first.
+/// Registers the broker and opens its partitions. Returns the provisioner, or `None` if `interrupt`
+/// completes first. The provisioner creates the topics and other resources that the settings
+/// declare.
 pub(super) fn register(
     startup: &mut Startup,
     ownership: &mut Ownership,
@@ -52,7 +52,7 @@ pub(super) fn register(
         Provisioner::new(startup.config.broker.provisions(), startup.dir.root(), is_new);
     startup.dir.initialised()?;
     startup.dir.joined()?;
-    let reconciled = follow_metadata(startup, parts)?;
+    let reconciled = start_broker_tasks(startup, parts)?;
     ownership.registered();
     let preparing = async {
         await_unfenced(parts, &startup.checked_clock, reconciled).await?;
@@ -93,7 +93,7 @@ async fn register_broker(
     // its failure suggests a wrong address.
     let is_new = startup.dir.is_initialising() || startup.dir.joining().is_some();
     broker.register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX))).await?;
-    warn_of_other_voters(&startup.config.broker, &metadata.image());
+    warn_if_voters_setting_ignored(&startup.config.broker, &metadata.image());
     let Some(security) = &startup.security else { return Ok(()) };
     let endpoints = startup.listeners.endpoints();
     security.provide_administrator(metadata, &startup.config.broker, &endpoints).await
@@ -101,7 +101,7 @@ async fn register_broker(
 
 /// Starts the tasks of a registered broker. The returned channel describes the last metadata image
 /// that was applied to this node's partitions.
-fn follow_metadata(
+fn start_broker_tasks(
     startup: &Startup,
     parts: &mut Parts,
 ) -> Result<watch::Receiver<Option<Reconciled>>, Error> {
@@ -117,7 +117,7 @@ fn follow_metadata(
     recorder.record()?;
 
     let (reconciled, receiver) = watch::channel(None);
-    let following = follow(Arc::clone(reconciler), Arc::clone(broker), reconciled, stop());
+    let following = reconcile_each_image(Arc::clone(reconciler), Arc::clone(broker), reconciled, stop());
     let proposing = controller_requests::send_proposals(
         Arc::clone(&notices.controller_requests),
         Arc::clone(broker),
@@ -161,23 +161,23 @@ async fn await_unfenced(
     parts.broker.unfenced().await;
     // The heartbeat response can arrive before this node has applied the entry that unfences it.
     reconciled
-        .wait_for(|reconciled| reconciled.is_some_and(|image| image.alive))
+        .wait_for(|reconciled| reconciled.is_some_and(|image| image.is_unfenced))
         .await
         .map_err(ended)?;
     Ok(())
 }
 
-/// The state of the newest image that the reconciler, which opens and configures this node's
-/// partitions, has applied.
+/// Describes the newest metadata image that the reconciler has applied. The reconciler opens and
+/// configures this node's partitions.
 #[derive(Debug, Clone, Copy)]
 struct Reconciled {
     /// Whether this node is unfenced in that image.
-    alive: bool,
+    is_unfenced: bool,
 }
 
 /// Warns if this node's setting for the metadata quorum's voters differs from the value that the
 /// cluster has stored. The setting takes effect only when a cluster is created.
-fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image) {
+fn warn_if_voters_setting_ignored(settings: &BrokerConfig, image: &purlin_metadata::Image) {
     let key = broker::METADATA_VOTERS;
     if let Some(configured) = key.given(settings)
         && let Some(stored) = voters::stored(image.state())
@@ -191,7 +191,7 @@ fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image)
 }
 
 /// Applies each new metadata image to the partitions, until the shutdown.
-async fn follow(
+async fn reconcile_each_image(
     reconciler: Arc<Reconciler>,
     broker: Arc<Broker>,
     reconciled: watch::Sender<Option<Reconciled>>,
@@ -204,7 +204,7 @@ async fn follow(
             next = updates.next() => next,
         };
         let Some((image, delta)) = next else { return };
-        let alive = image.is_alive(broker.node_id());
+        let is_unfenced = image.is_alive(broker.node_id());
         if image.state().node(broker.node_id()).is_some_and(|node| node.removed) {
             let reason = format!("node {} was removed from the cluster", broker.node_id());
             broker.require_exit(ExitReason::Removed(reason));
@@ -217,6 +217,6 @@ async fn follow(
             return;
         }
         broker.metadata.set_reconciled(applied_count);
-        reconciled.send_replace(Some(Reconciled { alive }));
+        reconciled.send_replace(Some(Reconciled { is_unfenced }));
     }
 }

@@ -21,12 +21,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Milliseconds that an audit waits for a replica that compacts or lags.
-const BUSY_MS_MAX: u64 = 60_000;
+const BUSY_WAIT_MS_MAX: u64 = 60_000;
 /// Milliseconds between two calls to such a replica.
 const BUSY_RETRY_MS: u64 = 50;
 /// How often the keys of a log are compared again because retention deleted offsets that the audit
 /// was still reading.
-const OVERTAKEN_MAX: u32 = 3;
+const KEY_COMPARISON_RETRIES_MAX: u32 = 3;
 
 /// Whether an audit may continue, and how fast.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,8 @@ pub(super) enum Pace {
     Unlimited,
 }
 
-/// Gives the pace before every call, from the bytes that the leader has read so far.
+/// A callback that decides the pace before each round of calls to the replicas. Its argument is the
+/// number of bytes that the leader has read so far.
 pub(super) type Pacer<'a> = &'a (dyn Fn(u64) -> Pace + Sync);
 
 /// The offsets to compare.
@@ -45,7 +46,7 @@ pub(super) type Pacer<'a> = &'a (dyn Fn(u64) -> Pace + Sync);
 struct Scope {
     start: Offset,
     /// Compaction may have changed the log before this offset, so only keys are compared there.
-    keys_end: Offset,
+    compared_by_key_upto: Offset,
     end: Offset,
     /// The high watermark that a replica must reach before it is read. See [`Step::committed`].
     committed: Offset,
@@ -62,9 +63,9 @@ impl Scope {
         let start = highest(|position| position.log_start);
         let end = highest(|position| position.last_stable).max(start);
         let is_compacted = all.iter().any(|position| position.is_compacted);
-        let keys_end = if is_compacted { end } else { highest(|position| position.compacted) };
+        let compared_by_key_upto = if is_compacted { end } else { highest(|position| position.compacted) };
         let committed = highest(|position| position.high_watermark).max(leader.log_end);
-        Self { start, keys_end: keys_end.clamp(start, end), end, committed }
+        Self { start, compared_by_key_upto: compared_by_key_upto.clamp(start, end), end, committed }
     }
 }
 
@@ -132,9 +133,9 @@ pub(super) async fn run(
     let is_finished = audit.compare(followers.collect()).await.is_ok();
     let result = audit.tally.result(&audit.nodes);
     let image = auditor.host.metadata.image();
-    // A leader that was elected at the risk of losing records may have been copied by the majority,
-    // while the minority has the lost records. Until an operator has accepted that risk, no replica
-    // is outvoted.
+    // An earlier election may have lost records. The majority may then have copied that leader,
+    // while only the minority still has the records. Until an operator has accepted that risk, no
+    // replica is outvoted.
     let is_unconfirmed = image
         .topic_by_id(id.topic)
         .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));
@@ -166,8 +167,8 @@ impl Audit<'_> {
         };
         let scope = Scope::of(leader, &positions);
         self.scope = Some(scope);
-        self.compare_keys(scope.start..scope.keys_end).await?;
-        self.compare_batches(scope.keys_end..scope.end).await?;
+        self.compare_keys(scope.start..scope.compared_by_key_upto).await?;
+        self.compare_batches(scope.compared_by_key_upto..scope.end).await?;
         if self.found_compacted_batches {
             // No replica knows how far the copied log was compacted, so all of it is compared by
             // key.
@@ -177,11 +178,11 @@ impl Audit<'_> {
     }
 
     async fn compare_keys(&mut self, mut range: Range<Offset>) -> Result<(), RangeFailure> {
-        for _ in 0..=OVERTAKEN_MAX {
+        for _ in 0..=KEY_COMPARISON_RETRIES_MAX {
             if range.is_empty() {
                 return Ok(());
             }
-            match self.vote(true, &range).await {
+            match self.compare_range(true, &range).await {
                 Err(RangeFailure::Overtaken(start)) => range.start = start,
                 other => return other.map(drop),
             }
@@ -192,7 +193,7 @@ impl Audit<'_> {
 
     async fn compare_batches(&mut self, mut range: Range<Offset>) -> Result<(), RangeFailure> {
         while !range.is_empty() {
-            match self.vote(false, &range).await {
+            match self.compare_range(false, &range).await {
                 Ok(next) | Err(RangeFailure::Overtaken(next)) => {
                     range.start = next.max(range.start.next())
                 }
@@ -204,8 +205,8 @@ impl Audit<'_> {
 
     /// Compares the replicas, and returns the offset to continue at. With `by_key` it compares each
     /// key's latest value in the whole range, and otherwise the range's first batches.
-    async fn vote(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, RangeFailure> {
-        let mut views = self.views(by_key, range).await?;
+    async fn compare_range(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, RangeFailure> {
+        let mut views = self.collect_views(by_key, range).await?;
         let furthest = |views: &[(NodeId, View)]| {
             views.iter().map(|(_, view)| view.digest.next).max().unwrap_or(range.end)
         };
@@ -215,7 +216,7 @@ impl Audit<'_> {
                 return Ok(furthest(&views));
             }
             // The range is read again, so that a single misread does not count as a difference.
-            views = self.views(by_key, range).await?;
+            views = self.collect_views(by_key, range).await?;
         }
         let furthest = furthest(&views);
         let majority = self.tally.count(range.start..furthest, &views);
@@ -238,7 +239,7 @@ impl Audit<'_> {
     }
 
     /// Asks every replica for its digest of the range, in as many steps as that takes.
-    async fn views(
+    async fn collect_views(
         &mut self,
         by_key: bool,
         range: &Range<Offset>,
@@ -281,7 +282,7 @@ impl Audit<'_> {
         &mut self,
         call: impl Fn(Option<u64>) -> Call,
     ) -> Result<Vec<(NodeId, Response)>, RangeFailure> {
-        let deadline = Instant::now() + Duration::from_millis(BUSY_MS_MAX);
+        let deadline = Instant::now() + Duration::from_millis(BUSY_WAIT_MS_MAX);
         let mut responses: Vec<(NodeId, Response)> = Vec::new();
         loop {
             let call = match (self.pacer)(self.bytes) {

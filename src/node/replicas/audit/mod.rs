@@ -59,7 +59,7 @@ pub(crate) struct Auditor {
     /// What audits found wrong, with at most one entry for each partition of this node.
     issues: Mutex<BTreeMap<PartitionId, ReplicaIssue>>,
     /// The counter that numbers the audits which this node leads.
-    last_number: AtomicU64,
+    next_audit_number: AtomicU64,
 }
 
 /// Counters for `/metrics`.
@@ -67,9 +67,9 @@ pub(crate) struct Auditor {
 pub(crate) struct Counts {
     /// The bytes read to compare replicas.
     pub(crate) bytes: Count,
-    /// The completed background audits of all partitions that this node leads.
+    /// How often the background audit has gone through all partitions that this node leads.
     pub(crate) passes: Count,
-    /// The audits led by this node that found the replicas equal or different.
+    /// The audits led by this node that reached a result, whether or not the replicas differed.
     pub(crate) partitions: Count,
     /// The audits led by this node that could not compare everything.
     pub(crate) incomplete: Count,
@@ -99,14 +99,14 @@ impl Auditor {
             counts: Counts::default(),
             requests: requests::Requests::default(),
             issues: Mutex::default(),
-            last_number: AtomicU64::new(0),
+            next_audit_number: AtomicU64::new(0),
         }
     }
 
     /// Serves a leader's call.
     pub(crate) async fn serve_peer(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
         let Addressed(id, call, reply) = call.decode()?;
-        Ok(reply.with(&self.call_here(id, call).await))
+        Ok(reply.with(&self.serve_from_local_replica(id, call).await))
     }
 
     /// The issues that still apply. Takes no partition's lock.
@@ -154,7 +154,7 @@ impl Auditor {
                 .then_some((name, partition_state))
         };
         let (name, partition_state) = current_leadership()?;
-        let number = self.last_number.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_audit_number.fetch_add(1, Ordering::Relaxed);
         let leader_epoch = partition_state.leader_epoch;
         let id = AuditId { topic, partition, leader_epoch, is_requested, number };
         let span =
@@ -184,7 +184,7 @@ impl Auditor {
         let no_response =
             |cause: String| AuditReadError::Unavailable(format!("does not respond ({cause})"));
         if node == self.reconciler.node {
-            let result = tokio::time::timeout(deadline, self.call_here(id, call)).await;
+            let result = tokio::time::timeout(deadline, self.serve_from_local_replica(id, call)).await;
             return result.map_err(|error| no_response(error.to_string()))?;
         }
         let response =
@@ -193,7 +193,7 @@ impl Auditor {
     }
 
     /// Serves one call of an audit from this node's replica.
-    async fn call_here(self: &Arc<Self>, id: AuditId, call: Call) -> CallResult {
+    async fn serve_from_local_replica(self: &Arc<Self>, id: AuditId, call: Call) -> CallResult {
         let this = Arc::clone(self);
         let step = spawn::blocking("audit step", move || this.respond(id, call));
         let result = spawn::run_on(self.host.peers.data(), "audit step", step).await.flatten();

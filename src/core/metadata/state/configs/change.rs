@@ -48,7 +48,7 @@ pub(in crate::state) fn alter(
                 format!("{resource} is named more than once in one request"),
             ))
         } else {
-            altered(state, resource, &alteration.change).and_then(|configs| {
+            validate_alteration(state, resource, &alteration.change).and_then(|configs| {
                 effects::check_caching(state, resource, &configs).map(|()| configs)
             })
         };
@@ -94,9 +94,9 @@ pub(in crate::state) fn set(
     results
 }
 
-/// The resource's configs after `change`, if the resource exists and no deletion protection forbids
-/// it.
-fn altered(
+/// Returns the resource's configs after `change`. Besides an invalid change, it refuses a resource
+/// that does not exist, and a change that deletion protection forbids.
+fn validate_alteration(
     state: &State,
     resource: &ConfigResource,
     change: &ConfigChange,
@@ -133,9 +133,10 @@ pub(in crate::state) fn changed(
     // The old rules are the validation rules of earlier metadata versions that still apply.
     let old_rules = state.old_rules();
     let mut base = current.clone();
-    // A config that an upgrade has stored counts as set by the user once a change names it.
+    // An upgrade may store a config to preserve an earlier default. Once a change names that
+    // config, it counts as set by the user.
     migration::note_chosen(&mut base, change);
-    let next = merged(&base, change, |name| setting(resource, name))?;
+    let next = merged(&base, change, |name| find_setting(resource, name))?;
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
@@ -147,7 +148,7 @@ pub(in crate::state) fn changed(
                     .map_err(|message| Refusal::new(RefusalKind::InvalidRequest, message))?;
             }
             old_rules.check_key(resource, name)?;
-            if let Some(feature) = setting(resource, name)?.since {
+            if let Some(feature) = find_setting(resource, name)?.since {
                 let enabled = version.require(feature, name);
                 enabled.map_err(|message| Refusal::new(RefusalKind::InvalidConfig, message))?;
             }
@@ -287,7 +288,7 @@ fn apply_op(
 }
 
 /// Looks up the definition of the config `name` for this kind of resource.
-fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Refusal> {
+fn find_setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Refusal> {
     let (definition, resource_kind) = match resource {
         ConfigResource::Topic(_) => (purlin_settings::topic(name), "topic"),
         ConfigResource::Broker(_) => (purlin_settings::broker(name), "broker"),
@@ -319,7 +320,7 @@ fn check_changeable(resource: &ConfigResource, name: &str) -> Result<(), Refusal
 }
 
 fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), Refusal> {
-    let definition = setting(resource, name)?;
+    let definition = find_setting(resource, name)?;
     if text.len() > CONFIG_VALUE_BYTES_MAX {
         return Err(Refusal::new(
             RefusalKind::InvalidConfig,

@@ -2,9 +2,9 @@
 //! publishes its own in the metadata. Where they differ, the setting's `SafeValueRule` picks the
 //! one value that applies on every node.
 //!
-//! A publication is a hidden config of the node's broker resource, as `KEY=VALUE;…`. It therefore
-//! counts while the node is down, and goes when the node is removed. Values that applied only
-//! because of that node move to [`RETAINED_DEFAULTS`], in the same form.
+//! A node's published defaults are stored as `KEY=VALUE;…` in a hidden config of its broker
+//! resource. They therefore count while the node is down, and are deleted when it is removed.
+//! Values that applied only because of that node move to [`RETAINED_DEFAULTS`], in the same form.
 
 use super::super::command::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
@@ -31,7 +31,7 @@ pub(crate) fn is_published(name: &str) -> bool {
 struct ComparedSetting {
     name: &'static str,
     /// The rule that picks the value if the nodes disagree.
-    safer: SafeValueRule,
+    safe_value_rule: SafeValueRule,
     /// The topic config that it is the default of.
     topic: Option<&'static Setting>,
 }
@@ -39,7 +39,7 @@ struct ComparedSetting {
 static COMPARED_SETTINGS: LazyLock<Vec<ComparedSetting>> = LazyLock::new(|| {
     let compared = |setting: &'static Setting| {
         let topic = setting.topic_config();
-        Some(ComparedSetting { name: setting.name(), safer: setting.safer?, topic })
+        Some(ComparedSetting { name: setting.name(), safe_value_rule: setting.safer?, topic })
     };
     purlin_settings::BROKER.iter().filter_map(compared).collect()
 });
@@ -49,7 +49,7 @@ impl ComparedSetting {
     /// and each node keeps its own value while any node runs a release that does not publish the
     /// setting.
     fn is_decided_by_majority(&self) -> bool {
-        matches!(self.safer, SafeValueRule::Majority { .. })
+        matches!(self.safe_value_rule, SafeValueRule::Majority { .. })
     }
 
     /// The normalised value that these config layers give the setting.
@@ -60,12 +60,12 @@ impl ComparedSetting {
 
     /// Gives equal values the same spelling, so that they can be compared as text.
     fn normalised(&self, value: &str) -> String {
-        match self.safer {
+        match self.safe_value_rule {
             SafeValueRule::Largest { unlimited } => {
                 let count = value.trim().parse::<i64>().ok().filter(|count| *count >= 0);
                 count.unwrap_or(unlimited).to_string()
             }
-            SafeValueRule::Shared => policies(|policy| has_policy(value, policy)),
+            SafeValueRule::Shared => cleanup_policy_list(|policy| has_policy(value, policy)),
             SafeValueRule::Majority { .. } => value.trim().to_owned(),
         }
     }
@@ -75,12 +75,12 @@ impl ComparedSetting {
         &self,
         values: impl Iterator<Item = (&'a String, usize)> + Clone,
     ) -> Option<String> {
-        let safest = match self.safer {
+        let safest = match self.safe_value_rule {
             SafeValueRule::Largest { .. } => {
                 values.max_by_key(|(value, _)| value.parse::<u64>().unwrap_or(u64::MAX))
             }
             SafeValueRule::Shared => {
-                return Some(policies(|policy| {
+                return Some(cleanup_policy_list(|policy| {
                     values.clone().all(|vote| has_policy(vote.0, policy))
                 }));
             }
@@ -103,8 +103,9 @@ pub struct Difference {
     pub kept: String,
 }
 
-/// The broker configs that [`COMPARED_SETTINGS`] can come from, in all their units.
-fn keys() -> impl Iterator<Item = &'static str> {
+/// The names of all broker configs that can set one of the [`COMPARED_SETTINGS`]. One setting may
+/// have a name for each unit, such as hours and milliseconds.
+fn compared_keys() -> impl Iterator<Item = &'static str> {
     COMPARED_SETTINGS.iter().flat_map(|compared| {
         let synonyms =
             compared.topic.into_iter().flat_map(|topic| topic.synonyms).map(|synonym| synonym.name);
@@ -114,7 +115,7 @@ fn keys() -> impl Iterator<Item = &'static str> {
 
 /// Encodes those of a node's static settings that are compared, as `KEY=VALUE;…`.
 fn encode(statics: &StaticConfigs) -> String {
-    let given = keys().filter_map(|key| Some(format!("{key}={}", statics.0.get(key)?.trim())));
+    let given = compared_keys().filter_map(|key| Some(format!("{key}={}", statics.0.get(key)?.trim())));
     given.collect::<Vec<_>>().join(";")
 }
 
@@ -137,13 +138,13 @@ fn decode(text: &str) -> StaticConfigs {
 }
 
 /// The configs that are set on the node's broker resource.
-fn dynamic(state: &State, node: NodeId) -> Option<&ConfigMap> {
+fn dynamic_configs(state: &State, node: NodeId) -> Option<&ConfigMap> {
     state.configs(&ConfigResource::Broker(node))
 }
 
 /// The text of the defaults that the node has published, if any.
-fn published(state: &State, node: NodeId) -> Option<&String> {
-    dynamic(state, node)?.get(PUBLISHED_DEFAULTS.name)
+fn published_text(state: &State, node: NodeId) -> Option<&String> {
+    dynamic_configs(state, node)?.get(PUBLISHED_DEFAULTS.name)
 }
 
 /// A node's config layers, from its dynamic configs down to `statics`, its static settings.
@@ -154,7 +155,7 @@ pub(crate) fn layers<'a>(
 ) -> ConfigLayers<'a> {
     ConfigLayers {
         topic: None,
-        broker: dynamic(state, node),
+        broker: dynamic_configs(state, node),
         broker_default: state.configs(&ConfigResource::BrokerDefault),
         statics,
         replicas: 1,
@@ -176,7 +177,7 @@ pub(super) fn publish(
     node: NodeId,
     mut desired: Vec<(&str, Option<&str>)>,
 ) -> Option<Command> {
-    let stored = |name: &str| Some(dynamic(state, node)?.get(name)?.as_str());
+    let stored = |name: &str| Some(dynamic_configs(state, node)?.get(name)?.as_str());
     desired.retain(|(name, value)| stored(name) != *value);
     let is_due = state.broker(node).is_some() && !desired.is_empty();
     is_due.then(|| alter(ConfigResource::Broker(node), desired))
@@ -195,7 +196,7 @@ pub(super) fn alter(resource: ConfigResource, values: Vec<(&str, Option<&str>)>)
 }
 
 /// The values of removed nodes, except those that have been set for the cluster since.
-fn retained(state: &State) -> ConfigMap {
+fn retained_values(state: &State) -> ConfigMap {
     let Some(cluster) = state.configs(&ConfigResource::BrokerDefault) else {
         return ConfigMap::new();
     };
@@ -206,7 +207,7 @@ fn retained(state: &State) -> ConfigMap {
 }
 
 /// The settings whose values outlast the removal of a node.
-fn retainable() -> impl Iterator<Item = &'static ComparedSetting> {
+fn retainable_settings() -> impl Iterator<Item = &'static ComparedSetting> {
     COMPARED_SETTINGS.iter().filter(|compared| !compared.is_decided_by_majority())
 }
 
@@ -214,7 +215,7 @@ fn retainable() -> impl Iterator<Item = &'static ComparedSetting> {
 /// records that it is meant to keep.
 pub(super) fn check_retained(text: &str) -> Result<(), String> {
     let is_valid = |(name, value): (&str, &str)| {
-        retainable().any(|compared| compared.name == name && compared.normalised(value) == value)
+        retainable_settings().any(|compared| compared.name == name && compared.normalised(value) == value)
     };
     match text.split(';').find(|pair| !pair.split_once('=').is_some_and(is_valid)) {
         Some(pair) => Err(format!(
@@ -224,8 +225,8 @@ pub(super) fn check_retained(text: &str) -> Result<(), String> {
     }
 }
 
-/// The command that retains the defaults in force, if the removal of nodes that turns `before` into
-/// `after` would change them.
+/// Returns the command that keeps the current defaults in force after nodes are removed, or `None`
+/// if the removal does not change them. `before` and `after` are the states around the removal.
 pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
     let kept = kept_by_removal(before, after);
     let values = kept.iter().map(|(name, value)| (*name, Some(value.as_str())));
@@ -240,10 +241,10 @@ pub(in crate::state) fn kept_by_removal(
 ) -> Vec<(&'static str, String)> {
     let values = |state| {
         in_cluster(state, &ConfigMap::new(), |layers| {
-            Vec::from_iter(retainable().map(|compared| compared.value_in(layers)))
+            Vec::from_iter(retainable_settings().map(|compared| compared.value_in(layers)))
         })
     };
-    let mut changed = retainable()
+    let mut changed = retainable_settings()
         .zip(values(before).into_iter().zip(values(after)))
         .filter(|(_, (old, new))| old != new)
         .map(|(compared, (old, _))| (compared.name, old))
@@ -251,7 +252,7 @@ pub(in crate::state) fn kept_by_removal(
     if changed.peek().is_none() {
         return Vec::new();
     }
-    let mut kept = retained(before);
+    let mut kept = retained_values(before);
     let mut set = Vec::new();
     let cluster = before.configs(&ConfigResource::BrokerDefault);
     for (name, value) in changed {
@@ -271,18 +272,18 @@ pub(in crate::state) fn kept_by_removal(
 pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<Difference> {
     let others = || {
         let ids = state.brokers().map(|broker| broker.id).filter(|id| *id != node);
-        ids.filter_map(|id| Some((id, published(state, id)?)))
+        ids.filter_map(|id| Some((id, published_text(state, id)?)))
     };
     // The common case that all nodes agree is detected first and cheaply, because this runs for
     // every partition that is configured.
     let local_text = publication_text(statics);
     let matches_local = |(id, text): (NodeId, &String)| {
-        let [theirs, ours] = [id, node].map(|id| dynamic(state, id));
+        let [theirs, ours] = [id, node].map(|id| dynamic_configs(state, id));
         let is_same =
             |key: &str| theirs.and_then(|map| map.get(key)) == ours.and_then(|map| map.get(key));
-        *text == local_text && keys().all(is_same)
+        *text == local_text && compared_keys().all(is_same)
     };
-    let retained = retained(state);
+    let retained = retained_values(state);
     if retained.is_empty() && others().all(matches_local) {
         return Vec::new();
     }
@@ -325,7 +326,7 @@ pub(crate) fn broker_layer(
     if differing.is_empty() || Mutant::LocalDefaultsDelete.is_active() {
         return None;
     }
-    let mut layer = dynamic(state, node).cloned().unwrap_or_default();
+    let mut layer = dynamic_configs(state, node).cloned().unwrap_or_default();
     layer.extend(
         differing.into_iter().map(|difference| (difference.name.to_owned(), difference.kept)),
     );
@@ -340,7 +341,7 @@ pub(super) fn in_cluster<T>(
     read: impl FnOnce(&ConfigLayers<'_>) -> T,
 ) -> T {
     let publisher =
-        state.brokers().find_map(|broker| Some((broker.id, decode(published(state, broker.id)?))));
+        state.brokers().find_map(|broker| Some((broker.id, decode(published_text(state, broker.id)?))));
     let (node, statics) = publisher.unwrap_or((NodeId(-1), StaticConfigs::default()));
     let node_layers = layers(state, node, &statics);
     let safest_layer = broker_layer(state, node, &statics);
@@ -356,8 +357,8 @@ pub fn largest(state: &State, key: Key<i64, ReadOnly>) -> i64 {
     if Mutant::LocalDefaultsDelete.is_active() {
         return 0;
     }
-    let value = |id| Some(key.get(&layers(state, id, &decode(published(state, id)?))));
-    let retained = key.given(&SingleLayer(Some(&retained(state))));
+    let value = |id| Some(key.get(&layers(state, id, &decode(published_text(state, id)?))));
+    let retained = key.given(&SingleLayer(Some(&retained_values(state))));
     state.brokers().filter_map(|broker| value(broker.id)).chain(retained).max().unwrap_or(0)
 }
 
@@ -366,7 +367,7 @@ fn has_policy(list: &str, policy: &str) -> bool {
 }
 
 /// The cleanup policies that pass the filter, as the value of a config.
-fn policies(is_included: impl Fn(&str) -> bool) -> String {
+fn cleanup_policy_list(is_included: impl Fn(&str) -> bool) -> String {
     let included = ["compact", "delete"].into_iter().filter(|policy| is_included(policy));
     included.collect::<Vec<_>>().join(",")
 }
@@ -398,7 +399,7 @@ mod tests {
     }
 
     fn defaults_on(state: &State, node: NodeId) -> TopicConfig {
-        let statics = decode(published(state, node).expect("published"));
+        let statics = decode(published_text(state, node).expect("published"));
         let own = layers(state, node, &statics);
         let kept = broker_layer(state, node, &statics);
         TopicConfig::effective(&ConfigLayers { broker: kept.as_ref().or(own.broker), ..own })
@@ -426,8 +427,8 @@ mod tests {
 
     #[test]
     fn a_node_that_lacks_any_deleting_setting_applies_the_same_value() {
-        for ComparedSetting { name, safer, .. } in &*COMPARED_SETTINGS {
-            let value = match safer {
+        for ComparedSetting { name, safe_value_rule, .. } in &*COMPARED_SETTINGS {
+            let value = match safe_value_rule {
                 SafeValueRule::Largest { .. } => "2000000000",
                 SafeValueRule::Shared => "compact",
                 SafeValueRule::Majority { tie } => tie,
@@ -453,7 +454,7 @@ mod tests {
         }));
         script.apply(retention(&before, &script.state).expect("the defaults would change"));
         assert_eq!(
-            encode(&StaticConfigs(retained(&script.state))),
+            encode(&StaticConfigs(retained_values(&script.state))),
             "log.retention.ms=-1;offsets.retention.minutes=99999"
         );
         assert_eq!(defaults_on(&script.state, NODES[1]).retention_ms, -1);

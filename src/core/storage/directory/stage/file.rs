@@ -28,9 +28,9 @@ use std::sync::Arc;
 const CACHED_WRITE_BYTES_MAX: u64 = 128 * 1024;
 /// From this mean batch size on, a vectored write is faster than copying the batches into one
 /// buffer.
-const UNCOPIED_BATCH_BYTES_MIN: u64 = 2 * 1024;
+const VECTORED_BATCH_BYTES_MIN: u64 = 2 * 1024;
 /// The approximate size of one vectored write of queued batches.
-const GATHERED_WRITE_BYTES: u64 = 512 * 1024;
+const VECTORED_WRITE_BYTES: u64 = 512 * 1024;
 
 /// A segment file with its queue. Reads behave as if the queued bytes were already written.
 #[derive(Debug)]
@@ -61,13 +61,13 @@ struct Queue {
     is_failing: bool,
     /// Whether a queued batch may be a slice of a request's buffer, which keeps all of that in
     /// memory.
-    holds_requests: bool,
+    pins_request_buffers: bool,
 }
 
 impl Queue {
     /// Copies the queued batches, so that they no longer keep their requests' buffers in memory.
-    fn release_requests(&mut self) {
-        if std::mem::take(&mut self.holds_requests) {
+    fn unpin_request_buffers(&mut self) {
+        if std::mem::take(&mut self.pins_request_buffers) {
             self.batches.iter_mut().for_each(|batch| *batch = Bytes::copy_from_slice(batch));
         }
     }
@@ -129,7 +129,7 @@ impl StagedFile {
         // A deferred batch stays queued for long. It is copied, so that it does not keep its
         // request's whole buffer in memory meanwhile.
         queue.batches.push(if is_deferred { Bytes::copy_from_slice(bytes) } else { bytes.clone() });
-        queue.holds_requests |= !is_deferred;
+        queue.pins_request_buffers |= !is_deferred;
         queue.is_cached = is_cached;
         let is_new = !std::mem::replace(&mut queue.is_in_backlog, true);
         drop(queue);
@@ -141,18 +141,18 @@ impl StagedFile {
 
     /// Hands the queued bytes to the kernel. After an error they stay queued.
     pub(crate) fn write_queued(&self) -> io::Result<()> {
-        self.write_queue(false)
+        self.write_and_dequeue(false)
     }
 
     /// Writes the queue for the background writer. If the write can be deferred and the stage's
     /// memory is less than half used, it is only scheduled again.
     pub(super) fn write_in_background(self: &Arc<Self>, stage: &Arc<Stage>) {
         if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_half_full(stage.bytes()) {
-            self.queue.lock().release_requests();
+            self.queue.lock().unpin_request_buffers();
             return stage.schedule_write(Arc::downgrade(self));
         }
         self.queue.lock().is_in_backlog = false;
-        if let Err(error) = self.write_queue(true) {
+        if let Err(error) = self.write_and_dequeue(true) {
             purlin_base::debug!(%error, "a segment write failed; the next append or sync repeats it");
         }
     }
@@ -175,7 +175,7 @@ impl StagedFile {
         if Mutant::StagedNotSynced.is_active() {
             return Ok(());
         }
-        self.write_queue(true).map_err(|error| {
+        self.write_and_dequeue(true).map_err(|error| {
             if is_full(&error) {
                 io::Error::new(error.kind(), StagedWriteError(error))
             } else {
@@ -189,9 +189,9 @@ impl StagedFile {
         self.stage.iter().for_each(|stage| stage.refund(bytes));
     }
 
-    /// Writes the queued batches. A direct write waits for the device, so it is used only if
-    /// `can_wait`.
-    fn write_queue(&self, can_wait: bool) -> io::Result<()> {
+    /// Writes the queued batches, and then removes them from the queue. A caller that cannot wait
+    /// for the device must not set `allows_direct`, because a direct write does wait.
+    fn write_and_dequeue(&self, allows_direct: bool) -> io::Result<()> {
         let Some(stage) = self.stage.as_ref().filter(|_| !self.queue.lock().batches.is_empty())
         else {
             return Ok(());
@@ -206,7 +206,7 @@ impl StagedFile {
                 return Ok(());
             }
             let is_direct =
-                can_wait && !is_cached && bytes.end - bytes.start >= DIRECT_WRITE_BYTES_MIN;
+                allows_direct && !is_cached && bytes.end - bytes.start >= DIRECT_WRITE_BYTES_MIN;
             let result = self.write_batches(stage, &bytes, &batches, is_direct);
             let mut queue = self.queue.lock();
             queue.is_failing = result.is_err();
@@ -227,9 +227,9 @@ impl StagedFile {
         is_direct: bool,
     ) -> io::Result<()> {
         let mean_bytes = (bytes.end - bytes.start) / batches.len() as u64;
-        if !is_direct && (batches.len() == 1 || mean_bytes >= UNCOPIED_BATCH_BYTES_MIN) {
-            let count = (GATHERED_WRITE_BYTES / mean_bytes.max(1)).max(1) as usize;
-            let write = |at, batches| self.write_uncopied(batches, at);
+        if !is_direct && (batches.len() == 1 || mean_bytes >= VECTORED_BATCH_BYTES_MIN) {
+            let count = (VECTORED_WRITE_BYTES / mean_bytes.max(1)).max(1) as usize;
+            let write = |at, batches| self.write_vectored(batches, at);
             return batches.chunks(count).try_fold(bytes.start, write).map(drop);
         }
         const BLOCK: u64 = DIRECT_ALIGNMENT_BYTES as u64;
@@ -263,7 +263,7 @@ impl StagedFile {
     }
 
     /// Writes `batches` with one call and without a copy, and returns the position after them.
-    fn write_uncopied(&self, batches: &[Bytes], position: u64) -> io::Result<u64> {
+    fn write_vectored(&self, batches: &[Bytes], position: u64) -> io::Result<u64> {
         if let [batch] = batches {
             self.file.write_all_at(batch, position)?;
         } else {

@@ -121,9 +121,9 @@ impl Producer {
         self.batches.back().map_or(Sequence::NONE, |batch| batch.last_sequence)
     }
 
-    /// The offset below which a batch counts as aborted. If it is unknown whether the last marker
-    /// was an abort, all of a transactional producer's batches before its open transaction count,
-    /// because the client retries none of them any more.
+    /// The offset below which a batch counts as aborted. After a snapshot, it may be unknown
+    /// whether the last marker was an abort. A transactional producer's batches before its open
+    /// transaction then all count as aborted, because the client no longer retries them.
     fn aborted_below(&self, is_transactional: bool) -> Offset {
         match self.aborted_upto {
             Offset::NONE if is_transactional => self.transaction_start.unwrap_or(Offset(i64::MAX)),
@@ -132,7 +132,7 @@ impl Producer {
     }
 
     /// Whether the batch has the producer's next sequence, or restarts at 0 after an abort.
-    fn continues(&self, header: &BatchHeader) -> bool {
+    fn is_next_in_sequence(&self, header: &BatchHeader) -> bool {
         let last = self.last_sequence();
         let expected = if last == Sequence::NONE { Sequence(0) } else { last.plus(1) };
         let aborted_below = self.aborted_below(header.is_transactional());
@@ -164,11 +164,12 @@ pub struct Producers {
     /// The first offset of each ended transaction, by the offset of its marker. An entry stays
     /// until the high watermark has passed the marker.
     ended: BTreeMap<Offset, Offset>,
-    /// First offset of a transaction whose marker may lie in a corrupt range, and the end of the
-    /// last such range. A repair replays the log, which clears it.
+    /// Set while a corrupt range (a *hole*) may hide a transaction's marker. It has the
+    /// transaction's first offset, and the end of the last such range. A repair replays the log,
+    /// which clears it.
     undecided: Option<(Offset, Offset)>,
     /// The end of the last corrupt range that a replay skipped.
-    skipped_upto: Option<Offset>,
+    last_skipped_hole_end: Option<Offset>,
     /// For each new producer whose transaction is being verified with the coordinator, its epoch
     /// and the lowest sequence that it has sent.
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
@@ -223,7 +224,7 @@ impl Producers {
             )));
         }
         let is_checked = origin == Origin::Client && same_epoch && producer.has_known_sequence();
-        if is_checked && !producer.continues(header) {
+        if is_checked && !producer.is_next_in_sequence(header) {
             return Err(AppendError::OutOfOrderSequence(format!(
                 "producer {id} sent sequence {}, but its last one here is {}",
                 header.base_sequence,
@@ -274,7 +275,7 @@ impl Producers {
                 false => producer.aborted_below(producer.transaction_start.is_some()),
             };
             let first_offset = producer.transaction_start.take()?;
-            return Some(self.complete(header, first_offset, aborted));
+            return Some(self.complete_transaction(header, first_offset, aborted));
         }
         producer.timestamp = header.max_timestamp;
         if producer.batches.len() == limits::PRODUCER_BATCHES_KEPT {
@@ -290,7 +291,7 @@ impl Producers {
     }
 
     /// Ends the transaction that began at `first`. `header` is that of its marker.
-    fn complete(
+    fn complete_transaction(
         &mut self,
         header: &BatchHeader,
         first: Offset,
@@ -331,7 +332,7 @@ impl Producers {
     /// Notes that a replay has skipped a corrupt range. A later marker may then belong to another
     /// transaction than the one that seems open.
     pub(crate) fn note_hole(&mut self, end: Offset) {
-        self.skipped_upto = Some(end);
+        self.last_skipped_hole_end = Some(end);
         if let Some((open, _)) = self.open.first_key_value() {
             self.undecided = Some((self.undecided.map_or(*open, |(first, _)| first), end));
         }
@@ -348,7 +349,7 @@ impl Producers {
         // A corrupt range that a replay skipped is now deleted, so no repair will show what was
         // written there. The producers whose last batch is older are forgotten, because their
         // sequences and the state of their transactions are unknown.
-        if let Some(end) = self.skipped_upto.take_if(|end| *end <= start) {
+        if let Some(end) = self.last_skipped_hole_end.take_if(|end| *end <= start) {
             self.by_id.retain(|producer| {
                 producer.batches.back().is_none_or(|batch| batch.last_offset >= end)
             });

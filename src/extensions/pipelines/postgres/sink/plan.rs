@@ -42,9 +42,9 @@ impl Step<'_> {
     pub(super) fn conflict(&self, affected: u64) -> Option<Conflict> {
         let given = self.parameters.first().map_or(0, Vec::len) as u64;
         match self.operation {
-            Operation::Update | Operation::Remove if affected < given => Some(Conflict::MissingRow),
-            Operation::FindIdentity if affected > 0 => Some(Conflict::Identity),
-            Operation::FindSpelling if affected > 0 => Some(Conflict::Spelling),
+            Operation::Update | Operation::DeleteEqualRow if affected < given => Some(Conflict::MissingRow),
+            Operation::FindOtherIdentity if affected > 0 => Some(Conflict::Identity),
+            Operation::FindOtherSpelling if affected > 0 => Some(Conflict::Spelling),
             _ => None,
         }
     }
@@ -58,14 +58,14 @@ enum Operation {
     /// Like `Upsert`, for rows that must exist.
     Update,
     Delete,
-    /// Deletes one equal row for each given one, which must exist.
-    Remove,
+    /// For each given row, deletes one stored row that has the same values. That row must exist.
+    DeleteEqualRow,
     /// Like `Delete`, for rows whose keys have the same spelling.
-    DeleteSpelled,
+    DeleteSameSpelling,
     /// Selects the rows that have other values in the given identity columns.
-    FindIdentity,
+    FindOtherIdentity,
     /// Selects the rows whose keys have another spelling.
-    FindSpelling,
+    FindOtherSpelling,
 }
 
 /// The net effect on one row.
@@ -81,15 +81,15 @@ struct Effect<'a> {
 }
 
 /// A table's index, and the texts of a key or a row.
-type Identity<'a> = (usize, Vec<Option<&'a str>>);
+type RowLookupKey<'a> = (usize, Vec<Option<&'a str>>);
 
 /// Returns the statements for `changes`. With `keeps_order`, only neighbouring changes of one kind
-/// are merged. A truncation deletes the rows that meet the SQL condition `truncated`.
+/// are merged. A truncation deletes the rows that meet the SQL `truncate_condition`.
 pub(super) fn steps<'a>(
     tables: &[Table],
     changes: &'a [Change<'a>],
     keeps_order: bool,
-    truncated: &str,
+    truncate_condition: &str,
 ) -> Vec<Step<'a>> {
     let are_alike = |a: &Change<'_>, b: &Change<'_>| {
         a.action == b.action && (a.table == b.table || a.action == Action::Truncate)
@@ -97,18 +97,18 @@ pub(super) fn steps<'a>(
     let may_merge = |a: &Change<'_>, b: &Change<'_>| {
         a.action != Action::Move && b.action != Action::Move && (!keeps_order || are_alike(a, b))
     };
-    changes.chunk_by(may_merge).flat_map(|run| merged_steps(tables, run, truncated)).collect()
+    changes.chunk_by(may_merge).flat_map(|run| merged_steps(tables, run, truncate_condition)).collect()
 }
 
 /// Merges `changes` into one effect for each row, and returns the statements for those effects. A
 /// truncation deletes the rows that meet the SQL `condition`.
 fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str) -> Vec<Step<'a>> {
-    let mut groups = Groups { tables, indexes: HashMap::new(), steps: Vec::new() };
+    let mut builder = StepBuilder { tables, indexes: HashMap::new(), steps: Vec::new() };
     let mut truncated = Vec::new();
     let mut effects: Vec<Effect<'a>> = Vec::new();
-    let mut by_key: HashMap<Identity<'a>, usize> = HashMap::new();
+    let mut by_key: HashMap<RowLookupKey<'a>, usize> = HashMap::new();
     // The inserted rows that a later change may remove again.
-    let mut by_row: HashMap<Identity<'a>, Vec<usize>> = HashMap::new();
+    let mut by_row: HashMap<RowLookupKey<'a>, Vec<usize>> = HashMap::new();
     let has_removals = changes.iter().any(|change| change.action == Action::Replace);
     for change in changes {
         let table = change.table;
@@ -116,7 +116,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
         let untouched = || Effect { table, deleted: None, written: None, needs_spelling: false };
         let row = |cells: &'a [Cell<'a>]| (table, Vec::from_iter(cells.iter().map(Cell::text)));
         match change.action {
-            Action::Move => groups.steps.push(move_step(&tables[table], change)),
+            Action::Move => builder.steps.push(move_step(&tables[table], change)),
             Action::Truncate => {
                 for effect in effects.iter_mut().filter(|effect| effect.table == table) {
                     (effect.deleted, effect.written) = (None, None);
@@ -129,7 +129,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                     match by_row.get_mut(&row(&change.before)).and_then(Vec::pop) {
                         Some(inserted) => effects[inserted].written = None,
                         None => {
-                            let deleted = Some((Operation::Remove, &change.before[..]));
+                            let deleted = Some((Operation::DeleteEqualRow, &change.before[..]));
                             effects.push(Effect { deleted, ..untouched() });
                         }
                     }
@@ -152,7 +152,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                 effect.needs_spelling |= change.needs_spelling;
                 if change.action == Action::Delete {
                     let operation = if effect.needs_spelling {
-                        Operation::DeleteSpelled
+                        Operation::DeleteSameSpelling
                     } else {
                         Operation::Delete
                     };
@@ -170,37 +170,37 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     }
     truncated.sort_dyn();
     truncated.dedup();
-    groups.steps.extend(truncate_step(tables, &truncated, condition));
+    builder.steps.extend(truncate_step(tables, &truncated, condition));
     for effect in &effects {
         if let Some((operation, row)) = effect.deleted {
             let columns = match operation {
-                Operation::Remove => {
+                Operation::DeleteEqualRow => {
                     (0..row.len()).filter(|&column| row[column] != Cell::Absent).collect()
                 }
                 _ => tables[effect.table].key.clone(),
             };
-            groups.add(effect.table, operation, columns, |column| row[column].text());
+            builder.add(effect.table, operation, columns, |column| row[column].text());
         }
     }
     // Looks for rows that a deletion has left because their key has another spelling. This precedes
     // the writes, which may legitimately add the key again in another spelling.
     for effect in &effects {
-        if let Some((Operation::DeleteSpelled, row)) = effect.deleted {
+        if let Some((Operation::DeleteSameSpelling, row)) = effect.deleted {
             let key = tables[effect.table].key.clone();
-            groups.add(effect.table, Operation::FindSpelling, key, |column| row[column].text());
+            builder.add(effect.table, Operation::FindOtherSpelling, key, |column| row[column].text());
         }
     }
     // The statements so far are closed to new rows, so that the spelling searches after the writes
     // are not merged into the one above, which runs before the writes.
-    groups.indexes.clear();
+    builder.indexes.clear();
     for effect in &effects {
         if let Some((operation, row)) = &effect.written {
             let given = (0..row.len()).filter(|&column| *row[column] != Cell::Absent).collect();
-            groups.add(effect.table, *operation, given, |column| row[column].text());
+            builder.add(effect.table, *operation, given, |column| row[column].text());
         }
     }
-    effects.iter().for_each(|effect| groups.verify_write(effect));
-    groups.steps
+    effects.iter().for_each(|effect| builder.add_write_checks(effect));
+    builder.steps
 }
 
 /// Deletes from all truncated tables in one statement, because foreign keys are checked at its end.
@@ -239,28 +239,28 @@ fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
 }
 
 /// Collects rows by statement, in the order of their first row.
-struct Groups<'a, 't> {
+struct StepBuilder<'a, 't> {
     tables: &'t [Table],
     /// The position in `steps` of the statement for each table, operation and list of columns.
     indexes: HashMap<(usize, Operation, Vec<usize>), usize>,
     steps: Vec<Step<'a>>,
 }
 
-impl<'a> Groups<'a, '_> {
+impl<'a> StepBuilder<'a, '_> {
     /// Adds the queries that check what a write cannot set in an existing row: the key's spelling,
     /// and the identity columns.
-    fn verify_write(&mut self, effect: &Effect<'a>) {
+    fn add_write_checks(&mut self, effect: &Effect<'a>) {
         let Some((Operation::Upsert | Operation::Update, row)) = &effect.written else { return };
         let table = &self.tables[effect.table];
         let value = |column: usize| row[column].text();
         if effect.needs_spelling {
-            self.add(effect.table, Operation::FindSpelling, table.key.clone(), value);
+            self.add(effect.table, Operation::FindOtherSpelling, table.key.clone(), value);
         }
         let mut columns =
             Vec::from_iter(table.identity_columns().filter(|&column| *row[column] != Cell::Absent));
         if !columns.is_empty() {
             columns.extend(&table.key);
-            self.add(effect.table, Operation::FindIdentity, columns, value);
+            self.add(effect.table, Operation::FindOtherIdentity, columns, value);
         }
     }
 
@@ -328,16 +328,16 @@ fn statement(table: &Table, operation: Operation, columns: &[usize]) -> String {
     let find = || format!("SELECT FROM {only} AS target, (SELECT {given}) given WHERE {matches}");
     match operation {
         Operation::Delete => delete(),
-        Operation::DeleteSpelled => format!("{} AND {}", delete(), same_spelling()),
-        Operation::FindSpelling => format!("{} AND NOT ({})", find(), same_spelling()),
-        Operation::FindIdentity => {
+        Operation::DeleteSameSpelling => format!("{} AND {}", delete(), same_spelling()),
+        Operation::FindOtherSpelling => format!("{} AND NOT ({})", find(), same_spelling()),
+        Operation::FindOtherIdentity => {
             let differences = (table.identity_columns().filter(|column| columns.contains(column)))
                 .map(|column| format!("target.{} IS DISTINCT FROM given.c{column}", name(&column)));
             format!("{} AND ({})", find(), Vec::from_iter(differences).join(" OR "))
         }
         // Rows compare as text: not every type has `=`, and equal values may be spelled
         // differently.
-        Operation::Remove => format!(
+        Operation::DeleteEqualRow => format!(
             "WITH wanted AS (SELECT ROW(given.*)::text AS image, count(*) AS copies \
                 FROM (SELECT {given}) given GROUP BY 1), \
              found AS (SELECT target.tableoid AS part, target.ctid AS place, wanted.copies, \

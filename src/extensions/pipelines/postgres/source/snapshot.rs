@@ -2,9 +2,9 @@
 //! turns them into events. Rows are read in key order, so that an interrupted copy can resume at a
 //! key.
 //!
-//! The topic *has had* a row if an earlier event already sent it there. An event's `Repetition`
-//! tells sinks whether that is certain or only possible (*doubtful*). A table's *label* is its name
-//! as `schema.table`.
+//! A copy may include rows that an earlier event already sent to the topic. An event's `Repetition`
+//! tells sinks whether its row was certainly sent before, or only possibly (*doubtful*). A table's
+//! *label* is its name as `schema.table`.
 
 use super::definition::Definition;
 use super::events::{Change, ChangeMetadata, Events, Field, Layout};
@@ -49,11 +49,11 @@ struct Scan {
     duplicates: Option<DuplicateCounter>,
     /// Whether the topic already has all rows of the table from an earlier copy.
     is_repeat: bool,
-    /// Whether the topic may have had some of the rows before, and the source cannot tell which.
+    /// Whether some of the rows may have been sent before, and the source cannot tell which.
     is_doubtful: bool,
-    /// Whether each row ends with a field that says if the topic has had it, or NULL if that is
-    /// unknown.
-    reports_sent: bool,
+    /// Whether the `COPY` adds a last field to each row. That field says whether the row was sent
+    /// before, and is NULL if that is unknown.
+    has_was_sent_field: bool,
 }
 
 impl Snapshot {
@@ -64,7 +64,7 @@ impl Snapshot {
         tables: &[&Table],
         now_ms: i64,
     ) -> Result<Self, Error> {
-        const REWRITTEN: &str = "
+        const FIND_REWRITTEN_TABLE_SQL: &str = "
             SELECT FROM unnest($1::oid[]) given
                 LEFT JOIN pg_partition_tree(given) part ON true
                 JOIN pg_class c ON c.oid = coalesce(part.relid, given)
@@ -88,7 +88,7 @@ impl Snapshot {
         // The attempt fails if a table was altered between the snapshot and the lock. A table that
         // was rewritten then would look empty.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
-        if connection.query_opt(REWRITTEN, &[&oids]).await.or_cannot(action)?.is_some()
+        if connection.query_opt(FIND_REWRITTEN_TABLE_SQL, &[&oids]).await.or_cannot(action)?.is_some()
             || source_context.definitions(&oids).await? != definitions
         {
             return Err(changed());
@@ -141,23 +141,23 @@ impl Snapshot {
                     let empty = probe::empty_partitions(&self.connection, table).await;
                     position.alterations.begin(&label, definition, empty.or_cannot(&action)?);
                 }
-                let after = position.copying(table.oid);
-                purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
+                let resume_from = position.copying(table.oid);
+                purlin_base::info!(table = ?label, resumed = resume_from.is_some(), "copying a table");
                 let unverified =
                     position.alterations.unverified(&label).cloned().unwrap_or_default();
                 let scan = Scan::start(
                     &self.connection,
                     source_context,
                     table,
-                    after,
+                    resume_from,
                     &unverified,
                     is_repeat,
                 )
                 .await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
-                let replaces_rows = after.is_none() && position.known.contains_key(&label);
-                scan.is_doubtful = match after {
-                    Some(after) => after.is_doubtful,
+                let replaces_rows = resume_from.is_none() && position.known.contains_key(&label);
+                scan.is_doubtful = match resume_from {
+                    Some(resume_from) => resume_from.is_doubtful,
                     None => {
                         replaces_rows
                             && !is_repeat
@@ -206,7 +206,7 @@ impl Snapshot {
                 return Ok(());
             };
             split_line(&line, &mut row);
-            if scan.reports_sent
+            if scan.has_was_sent_field
                 && let Some(was_sent) = row.pop()
             {
                 scan.layout.set_repetition(match was_sent.as_bytes() {
@@ -238,14 +238,14 @@ impl Snapshot {
 }
 
 impl Scan {
-    /// Starts the `COPY` of a table. `after` is the progress of an interrupted copy to resume.
-    /// `unverified` has the changes to the table's partitions that the WAL omits, which decide
-    /// which rows the topic has had.
+    /// Starts the `COPY` of a table. `resume_from` is the progress of an interrupted copy to resume.
+    /// `unverified` has the changes to the table's partitions that the WAL omits. They decide which
+    /// rows count as sent before.
     async fn start(
         connection: &Connection,
         source_context: &SourceContext,
         table: &Table,
-        after: Option<&CopyProgress>,
+        resume_from: Option<&CopyProgress>,
         unverified: &UnverifiedPartitions,
         is_repeat: bool,
     ) -> Result<Self, tokio_postgres::Error> {
@@ -253,10 +253,10 @@ impl Scan {
         let is_keyless = table.key.is_empty();
         let mut order = if is_keyless { keyless::digest_sql(table) } else { table.key_sql() };
         let mut filter = String::new();
-        if let Some(after) = after {
+        if let Some(resume_from) = resume_from {
             // COPY takes no parameters, so the key to resume after is passed in custom session
             // settings.
-            for (part, value) in after.key.iter().enumerate() {
+            for (part, value) in resume_from.key.iter().enumerate() {
                 let name = format!("purlin.key{part}");
                 connection.execute("SELECT set_config($1, $2, true)", &[&name, value]).await?;
             }
@@ -282,9 +282,9 @@ impl Scan {
             .key_columns()
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
-        let reports_sent = is_repeat && unverified.copying().is_open();
+        let has_was_sent_field = is_repeat && unverified.copying().is_open();
         let mut was_sent = None;
-        if reports_sent {
+        if has_was_sent_field {
             let rows =
                 Provenance::load(connection, table, salt, unverified, unverified.copying()).await?;
             was_sent = Some(format!(
@@ -314,11 +314,11 @@ impl Scan {
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
             duplicates: is_keyless.then(|| {
-                DuplicateCounter::new(after.and_then(|after| CopyCursor::from_key(&after.key)))
+                DuplicateCounter::new(resume_from.and_then(|resume_from| CopyCursor::from_key(&resume_from.key)))
             }),
             is_repeat,
             is_doubtful: false,
-            reports_sent,
+            has_was_sent_field,
         })
     }
 }

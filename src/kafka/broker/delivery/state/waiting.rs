@@ -1,5 +1,6 @@
-//! The records (*jobs*) of a share-partition that wait: for their delivery time, for the end of a
-//! back-off, for an earlier record of their key, or for their dead letter to be written.
+//! Tracks the waiting records of a share-partition, which are called *jobs*. A job may wait for its
+//! delivery time, for the end of a back-off, for an earlier record of its key, or for its dead
+//! letter to be written.
 //!
 //! The share coordinator has their state, and nobody has a lock on them. They are kept in sorted
 //! *blocks*, each with a summary. An operation reads at most all summaries, and the jobs of only
@@ -65,13 +66,14 @@ pub(super) enum WaitClass {
     Key,
     /// The job waits only for a fetch, and counts as a [repeat](Readiness::is_repeat).
     Repeat,
-    /// The job waits only for a fetch, and is no repeat: its delivery is neither a retry, nor
-    /// follows the previous record of its key.
+    /// The job waits only for a fetch. Unlike a `Repeat`, it is not a retry, and did not wait for
+    /// the previous record of its key.
     Fetch,
 }
 
 impl Job {
-    /// One record of a run that is neither locked nor finished.
+    /// Creates the job for the record at `offset` in `run`. The run must be neither locked nor
+    /// finished.
     pub(super) fn of(run: &Run, offset: Offset, now_ms: i64) -> Self {
         let (wait, due_ms) = match run.state {
             State::Archiving(cause) => (Wait::Letter(cause), now_ms + LETTER_KEY_WAIT_MS),
@@ -183,7 +185,7 @@ impl Entry for Job {
 
 /// Totals over all waiting jobs.
 #[derive(Debug, Default)]
-struct JobCounts {
+struct JobTotals {
     /// The number of jobs, indexed by `WaitClass`.
     by_class: [i64; 8],
     /// The jobs whose key and delivery time have not been read yet, whatever their class.
@@ -192,7 +194,7 @@ struct JobCounts {
     due: Time,
 }
 
-impl JobCounts {
+impl JobTotals {
     /// Counts `job` in if `count` is 1, or out if it is -1.
     fn add(&mut self, job: &Job, count: i64) {
         self.by_class[job.class() as usize] += count;
@@ -212,16 +214,16 @@ impl JobCounts {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     jobs: Blocks<Job>,
-    job_counts: JobCounts,
+    totals: JobTotals,
 }
 
 impl Waiting {
     pub(super) fn len(&self) -> i64 {
-        self.job_counts.by_class.iter().sum()
+        self.totals.by_class.iter().sum()
     }
 
     pub(super) fn count(&self, class: WaitClass) -> i64 {
-        self.job_counts.by_class[class as usize]
+        self.totals.by_class[class as usize]
     }
 
     pub(super) fn total(&self, classes: &[WaitClass]) -> i64 {
@@ -230,7 +232,7 @@ impl Waiting {
 
     /// The number of jobs whose key and delivery time have not been read from the log yet.
     pub(super) fn unread(&self) -> i64 {
-        self.job_counts.unread
+        self.totals.unread
     }
 
     pub(super) fn offsets(&self, from: Offset) -> impl Iterator<Item = Offset> {
@@ -269,9 +271,9 @@ impl Waiting {
 
     /// Adds a job, or replaces it.
     pub(super) fn put(&mut self, job: Job) {
-        self.job_counts.add(&job, 1);
+        self.totals.add(&job, 1);
         if let Some(old) = self.jobs.insert(job) {
-            self.job_counts.add(&old, -1);
+            self.totals.add(&old, -1);
         }
     }
 
@@ -282,7 +284,7 @@ impl Waiting {
     }
 
     pub(super) fn remove(&mut self, offset: Offset) -> Option<Run> {
-        self.jobs.remove(offset).inspect(|job| self.job_counts.add(job, -1)).map(Job::into_run)
+        self.jobs.remove(offset).inspect(|job| self.totals.add(job, -1)).map(Job::into_run)
     }
 
     /// Removes the first `count` jobs of these classes, from an offset on.
@@ -300,7 +302,7 @@ impl Waiting {
                         })
                         .take(count - removed.len())
                     {
-                        self.job_counts.add(&job, -1);
+                        self.totals.add(&job, -1);
                         removed.push(job.into_run());
                     }
                     removed.len() < count
@@ -320,7 +322,7 @@ impl Waiting {
             |_| true,
             |jobs| {
                 let within = jobs.iter_mut().filter(|job| offsets.contains(&job.sort_key()));
-                within.for_each(|job| self.job_counts.change(job, &mut change));
+                within.for_each(|job| self.totals.change(job, &mut change));
                 jobs.last().is_some_and(|job| job.sort_key() < offsets.end)
             },
         );
@@ -330,7 +332,7 @@ impl Waiting {
     /// its dead letter, but has blocked its key for long enough.
     pub(super) fn expire(&mut self, now: Time) -> Vec<(KeyHash, Offset)> {
         let mut released = Vec::new();
-        if self.job_counts.due.is_reached(now) {
+        if self.totals.due.is_reached(now) {
             self.jobs.modify_blocks(
                 Offset::ZERO,
                 |summary| summary.due.is_reached(now),
@@ -340,13 +342,13 @@ impl Waiting {
                             released.extend(job.key.zip(Some(job.offset)));
                             job.key = None;
                         } else {
-                            self.job_counts.change(job, |job| job.wait = Wait::None);
+                            self.totals.change(job, |job| job.wait = Wait::None);
                         }
                     }
                     true
                 },
             );
-            self.job_counts.due =
+            self.totals.due =
                 self.jobs.summaries().fold(Time::default(), |due, summary| due.min(summary.0.due));
         }
         released
@@ -354,7 +356,7 @@ impl Waiting {
 
     /// When [`Self::expire`] may next have work, on the monotonic clock.
     pub(super) fn due_at_ms(&self, now: Time) -> Option<i64> {
-        let Time { monotonic_ms, wall_ms } = self.job_counts.due;
+        let Time { monotonic_ms, wall_ms } = self.totals.due;
         let delay = (wall_ms < i64::MAX)
             .then(|| wall_ms.saturating_sub(now.wall_ms).saturating_add(now.monotonic_ms));
         delay.into_iter().chain((monotonic_ms < i64::MAX).then_some(monotonic_ms)).min()

@@ -53,11 +53,11 @@ pub(super) fn is_restore(request: &ProduceRequest) -> bool {
 pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> Outcome {
     let wait_ms = request.timeout_ms.clamp(0, limits::PRODUCE_WAIT_MS_MAX).unsigned_abs();
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
-    let pending = admit(broker, call, &request).and_then(|(partition, batches)| {
+    let pending = validate_request(broker, call, &request).and_then(|(partition, batches)| {
         match request.unknown_tagged_fields.get(ATTACH_TAG) {
             None => append(broker, call, partition, batches, deadline),
             Some(json) => {
-                attach(broker, call, partition, attachment(&request, json, batches)?, deadline)
+                attach(broker, call, partition, parse_attachment(&request, json, batches)?, deadline)
             }
         }
     });
@@ -65,14 +65,14 @@ pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> O
     let later = async move {
         let result = async { pending?.await }.await;
         let throttle_time_ms = call.quotas.throttle_time_ms();
-        let response = ProduceResponse { throttle_time_ms, ..respond(&request, &result) };
+        let response = ProduceResponse { throttle_time_ms, ..build_response(&request, &result) };
         call.response::<ProduceRequest>(&response)
     };
     Outcome::Later(later.boxed())
 }
 
 /// Validates and authorises the request, and returns its partition and batches.
-fn admit<'a>(
+fn validate_request<'a>(
     broker: &Broker,
     call: &Call,
     request: &'a ProduceRequest,
@@ -134,7 +134,7 @@ fn append(
 }
 
 /// Parses and validates the attachment in `json`.
-fn attachment(
+fn parse_attachment(
     request: &ProduceRequest,
     json: &[u8],
     batches: &[u8],
@@ -191,7 +191,7 @@ fn attach(
     }))
 }
 
-fn respond(
+fn build_response(
     request: &ProduceRequest,
     result: &Result<Option<Appended>, ProduceFailure>,
 ) -> ProduceResponse {

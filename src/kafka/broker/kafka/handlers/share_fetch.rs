@@ -35,7 +35,7 @@ use acquire::{AcquireParams, FetchKind, acquire};
 use request::{Acks, Refusal, ShareRequest, admit};
 
 /// The `share_acquire_mode` in which `max_records` is exact.
-const RECORD_LIMIT: i8 = 1;
+const ACQUIRE_MODE_RECORD_LIMIT: i8 = 1;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
@@ -51,12 +51,12 @@ pub(in crate::kafka) async fn handle(
 }
 
 /// Refuses a request whose fields are out of range or contradict each other.
-fn check(request: &ShareFetchRequest, acks: &Acks) -> Result<(), Refusal> {
+fn check_request_fields(request: &ShareFetchRequest, acks: &Acks) -> Result<(), Refusal> {
     let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
     if request.is_renew_ack && limits != [0; 4] {
         return Err(Refusal::invalid("a fetch that renews must not ask for records, or wait"));
     }
-    if !(0..=RECORD_LIMIT).contains(&request.share_acquire_mode) {
+    if !(0..=ACQUIRE_MODE_RECORD_LIMIT).contains(&request.share_acquire_mode) {
         return Err(Refusal::invalid("the acquire mode is neither 0 nor 1"));
     }
     if request.share_session_epoch == 0 && acks.values().any(|batches| !batches.is_empty()) {
@@ -82,7 +82,7 @@ async fn fetch(
     }
     let (delivery, group, member) =
         admit(broker, call, request.group_id.as_ref(), request.member_id.as_ref(), &acks)?;
-    check(&request, &acks)?;
+    check_request_fields(&request, &acks)?;
     let mut forgotten = Vec::new();
     for topic in &request.forgotten_topics_data {
         forgotten
@@ -113,7 +113,7 @@ async fn fetch(
     let bytes_max = bytes_max.min(broker.context.config.fetch_bytes_max()).min(quota_bytes);
     let params = AcquireParams {
         records_max: request.max_records.into(),
-        is_exact: request.share_acquire_mode == RECORD_LIMIT,
+        is_exact: request.share_acquire_mode == ACQUIRE_MODE_RECORD_LIMIT,
         bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
         bytes_max,
         // The member should learn of a failed acknowledgement without delay.
@@ -136,14 +136,14 @@ async fn fetch(
     }
     for slot in slots {
         if let Some(outcome) = slot.outcome {
-            fill(rows.entry(slot.id).or_default(), outcome);
+            fill_partition_entry(rows.entry(slot.id).or_default(), outcome);
         }
     }
-    Ok((respond(&scope, rows), lease))
+    Ok((finish_response(&scope, rows), lease))
 }
 
 /// Puts a partition's acquired records, or its error, into its response entry.
-fn fill(row: &mut ShareFetchedPartition, outcome: Result<FetchedRecords, Refusal>) {
+fn fill_partition_entry(row: &mut ShareFetchedPartition, outcome: Result<FetchedRecords, Refusal>) {
     let range = |Acquired { offsets, deliveries }| AcquiredRecords {
         first_offset: offsets.start,
         last_offset: offsets.end.plus(-1),
@@ -159,7 +159,8 @@ fn fill(row: &mut ShareFetchedPartition, outcome: Result<FetchedRecords, Refusal
     }
 }
 
-fn respond(
+/// Builds the response, and counts its bytes in the metrics and against the fetch quota.
+fn finish_response(
     scope: &ShareRequest<'_>,
     rows: BTreeMap<PartitionId, ShareFetchedPartition>,
 ) -> ShareFetchResponse {

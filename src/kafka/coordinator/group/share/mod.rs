@@ -108,8 +108,9 @@ impl<'a> ShareGroups<'a> {
         Ok(())
     }
 
-    /// Serves `ShareRequest::Hold`. A group stores how many holds it has, and when they all expire.
-    fn hold(
+    /// Serves `ShareRequest::Hold`, which keeps members from joining. A group stores the number of
+    /// its holds, and one expiry time for all of them.
+    fn add_hold(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
@@ -170,7 +171,7 @@ impl Groups {
                 self.share().share_heartbeat(&mut step, &caller, &request, limits, &backlogs)
             }
             ShareRequest::Describe(name) => self.table.describe_share_group(&step, &name),
-            ShareRequest::Hold { group, creates } => self.share().hold(&mut step, &group, creates),
+            ShareRequest::Hold { group, creates } => self.share().add_hold(&mut step, &group, creates),
             ShareRequest::Release(name) => {
                 if let Some(group) = self.table.share_group_mut(&name) {
                     let others = group.holds.filter(|(count, _)| *count > 1);
@@ -207,7 +208,7 @@ impl GroupTable {
 
     fn describe_share_group(&self, step: &Step<'_>, name: &Str) -> Result<ShareResponse, Refusal> {
         let group = self.find_share_group(name)?;
-        let members = group.members.iter().map(|(id, member)| describe(step.topics, id, member));
+        let members = group.members.iter().map(|(id, member)| describe_member(step.topics, id, member));
         Ok(ShareResponse::Described(DescribedShareGroup {
             group_id: name.clone(),
             group_state: Str::from_static(group.state_name()),
@@ -220,7 +221,7 @@ impl GroupTable {
     }
 }
 
-fn describe(topics: &dyn Topics, id: &Str, member: &Member) -> DescribedShareMember {
+fn describe_member(topics: &dyn Topics, id: &Str, member: &Member) -> DescribedShareMember {
     let metadata = member.metadata.clone().unwrap_or_default();
     let topic = |(topic_id, partitions)| {
         let topic_name = topics.by_id(topic_id)?.name;

@@ -21,7 +21,7 @@ const SOURCE_GROUP: i8 = 8;
 
 /// The most attempts at one change. A change is validated against this node's metadata, which may
 /// be stale, so a conflict is retried with newer metadata.
-const ATTEMPTS: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 
 /// Every config of the resource, with its synonyms and documentation.
 pub(in super::super) fn describe(
@@ -69,9 +69,10 @@ pub(in super::super) fn describe(
     resource.definitions(set).map(row).collect()
 }
 
-/// Decides whether the caller may configure one more group or subscription, given that `count` have
-/// configs. Above three quarters of `RESOURCES_MAX`, it refuses users who have added many.
-fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), ResourceError> {
+/// Checks that the caller may configure one more group or subscription. `count` is the number that
+/// have configs already. Once it exceeds three quarters of `RESOURCES_MAX`, users who have added
+/// many are refused.
+fn check_may_add_resource(node: &Broker, call: &Call, count: usize) -> Result<(), ResourceError> {
     let is_nearly_full = count > named::RESOURCES_MAX / 4 * 3;
     if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_nearly_full) {
         return Ok(());
@@ -90,7 +91,7 @@ pub(super) async fn alter(
     let context = &node.context;
     let mut outcomes = vec![Ok(()); changes.len()];
     let mut pending: Vec<usize> = (0..changes.len()).collect();
-    for _ in 0..ATTEMPTS {
+    for _ in 0..ATTEMPTS_MAX {
         let image = context.metadata.image();
         let statics = context.statics();
         let broker = image.config_layers(None, context.node_id, &statics);
@@ -102,7 +103,7 @@ pub(super) async fn alter(
             let checked = async {
                 let mut update = named::validate(image.state(), &broker, resource, change)?;
                 if update.is_first() && !validate_only && call.access.is_restricted() {
-                    admit(node, call, count + updates.len())?;
+                    check_may_add_resource(node, call, count + updates.len())?;
                 }
                 // A share group can have a topic for dead letters, the records that it gives up on.
                 // The "author" is the user with whose rights they are written.
