@@ -36,7 +36,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// writes until the next attempt.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 /// The cause that is reported if a topic cannot be fenced because the source does not list it.
-const MISSING: &str = "the topic is deleted there, or hidden from the mirror's user";
+const MISSING_TOPIC_CAUSE: &str = "the topic is deleted there, or hidden from the mirror's user";
 /// The most topics that a description names. The others are only counted.
 const NAMED_TOPICS_MAX: usize = 3;
 
@@ -56,7 +56,7 @@ enum SourceTopicState {
 }
 
 /// The fence's next state, or `None` once there is nothing left to fence or to report.
-fn next(fence: &Fence, observed: SourceTopicState) -> Option<Fence> {
+fn next_fence_state(fence: &Fence, observed: SourceTopicState) -> Option<Fence> {
     Some(match (fence, observed) {
         (_, SourceTopicState::Recreated)
         | (Fence::Done | Fence::Withheld, SourceTopicState::Missing) => return None,
@@ -66,7 +66,7 @@ fn next(fence: &Fence, observed: SourceTopicState) -> Option<Fence> {
         (Fence::Done, SourceTopicState::Writable) => Fence::Withheld,
         (Fence::Done, _) => Fence::Done,
         (_, SourceTopicState::Unfenceable(cause)) => Fence::Failed(cause),
-        (_, SourceTopicState::Missing) => Fence::Failed(MISSING.to_owned()),
+        (_, SourceTopicState::Missing) => Fence::Failed(MISSING_TOPIC_CAUSE.to_owned()),
         _ => Fence::Ordered,
     })
 }
@@ -96,20 +96,20 @@ pub(super) async fn order(
     }
     let mirror = task.mirror(&image)?.clone();
     let probe = move || {
-        async move { timeout(2 * RETRY_TIMEOUT, is_lost(&mirror)).await.unwrap_or(true) }
+        async move { timeout(2 * RETRY_TIMEOUT, is_source_lost(&mirror)).await.unwrap_or(true) }
             .boxed_local()
     };
-    let fences = match fence_override {
+    let should_fence = match fence_override {
         Some(fence_override) => fence_override,
         None => on_thread(probe).await?,
     };
-    let fence = if fences { Fence::Ordered } else { Fence::Withheld };
+    let fence = if should_fence { Fence::Ordered } else { Fence::Withheld };
     task.commit(Step::OrderFences(topics, fence)).await
 }
 
 /// Whether the source is unreachable or has no quorum. A source that refuses the login does not
 /// count as lost.
-async fn is_lost(mirror: &Mirror) -> bool {
+async fn is_source_lost(mirror: &Mirror) -> bool {
     match connect_to_source(mirror).await {
         Ok(Some(source)) => {
             let session = source.session();
@@ -137,7 +137,7 @@ struct FencedTopic<'a> {
 }
 
 /// The topics that have a fence, except those whose failover was never committed.
-fn rows(image: &Image) -> impl Iterator<Item = FencedTopic<'_>> {
+fn fenced_topics(image: &Image) -> impl Iterator<Item = FencedTopic<'_>> {
     let mirrors = image.state().mirrors();
     mirrors.fences().filter_map(move |(id, fence)| {
         let (topic, link) = image.topic_by_id(*id).zip(mirrors.link(*id))?;
@@ -158,7 +158,7 @@ pub(super) async fn maintain_fences(task: &Task) {
         let image = task.node.image();
         let is_maintained =
             |row: &FencedTopic<'_>| row.mirror == task.name && *row.fence != Fence::Imposed;
-        let rows = Vec::from_iter(rows(&image).filter(is_maintained));
+        let rows = Vec::from_iter(fenced_topics(&image).filter(is_maintained));
         let Some(mirror) = task.mirror(&image).ok().filter(|_| !rows.is_empty()) else {
             connected = None;
             task.node.changed(&image, ROUND_INTERVAL).await;
@@ -190,7 +190,7 @@ pub(super) async fn maintain_fences(task: &Task) {
         let is_urgent = (is_absent || observed.is_empty())
             && rows.iter().any(|row| *row.fence == Fence::Ordered);
         let changes: Vec<_> = (rows.iter().zip(observed))
-            .map(|(row, observed)| (row.topic.id, row.fence.clone(), next(row.fence, observed)))
+            .map(|(row, observed)| (row.topic.id, row.fence.clone(), next_fence_state(row.fence, observed)))
             .filter(|(_, from, to)| to.as_ref() != Some(from))
             .collect();
         if !changes.is_empty() {
@@ -277,7 +277,7 @@ async fn fence_topics(
 /// Describes the fences in one sentence for each mirror and state.
 fn describe_by_state(image: &Image) -> Vec<(&str, &Fence, String)> {
     let mut groups = BTreeMap::new();
-    for FencedTopic { mirror, topic, link, fence } in rows(image) {
+    for FencedTopic { mirror, topic, link, fence } in fenced_topics(image) {
         let state = match fence {
             Fence::Withheld => "the source is not fenced, and may accept writes".to_owned(),
             Fence::Ordered => {
@@ -310,17 +310,17 @@ pub(super) fn describe(image: &Image, name: &str) -> Vec<String> {
 
 /// The operator's next step for a fence. It includes `--topic` while the mirror still copies other
 /// topics, which the command would otherwise cut over too.
-fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
+fn advice(name: &str, fence: &Fence, is_all_cut_over: bool) -> String {
     let failover =
-        format!("purlin mirror failover {name}{}", if is_cut_over { "" } else { " --topic TOPIC" });
+        format!("purlin mirror failover {name}{}", if is_all_cut_over { "" } else { " --topic TOPIC" });
     match fence {
-        Fence::Withheld if is_cut_over => {
+        Fence::Withheld if is_all_cut_over => {
             format!("after a rehearsal, delete the mirror; to stop those writes, run {failover} --fence-source")
         }
         Fence::Withheld => format!("to stop those writes, run {failover} --fence-source"),
         Fence::Ordered => format!("after a rehearsal, cancel that with {failover} --keep-source"),
         Fence::Failed(_) => format!("to stop trying, run {failover} --keep-source"),
-        Fence::Done if is_cut_over => {
+        Fence::Done if is_all_cut_over => {
             format!("run purlin mirror failback {name}, or delete the mirror to give that site up")
         }
         Fence::Done => "back those topics up at the source and delete them there, or fail back once all are cut over".to_owned(),
@@ -373,21 +373,21 @@ mod tests {
         let failed = Fence::Failed("no".into());
         for pending in [Fence::Ordered, failed.clone()] {
             for observed in [SourceTopicState::Unreachable, SourceTopicState::Writable] {
-                assert_eq!(next(&pending, observed), Some(Fence::Ordered));
+                assert_eq!(next_fence_state(&pending, observed), Some(Fence::Ordered));
             }
-            assert_eq!(next(&pending, denied.clone()), Some(failed.clone()));
+            assert_eq!(next_fence_state(&pending, denied.clone()), Some(failed.clone()));
             assert_eq!(
-                next(&pending, SourceTopicState::Missing),
-                Some(Fence::Failed(MISSING.into()))
+                next_fence_state(&pending, SourceTopicState::Missing),
+                Some(Fence::Failed(MISSING_TOPIC_CAUSE.into()))
             );
-            assert_eq!(next(&pending, SourceTopicState::Recreated), None);
-            assert_eq!(next(&pending, SourceTopicState::ReadOnly), Some(Fence::Done));
+            assert_eq!(next_fence_state(&pending, SourceTopicState::Recreated), None);
+            assert_eq!(next_fence_state(&pending, SourceTopicState::ReadOnly), Some(Fence::Done));
         }
         for observed in [SourceTopicState::Unreachable, SourceTopicState::ReadOnly, denied] {
-            assert_eq!(next(&Fence::Withheld, observed.clone()), Some(Fence::Withheld));
-            assert_eq!(next(&Fence::Done, observed), Some(Fence::Done));
+            assert_eq!(next_fence_state(&Fence::Withheld, observed.clone()), Some(Fence::Withheld));
+            assert_eq!(next_fence_state(&Fence::Done, observed), Some(Fence::Done));
         }
-        assert_eq!(next(&Fence::Done, SourceTopicState::Writable), Some(Fence::Withheld));
-        assert_eq!(next(&Fence::Done, SourceTopicState::Missing), None);
+        assert_eq!(next_fence_state(&Fence::Done, SourceTopicState::Writable), Some(Fence::Withheld));
+        assert_eq!(next_fence_state(&Fence::Done, SourceTopicState::Missing), None);
     }
 }

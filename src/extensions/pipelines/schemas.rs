@@ -26,7 +26,7 @@ pub(super) struct Schemas {
     /// The parts that `[decode]` converts to JSON.
     decoded: Vec<Part>,
     /// Whether a key or value that names no schema passes unchanged.
-    passes_plain: bool,
+    passes_without_schema: bool,
     /// The parts that `[encode]` encodes with a schema, each with that schema.
     encoded: Vec<Target>,
     /// `key_format` and `value_format` of `[decode]`, for parts that are bare binary numbers.
@@ -36,7 +36,7 @@ pub(super) struct Schemas {
     /// How the encoders read the records, if they are CSV rows.
     rows: Option<Rows>,
     /// Whether the source registers schemas itself.
-    registers: bool,
+    source_registers_schemas: bool,
 }
 
 /// How the encoders read values that are CSV rows, whose cells are text.
@@ -68,16 +68,16 @@ const ENCODE_KEYS: [(Part, [&str; 3]); 2] = [
 ];
 
 impl Schemas {
-    /// Reads the three sections, each of which may be absent. `has_typed_sink` and `registers` say
-    /// that the sink or the source uses the registry itself.
+    /// Reads the three sections, each of which may be absent. `has_typed_sink` and
+    /// `source_registers_schemas` say that the sink or the source uses the registry itself.
     pub(super) fn parse(
         decode: Option<Settings<'_>>,
         encode: Option<Settings<'_>>,
         registry: Option<Settings<'_>>,
         has_typed_sink: bool,
-        registers: bool,
+        source_registers_schemas: bool,
     ) -> Result<Self, Error> {
-        let mut schemas = Self { registers, ..Self::default() };
+        let mut schemas = Self { source_registers_schemas, ..Self::default() };
         if let Some(mut settings) = decode {
             let key = settings.boolean("key")?;
             let value = settings.boolean("value")?;
@@ -94,7 +94,7 @@ impl Schemas {
                     );
                 }
             }
-            schemas.passes_plain = plain.unwrap_or(false);
+            schemas.passes_without_schema = plain.unwrap_or(false);
             schemas.decoded.extend(key.unwrap_or(formats.key.is_some()).then_some(Part::Key));
             schemas.decoded.extend(value.unwrap_or(true).then_some(Part::Value));
             if schemas.decoded.is_empty() {
@@ -107,7 +107,7 @@ impl Schemas {
         }
         if let Some(mut settings) = registry {
             schemas.external = Some(parse_external_registry(&mut settings)?);
-            if !schemas.decodes() && !schemas.encodes() && !has_typed_sink && !registers {
+            if !schemas.decodes() && !schemas.encodes() && !has_typed_sink && !source_registers_schemas {
                 return Err(settings.invalid("url", "has no effect without [decode] or [encode]"));
             }
         }
@@ -156,7 +156,7 @@ impl Schemas {
     }
 
     fn uses_registry(&self) -> bool {
-        self.registers
+        self.source_registers_schemas
             || !self.encoded.is_empty()
             || self.decoded.iter().any(|part| self.decoded_formats.of(*part).is_none())
     }
@@ -197,8 +197,8 @@ impl Schemas {
             schemas: self,
             decoder: Decoder::new(Some(registry.clone()), self.decoded_formats),
             encoders,
-            warned: Once::new(),
-            last_written: [None, None],
+            first_warning: Once::new(),
+            last_writer_schemas: [None, None],
         }))
     }
 
@@ -295,9 +295,9 @@ pub(super) struct Codec<'a> {
     decoder: Decoder,
     encoders: Vec<(Part, Encoder)>,
     /// Ensures that only the first warning from encoding a record is logged.
-    warned: Once,
+    first_warning: Once,
     /// The schemas of the last key and value, which the next ones most likely share.
-    last_written: [Option<Arc<WriterSchema>>; 2],
+    last_writer_schemas: [Option<Arc<WriterSchema>>; 2],
 }
 
 impl Codec<'_> {
@@ -309,7 +309,7 @@ impl Codec<'_> {
     ) -> Result<(), Error> {
         let mut results = [None, None];
         for &part in &self.schemas.decoded {
-            let Some(bytes) = usable(record, part) else { continue };
+            let Some(bytes) = convertible_bytes(record, part) else { continue };
             let cause = match self.decoder.decode_bytes(part, bytes, &record.headers).await {
                 Ok(Some(decoded)) if decoded.json.len() <= bytes_max => {
                     let slot = part.pick(0, 1);
@@ -317,7 +317,7 @@ impl Codec<'_> {
                     if let WireFormat::Schema(id, format) = decoded.written {
                         let message = message_path(part, format, bytes, &record.headers);
                         let schema = WriterSchema { id, message: message.unwrap_or_default() };
-                        let last = &mut self.last_written[slot];
+                        let last = &mut self.last_writer_schemas[slot];
                         if last.as_deref() != Some(&schema) {
                             *last = Some(Arc::new(schema));
                         }
@@ -329,7 +329,7 @@ impl Codec<'_> {
                     }
                     continue;
                 }
-                Ok(None) if self.schemas.passes_plain => continue,
+                Ok(None) if self.schemas.passes_without_schema => continue,
                 Ok(None) => "it has no schema id; to let such records through, set \
                              without_schema = \"pass\" in [decode]"
                     .to_owned(),
@@ -340,7 +340,7 @@ impl Codec<'_> {
             record.fault = Some(format!("cannot decode the {}: {cause}", part.name()).into());
             return Ok(());
         }
-        replace(record, results.into_iter().flatten());
+        replace_parts(record, results.into_iter().flatten());
         Ok(())
     }
 
@@ -348,7 +348,7 @@ impl Codec<'_> {
     pub(super) fn encode(&self, record: &mut Record) {
         let mut results = Vec::new();
         for (part, encoder) in &self.encoders {
-            let Some(json) = usable(record, *part) else { continue };
+            let Some(json) = convertible_bytes(record, *part) else { continue };
             let input = match (part, &self.schemas.rows) {
                 (Part::Key, Some(Rows { key_column: Some(name), key_format, .. })) => {
                     Input::Cell { name, text: &String::from_utf8_lossy(json), format: key_format }
@@ -361,7 +361,7 @@ impl Codec<'_> {
             match encoder.encode(*part, input, &WorkBudget::unlimited()) {
                 Ok(encoded) => {
                     if let Some(warning) = encoded.warning {
-                        self.warned
+                        self.first_warning
                             .call_once(|| purlin_base::warn!("{}: {warning}", record.origin));
                     }
                     results.push((*part, encoded.bytes.into()));
@@ -373,11 +373,12 @@ impl Codec<'_> {
                 }
             }
         }
-        replace(record, results);
+        replace_parts(record, results);
     }
 }
 
-/// Which message of its schema a Protobuf key or value is, unless it is the first.
+/// Returns the indexes that select the message type of a Protobuf key or value within its schema.
+/// Returns `None` for the schema's first message, and for other formats.
 fn message_path(part: Part, format: Format, bytes: &[u8], headers: &[Header]) -> Option<Vec<u32>> {
     if format != Format::Protobuf {
         return None;
@@ -388,13 +389,13 @@ fn message_path(part: Part, format: Format, bytes: &[u8], headers: &[Header]) ->
 }
 
 /// The key or value, unless it is null or the record is bad already.
-fn usable(record: &Record, part: Part) -> Option<&[u8]> {
+fn convertible_bytes(record: &Record, part: Part) -> Option<&[u8]> {
     let bytes = if part == Part::Key { &record.key } else { &record.value };
     bytes.as_deref().filter(|_| record.fault.is_none())
 }
 
 /// Sets these parts of the record to their new bytes.
-fn replace(record: &mut Record, parts: impl IntoIterator<Item = (Part, Bytes)>) {
+fn replace_parts(record: &mut Record, parts: impl IntoIterator<Item = (Part, Bytes)>) {
     for (part, bytes) in parts {
         // A header that names the former schema is removed, because readers prefer it to the schema
         // id at the start of the bytes.
@@ -413,7 +414,7 @@ mod tests {
         let mut record = Record::new(None, None, Origin::File { path: "f".into(), byte: 0 });
         let header = |key: &'static str| Header { key: key.into(), value: None };
         record.headers = ["__value_schema_id", "__key_schema_id", "trace"].map(header).into();
-        replace(&mut record, vec![(Part::Value, "1".into())]);
+        replace_parts(&mut record, vec![(Part::Value, "1".into())]);
         assert_eq!(record.headers, ["__key_schema_id", "trace"].map(header));
         assert_eq!(record.value, Some("1".into()));
     }

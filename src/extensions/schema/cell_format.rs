@@ -77,8 +77,8 @@ impl Syntax {
     }
 }
 
-/// The character before the fraction of a number. The other of the two characters may then separate
-/// thousands.
+/// The character before the fraction of a number. If it is a point, a comma may separate thousands,
+/// and the other way round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecimalMark {
     Point,
@@ -170,12 +170,13 @@ impl CellFormat {
         self.nulls.iter().any(|marker| marker == text.trim())
     }
 
-    /// Whether [`Self::plain`] may change a cell.
+    /// Whether these options make [`Self::plain`] rewrite any numbers or times.
     pub fn converts(&self) -> bool {
         self.decimal_mark.is_some() || !self.time_formats.is_empty() || self.time_zone.is_some()
     }
 
-    /// The format of cells that have passed through [`Self::plain`].
+    /// The format in which to read cells after [`Self::plain`] has rewritten them. It keeps the
+    /// null markers, but no options for numbers or times.
     pub fn converted(&self) -> Self {
         Self { nulls: self.nulls.clone(), syntax: self.syntax, ..Self::default() }
     }
@@ -185,9 +186,9 @@ impl CellFormat {
     pub fn plain(&self, text: &str) -> Option<String> {
         // Text with three points, a leading plus or an inner space counts as a number only if it
         // has a fraction. Otherwise it is more likely an IP address or a telephone number.
-        let is_address =
+        let resembles_address_or_phone =
             text.matches('.').count() == 3 || text.starts_with('+') || text.trim().contains(' ');
-        let may_be_number = !is_address
+        let may_be_number = !resembles_address_or_phone
             || self.decimal_mark.is_some_and(|mark| text.matches(mark.as_str()).count() == 1);
         let number = || self.decimal_mark.filter(|_| may_be_number)?.number(text.trim());
         self.plain_time(text).or_else(number)

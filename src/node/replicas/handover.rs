@@ -24,11 +24,11 @@ use tokio::time::{Instant, sleep, timeout};
 const LEAVE_MS_MAX: u64 = 10_000;
 
 /// The longest time for which a stopping node keeps directing producers to the new leaders.
-const REDIRECT_MAX: Duration = Duration::from_secs(2);
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two checks of the stop's progress.
-const POLL: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// After this time, a handover is polled less often, and prepares for the process to be killed: see
-/// `record_promised`.
+/// `save_promised_offsets`.
 const SLOW_HANDOVER: Duration = Duration::from_secs(1);
 
 /// The stage of a stopping node's last upload to the tiered storage bucket.
@@ -149,9 +149,9 @@ pub(crate) async fn leave(
         }
         if !is_slow && began.elapsed() >= SLOW_HANDOVER {
             is_slow = true;
-            record_promised(reconciler, facts.backlogs).await;
+            save_promised_offsets(reconciler, facts.backlogs).await;
         }
-        sleep(if is_slow { 20 * POLL } else { POLL }).await;
+        sleep(if is_slow { 20 * POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn release(upload: &watch::Sender<Upload>) {
 /// Writes the `promised-offsets` file, which lists the records that this leader has acknowledged
 /// but not committed. It does not wait for the handover to end, because a supervisor may kill the
 /// process before the followers have caught up.
-async fn record_promised(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
+async fn save_promised_offsets(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
     let partitions = backlogs.iter().filter(|backlog| !backlog.is_drained()).count();
     if partitions > 0 {
         purlin_base::info!(partitions, "waiting up to {STOP_MS_MAX} ms for followers to catch up");
@@ -213,11 +213,11 @@ pub(crate) async fn redirect_producers(
     purlin_base::info!("directing producers to the new leaders");
     let until_redirected = async {
         while has_producers_to_redirect() {
-            sleep(20 * POLL).await;
+            sleep(20 * POLL_INTERVAL).await;
         }
     };
     tokio::select! {
-        _ = timeout(REDIRECT_MAX, until_redirected) => {}
+        _ = timeout(REDIRECT_TIMEOUT, until_redirected) => {}
         () = quorum.quorum_lost() => {}
     }
 }

@@ -217,7 +217,7 @@ async fn run_unboxed(
         // The swarm is the seed's random choice of settings for the workload `state`.
         let swarm = Swarm::draw(options.seed);
         progress(&swarm.describe());
-        State::new(swarm, tools(options, test_cluster, options.is_mirrored))
+        State::new(swarm, command_runner(options, test_cluster, options.is_mirrored))
     });
     let share = options.has_share.then(|| Share::draw(options.seed));
     share.iter().flat_map(|share| share.describe()).for_each(|line| progress(&line));
@@ -234,7 +234,7 @@ async fn run_unboxed(
         workloads: options.workloads.clone(),
         is_routine: options.routine.is_some(),
         has_default_factor_topic: options.routine.is_some()
-            && !sets_default_factor(&options.target),
+            && !sets_default_replication_factor(&options.target),
         has_txn: options.has_txn,
         corrupts_last_replica: options.scenarios.contains(&Scenario::TailCorrupt),
         has_pipelined: options.has_pipelined,
@@ -252,19 +252,18 @@ async fn run_unboxed(
     };
     let world =
         World::prepare(bootstrap, security, load, options.seed, Arc::clone(&recorder)).await?;
-    // A standing cluster is an external one, which the run has not started.
-    let is_standing = test_cluster.is_none();
-    if is_standing {
+    let is_external = test_cluster.is_none();
+    if is_external {
         progress(&format!("topics and groups of this run are called {}-…", world.name()));
     }
     if let Err(error) =
-        check_workload_support(options, &world, &mut progress).and_then(|()| match is_standing {
+        check_workload_support(options, &world, &mut progress).and_then(|()| match is_external {
             // An earlier run's results are cleared only now that the cluster has responded.
             true => prepare_results_folder(options),
             false => Ok(()),
         })
     {
-        if is_standing {
+        if is_external {
             world.delete_topics().await;
         }
         return Err(error);
@@ -276,17 +275,17 @@ async fn run_unboxed(
             routine: options
                 .routine
                 .clone()
-                .map(|routine| (routine, tools(options, &test_cluster, false))),
+                .map(|routine| (routine, command_runner(options, &test_cluster, false))),
             fault_targets: options.fault_targets.clone(),
             interval: options.interval,
             stop: stop.clone(),
         };
         Nemesis::new(test_cluster, world.clone(), options.seed, plan)
     });
-    recorder.annotate(&Note::Setup(setup(options, &world)));
+    recorder.annotate(&Note::Setup(describe_setup(options, &world)));
     let note = |name, begins| recorder.fault(name, format!("seed {}", options.seed), begins);
     note(check::RUN, true);
-    if !is_standing {
+    if !is_external {
         recorder.fault(check::WATCHED, "the processes of all nodes", true);
     }
     match run_load_and_faults(options, &world, &mut nemesis, stop, &mut progress).await {
@@ -326,13 +325,13 @@ async fn run_unboxed(
 }
 
 /// Whether the run's node settings include the default replication factor.
-fn sets_default_factor(target: &Target) -> bool {
+fn sets_default_replication_factor(target: &Target) -> bool {
     let sets = |setting: &String| setting.starts_with(DEFAULT_REPLICATION_FACTOR.name);
     matches!(target, Target::LocalCluster(local_cluster) if local_cluster.settings.iter().any(sets))
 }
 
 /// Prepares the runner through which workloads and chores run `purlin` commands on the cluster.
-fn tools(options: &Options, test_cluster: &TestCluster, is_mirrored: bool) -> CommandRunner {
+fn command_runner(options: &Options, test_cluster: &TestCluster, is_mirrored: bool) -> CommandRunner {
     let nodes: Vec<NodeId> = test_cluster.nodes.iter().map(|node| NodeId(node.id)).collect();
     CommandRunner {
         binary: test_cluster.binary().to_owned(),
@@ -481,7 +480,7 @@ async fn run_load_and_faults(
                 world.recorder.fault(check::CAVEAT, what, true);
             }
         }
-        _ => wait(world, until, stop, progress).await,
+        _ => wait_without_faults(world, until, stop, progress).await,
     }
     if world.recorder.is_full() {
         let wanted = options.time.as_secs();
@@ -524,7 +523,7 @@ async fn run_load_and_faults(
     progress("reading everything back");
     // An external cluster may still have faults, so a failed read is only a caveat there.
     let (unread, unknown, timeout) = match nemesis {
-        Some(_) => (check::UNREADABLE, check::UNREADABLE, READ_MAX),
+        Some(_) => (check::UNREADABLE, check::UNREADABLE, FINAL_READ_TIMEOUT),
         None => (check::UNREAD, check::CAVEAT, timeout),
     };
     if let Err(error) = workload::read_all(world, timeout).await {
@@ -547,17 +546,17 @@ async fn run_load_and_faults(
 }
 
 /// How long the final read of all records may take on a healed cluster.
-const READ_MAX: Duration = Duration::from_secs(120);
+const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The interval between progress messages.
-const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Waits for the end of a run that injects no faults, and reports progress.
-async fn wait(world: &World, until: Instant, mut stop: Shutdown, progress: &mut impl FnMut(&str)) {
+async fn wait_without_faults(world: &World, until: Instant, mut stop: Shutdown, progress: &mut impl FnMut(&str)) {
     while Instant::now() < until && !stop.has_begun() && !world.recorder.is_full() {
         let left = until.saturating_duration_since(Instant::now());
         tokio::select! {
-            () = tokio::time::sleep(left.min(PROGRESS_EVERY)) => {}
+            () = tokio::time::sleep(left.min(PROGRESS_INTERVAL)) => {}
             () = stop.wait() => {}
         }
         progress(&format!("{} entries so far", world.recorder.with_ops(<[Op]>::len)));
@@ -576,7 +575,7 @@ fn write_history(folder: &Path, ops: &[Op]) -> io::Result<()> {
 }
 
 /// Describes the run's configuration for the HTML report.
-fn setup(options: &Options, world: &World) -> Setup {
+fn describe_setup(options: &Options, world: &World) -> Setup {
     let faults = options.faults.iter().map(|fault| fault.name());
     let faults = faults.chain(options.scenarios.iter().map(|scenario| scenario.name()));
     let chores = options.routine.iter().flat_map(|routine| &routine.chores);

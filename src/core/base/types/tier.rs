@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The prefix of the value of the topic config `purlin.restore` while the topic is being restored
-/// from a remote tier. Nothing is uploaded meanwhile.
+/// While a topic is being restored from a remote tier, the value of its config `purlin.restore`
+/// starts with this prefix. Nothing is uploaded meanwhile.
 pub const ATTACH_MARKER: &str = "tier:";
 
 /// Identifies an object of one partition in the bucket. An id is never reused.
@@ -79,8 +79,8 @@ pub struct Retention {
     pub bytes: i64,
 }
 
-/// The configs of a tiered topic, after values that stand for another config, such as -2 in
-/// `local.retention.ms`, were replaced by that config's value.
+/// The effective configs of a tiered topic. A value that stands for another config, such as -2 in
+/// `local.retention.ms`, is already replaced by that config's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TierConfig {
     /// `retention.*`, over both tiers.
@@ -138,8 +138,8 @@ pub struct TopicFacts {
     pub configs: BTreeMap<String, String>,
 }
 
-/// Asks a partition's leader to take over the remote tier that another cluster wrote for the
-/// partition with the same index, in order to restore its records.
+/// A request to restore a partition from another cluster's remote tier. The partition's leader
+/// takes over the tier of that cluster's partition with the same index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     /// That cluster's `purlin.remote.url`.
@@ -148,8 +148,8 @@ pub struct Attachment {
     pub topic: TopicId,
     /// The offset at which the attached records end. Later uploads are left out.
     pub end: Offset,
-    /// The pointer and log start of a retired head, to attach in place of the newest head. A head
-    /// is retired once a commit has dropped records that it covers.
+    /// The pointer and log start of an older `Head`, to attach in place of the newest one. When a
+    /// commit deletes records, the head from before it is kept, and is called retired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retired: Option<(Pointer, Offset)>,
 }

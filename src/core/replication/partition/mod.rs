@@ -134,8 +134,8 @@ pub trait Notices: Send + Sync + fmt::Debug {
     ) {
     }
     /// A log was truncated, or is about to be, below what its recovery point checkpoint says. The
-    /// checkpoint must be written again before this returns, or after a crash it would miss what
-    /// was removed, or vouch for bytes that are appended only now.
+    /// checkpoint must be written again before this returns. After a crash, the old one would not
+    /// reflect the truncation, and could claim that newly appended bytes are durable.
     fn recovery_point_lowered(&self, _partition: &TopicPartition) {}
 
     /// The leader holds back its high watermark until the metadata has recorded the new value,
@@ -189,13 +189,14 @@ struct Inner {
     handover: replica::HandoverState,
     /// The effects of the current step. They are kept here so that a step does not allocate.
     effects: Vec<Effect>,
-    /// Empty while the lock is free: [`Partition::release`] takes it.
+    /// The actions to run after the lock is released. [`Partition::release`] takes them, so there
+    /// are none while the lock is free.
     deferred: DeferredActions,
     /// The requests that wait for the high watermark to reach an offset.
     waiters: Waiters,
     /// The same watches as in `Partition::changes`.
     changes: Arc<changes::Changes>,
-    /// Where the local log is no reliable evidence of what was committed.
+    /// Tracks where the local log cannot be trusted to show what was committed.
     log_trust: log_trust::LogTrust,
     /// The state that detects delayed writes of transactional producers.
     writers: late::TxnWriters,
@@ -234,12 +235,14 @@ struct DeferredActions {
     appended_bytes: u64,
     /// Whether to wake the fetches that wait for a change of the partition.
     wake: bool,
-    /// Whether `changes` was already announced under the lock, so that `wake` need not repeat that.
+    /// Whether the watches in `Partition::changes` were already notified under the lock. `wake`
+    /// then skips them.
     are_watchers_notified: bool,
-    /// The batch that a leader appended under this hold of the lock. A second one sets `followers`.
+    /// The last batch that a leader appended while it held the lock. If it appended several,
+    /// `followers` is set too.
     batch: Option<Batch>,
-    /// Whether followers have other changes to learn than `batch`: more records, a new leadership
-    /// or a new ISR.
+    /// Whether to tell the followers' fetch sessions of a change besides `batch`: more records, a
+    /// new leadership or a new ISR.
     followers: bool,
     /// The ISR change request. It is boxed, because every release of the lock moves this struct.
     isr: Option<Box<IsrProposal>>,
@@ -354,8 +357,8 @@ impl Partition {
         }
     }
 
-    /// Takes the lock without emptying the inbox, which is called delivery. The caller must empty
-    /// it along with its own step.
+    /// Takes the lock, but does not deliver the inbox's pending inputs to the state machine. The
+    /// caller must deliver them along with its own step.
     fn lock_without_delivery(&self) -> MutexGuard<'_, Inner> {
         self.halt_if_poisoned(spawn::lock_in_place(&self.inner))
     }
@@ -463,14 +466,14 @@ impl Inner {
         }
         let is_tick = matches!(input, Input::Tick { .. });
         let rule = |state: &mut _, effects: &mut _| replica::step_into(state, input, effects);
-        if is_tick { self.run(rule) } else { self.step_by(rule) }
+        if is_tick { self.run_transition(rule) } else { self.step_by(rule) }
     }
 
     /// As [`Self::step`], for any transition of the state machine. It also marks the partition as
     /// active.
     fn step_by(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
         self.activity.wake(&mut self.replica, &*self.clock);
-        self.run(rule);
+        self.run_transition(rule);
     }
 
     /// Reports new transaction markers to the state machine, before the step that reports their
@@ -485,7 +488,7 @@ impl Inner {
     }
 
     /// Runs one transition of the state machine, checks the assertions, and applies its effects.
-    fn run(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
+    fn run_transition(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
         #[cfg(test)]
         tests::touches::note_step();
         // A failed assertion or a panic leaves effects that must not be carried out.
@@ -493,14 +496,14 @@ impl Inner {
         rule(&mut self.replica, &mut self.effects);
         self.progress.mark(&self.replica, &*self.clock);
         match self.check_step(&self.effects) {
-            Ok(()) => self.apply(),
+            Ok(()) => self.apply_effects(),
             Err(violation) => self.halt(&format!("assertion failed: {violation}")),
         }
     }
 
     /// Carries out the effects of the current step, and defers those that cannot run under the
     /// lock.
-    fn apply(&mut self) {
+    fn apply_effects(&mut self) {
         let deferred = &mut self.deferred;
         deferred.commit_withheld |= self.replica.withheld().is_some();
         for effect in self.effects.drain(..) {

@@ -37,7 +37,7 @@ const PING: u8 = 5;
 const HEADER_BYTES: usize = 13;
 /// The credit with which each stream starts, and the most that it can have.
 const WINDOW_BYTES: usize = 8 * Pipe::CHUNK_BYTES_MAX;
-/// What one credit frame allows its receiver to send.
+/// The number of further bytes that each credit frame allows its receiver to send.
 const CREDIT_BYTES: usize = WINDOW_BYTES / 4;
 const STREAMS_MAX: usize = 100_000;
 const FRAMES_QUEUED_MAX: usize = 64;
@@ -54,8 +54,8 @@ pub(super) struct Frame {
     bytes: Bytes,
 }
 
-/// The callback that gets the opening bytes and the pipe of each stream that the peer opens. It is
-/// `None` on the side that dialled, which accepts no streams.
+/// The callback for each stream that the peer opens. It gets the bytes of the open frame, and the
+/// stream's pipe. It is `None` on the side that dialled, which accepts no streams.
 type Accept<'a> = Option<&'a (dyn Fn(Bytes, Pipe) + Sync)>;
 
 pub(super) struct Tunnel {
@@ -71,7 +71,7 @@ pub(super) struct Tunnel {
 }
 
 struct Stream {
-    /// The bytes for the stream's reader, which [`Flow::unread`] bounds.
+    /// The received bytes that wait for the stream's user. The flow control window bounds them.
     inbox: mpsc::Sender<Bytes>,
     flow: Arc<Flow>,
 }
@@ -81,7 +81,7 @@ struct Flow {
     /// One permit for each byte that this side may still send.
     credit: Semaphore,
     /// The bytes that have arrived, and for which no credit was returned yet.
-    unread: AtomicUsize,
+    uncredited_bytes: AtomicUsize,
 }
 
 /// Ends a tunnel, and marks it as closed by this side. The peer is then not reported as
@@ -113,7 +113,7 @@ impl Tunnel {
         let slot = self.outbox.reserve().await.ok();
         let slot = slot.filter(|_| opening.len() <= Pipe::CHUNK_BYTES_MAX)?;
         let stream = self.next_stream.fetch_add(1, Relaxed);
-        let pipe = self.attach(stream)?;
+        let pipe = self.start_stream(stream)?;
         slot.send(Frame { kind: OPEN, stream, bytes: opening });
         Some(pipe)
     }
@@ -141,10 +141,10 @@ impl Tunnel {
         while unused_intervals < UNUSED_INTERVALS_MAX
             && self.silent_intervals.fetch_add(1, Relaxed) < SILENT_INTERVALS_MAX
         {
-            let opened = self.next_stream.load(Relaxed);
+            let next_stream_before = self.next_stream.load(Relaxed);
             tokio::time::sleep(PING_INTERVAL).await;
             let is_used =
-                !self.streams.lock().is_empty() || opened != self.next_stream.load(Relaxed);
+                !self.streams.lock().is_empty() || next_stream_before != self.next_stream.load(Relaxed);
             unused_intervals = if is_used { 0 } else { unused_intervals + 1 };
             let _ = self.outbox.try_send(Frame { kind: PING, stream: 0, bytes: Bytes::new() });
         }
@@ -168,9 +168,9 @@ impl Tunnel {
             match kind {
                 OPEN => {
                     self.next_stream.fetch_add(1, Relaxed);
-                    accept?(bytes.into(), self.attach(stream)?);
+                    accept?(bytes.into(), self.start_stream(stream)?);
                 }
-                DATA | CREDIT => self.deliver(kind, stream, bytes.into())?,
+                DATA | CREDIT => self.apply_stream_frame(kind, stream, bytes.into())?,
                 CLOSE => drop(self.streams.lock().remove(&stream)),
                 PING => {}
                 _ => return None,
@@ -180,7 +180,7 @@ impl Tunnel {
 
     /// Applies a data or credit frame to its stream. Returns `None` if the peer violated the
     /// protocol.
-    fn deliver(&self, kind: u8, stream: u64, bytes: Bytes) -> Option<()> {
+    fn apply_stream_frame(&self, kind: u8, stream: u64, bytes: Bytes) -> Option<()> {
         let streams = self.streams.lock();
         // A frame for an unknown stream is ignored, because this side may just have closed the
         // stream.
@@ -189,16 +189,16 @@ impl Tunnel {
             flow.credit.add_permits(CREDIT_BYTES);
             return (flow.credit.available_permits() <= WINDOW_BYTES).then_some(());
         }
-        let unread = flow.unread.fetch_add(bytes.len(), Relaxed) + bytes.len();
-        (!bytes.is_empty() && unread <= WINDOW_BYTES).then(|| drop(inbox.try_send(bytes)))
+        let uncredited_bytes = flow.uncredited_bytes.fetch_add(bytes.len(), Relaxed) + bytes.len();
+        (!bytes.is_empty() && uncredited_bytes <= WINDOW_BYTES).then(|| drop(inbox.try_send(bytes)))
     }
 
     /// Starts a stream, and returns its user's end.
-    fn attach(self: &Arc<Self>, stream: u64) -> Option<Pipe> {
-        let flow = Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), unread: 0.into() });
+    fn start_stream(self: &Arc<Self>, stream: u64) -> Option<Pipe> {
+        let flow = Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), uncredited_bytes: 0.into() });
         // The channel never fills, because each frame takes at least one byte of the window.
         let (inbox, arrivals) = mpsc::channel(WINDOW_BYTES);
-        let (near, far) = Pipe::pair();
+        let (tunnel_end, user_end) = Pipe::pair();
         let mut streams = self.streams.lock();
         if streams.len() >= STREAMS_MAX || streams.contains_key(&stream) {
             return None;
@@ -207,11 +207,11 @@ impl Tunnel {
         drop(streams);
         let tunnel = Arc::clone(self);
         spawn::spawn("tunnel stream", async move {
-            tunnel.pump(stream, near, arrivals, &flow).await;
+            tunnel.pump(stream, tunnel_end, arrivals, &flow).await;
             tunnel.send(CLOSE, stream, Bytes::new()).await;
             tunnel.streams.lock().remove(&stream);
         });
-        Some(far)
+        Some(user_end)
     }
 
     /// Copies in both directions, until one side has closed and its last bytes are passed on.
@@ -238,7 +238,7 @@ impl Tunnel {
                 let _ = writer.send(chunk).await;
                 if delivered >= CREDIT_BYTES {
                     delivered -= CREDIT_BYTES;
-                    flow.unread.fetch_sub(CREDIT_BYTES, Relaxed);
+                    flow.uncredited_bytes.fetch_sub(CREDIT_BYTES, Relaxed);
                     self.send(CREDIT, stream, Bytes::new()).await;
                 }
             }

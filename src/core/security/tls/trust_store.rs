@@ -62,7 +62,7 @@ impl TrustStore {
         let issuers = self
             .certificates
             .iter()
-            .filter(|candidate| parse(candidate).is_ok_and(|candidate| is_root(&candidate)));
+            .filter(|candidate| parse(candidate).is_ok_and(|candidate| may_issue(&candidate)));
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(issuers.cloned());
         roots
@@ -92,7 +92,7 @@ impl TrustStore {
         if self.contains_certificate(leaf) {
             return Ok(());
         }
-        let roots: Vec<_> = self.certificates.iter().flat_map(parse).filter(is_root).collect();
+        let roots: Vec<_> = self.certificates.iter().flat_map(parse).filter(may_issue).collect();
         let mut unused: Vec<_> =
             chain.iter().take(CHAIN_CERTIFICATES_MAX).flat_map(parse).collect();
         let mut depth = 0;
@@ -142,7 +142,8 @@ pub(super) fn check_name(
     rustls::client::verify_server_name(&parsed, name)
 }
 
-/// Whether the certificate names the host by its common name alone.
+/// Whether the certificate's common name matches the host `name`. It is false if the certificate
+/// has alternative names that take precedence.
 pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
     let Ok(leaf) = parse(leaf) else { return false };
     let Ok(alternatives) = leaf.subject_alternative_name() else { return false };
@@ -168,7 +169,7 @@ pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) 
 
 /// Whether a certificate in the store may issue others. An X.509 version 1 certificate has no field
 /// that marks a CA, so it counts as a CA if it is self-signed, as in OpenSSL.
-fn is_root(certificate: &X509Certificate<'_>) -> bool {
+fn may_issue(certificate: &X509Certificate<'_>) -> bool {
     if certificate.version() == X509Version::V1 {
         return certificate.subject().as_raw() == certificate.issuer().as_raw();
     }

@@ -86,14 +86,14 @@ impl Durability<'_> {
         points.fold(self.segments.flushed(), Offset::min)
     }
 
-    /// Prepares the log's entry in `durable-offsets`. With `is_synced`, the entry includes the
-    /// flush in flight, and must be written only once that is durable. `None` if the log has failed
-    /// or has no such entry.
-    pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
+    /// Prepares the log's entry in `durable-offsets`. With `includes_flush_in_flight`, the entry
+    /// includes the flush in flight, and must be written only once that is durable. `None` if the
+    /// log has failed or has no such entry.
+    pub fn durable_update(&self, includes_flush_in_flight: bool) -> Option<DurableUpdate> {
         if self.dir.failure().is_some() || !self.dir.has_full_layout() {
             return None;
         }
-        let synced = self.unsynced.in_flight().filter(|_| is_synced);
+        let synced = self.unsynced.in_flight().filter(|_| includes_flush_in_flight);
         let flushed =
             synced.map_or(self.segments.flushed(), |synced| synced.max(self.segments.flushed()));
         Some(DurableUpdate {
@@ -138,15 +138,15 @@ impl Durability<'_> {
         self.wal_member.as_ref().is_some_and(|wal_member| wal_member.unsynced_from().is_some())
     }
 
-    /// Whether the error is a missing file whose records only the write-ahead log can restore.
-    /// Only a restart replays that, so reopening the log would not help.
+    /// Whether a file is missing while some records are durable only in the write-ahead log.
+    /// Reopening this log would then not help, because the write-ahead log is replayed only when
+    /// the node starts.
     pub(super) fn needs_replay(&self, error: &io::Error) -> bool {
         error.kind() == io::ErrorKind::NotFound && self.has_records_only_in_wal()
     }
 
-    /// The write-ahead log entry for the next flush. `None` unless a few bytes at the end of the
-    /// active segment are all that changed, because a replay of the write-ahead log restores
-    /// nothing else.
+    /// Builds the write-ahead log entry for the next flush. Returns `None` unless the only change
+    /// is a small append to the active segment, because a replay can restore only such appends.
     pub(super) fn wal_entry(&self) -> Option<Entry> {
         let wal = self.dir.wal_for(self.wal_member.as_ref())?;
         let mut newest_first = self.segments.iter().rev();

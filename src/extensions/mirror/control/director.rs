@@ -1,9 +1,10 @@
 //! The director, which is the controller's task for one mirror. It runs rounds, which are periodic
 //! passes that copy everything except records from the source cluster. It also carries out
-//! cut-overs, which end the copying and make topics writable. A promotion is a planned cut-over. An
-//! `Item` tells how one topic, group, ACL or the like compares with the source, and a *gap* is an
-//! item that could not be copied. The `sections` of a mirror's progress are the latest items of
-//! each `DirectorJob`, which is one part of the director's work.
+//! cut-overs, which end the copying and make topics writable. A promotion is a planned cut-over.
+//!
+//! An `Item` tells how one topic, group, ACL or the like compares with the source, and a *gap* is
+//! an item that could not be copied. The director's work is divided into `DirectorJob`s. The
+//! mirror's progress keeps the latest items of each job in `sections`.
 
 use super::cutover;
 use crate::api::items::Item;
@@ -25,7 +26,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The pause between two checks while the director waits, or before it retries a cut-over step.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state that the controller's loops for one mirror share.
 pub(crate) struct Director {
@@ -35,7 +36,7 @@ pub(crate) struct Director {
     /// round could otherwise overwrite the promotion's newer data.
     pub(crate) round_lock: tokio::sync::Mutex<()>,
     /// This lock is held while schemas are copied.
-    pub(crate) registry: tokio::sync::Mutex<()>,
+    pub(crate) schema_lock: tokio::sync::Mutex<()>,
     /// When each source topic's end offsets were seen to move.
     pub(crate) end_offset_history: RefCell<EndOffsetHistory>,
 }
@@ -48,14 +49,14 @@ pub(crate) async fn run(task: Task) {
     let director = Director {
         task,
         round_lock: Default::default(),
-        registry: Default::default(),
+        schema_lock: Default::default(),
         end_offset_history: Default::default(),
     };
     tokio::join!(
-        director.rounds(),
-        director.watch_ends(),
-        director.schema_rounds(),
-        director.promotions(),
+        director.run_rounds(),
+        director.watch_source_end_offsets(),
+        director.run_schema_rounds(),
+        director.run_promotions(),
         director.advance_cutovers(),
         crate::fence::maintain_fences(&director.task)
     );
@@ -67,8 +68,9 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
         mirror_progress.rounds_requested += 1;
         mirror_progress.rounds_requested
     });
-    // The round of schemas is awaited only for `RETRY_TIMEOUT`, because a large registry could
-    // outlast the command's timeout. Its subjects are then listed as behind.
+    // The round that copies schemas is awaited for at most `RETRY_TIMEOUT`, because a large
+    // registry could outlast the command's timeout. The registry's subjects are then listed as
+    // behind.
     let began = Instant::now();
     let mut last_as_director = began;
     while task.with_progress(|mirror_progress| {
@@ -83,7 +85,7 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
         } else if last_as_director.elapsed() > ROUND_INTERVAL {
             return fail("the controller has changed; try again");
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
     let mut problems = status::local(task).problems;
     problems.retain(|job, _| !matches!(job, DirectorJob::CutOver | DirectorJob::Watch));
@@ -110,7 +112,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
 
 /// When the next round is due. The pause is four times as long as the last round took, within fixed
 /// bounds.
-fn next_round(began: Instant) -> Instant {
+fn next_round_time(began: Instant) -> Instant {
     Instant::now() + (4 * began.elapsed()).clamp(ROUND_INTERVAL, 15 * ROUND_INTERVAL)
 }
 
@@ -134,7 +136,7 @@ impl Director {
     }
 
     /// Runs a round whenever one is due or requested.
-    async fn rounds(&self) {
+    async fn run_rounds(&self) {
         let task = &self.task;
         let mut connected = None;
         loop {
@@ -161,8 +163,8 @@ impl Director {
                         None => Source::of(task).await?,
                     };
                     let began = Instant::now();
-                    Box::pin(self.round(&source, is_open)).await?;
-                    (connected, next) = (Some(source), next_round(began));
+                    Box::pin(self.run_round(&source, is_open)).await?;
+                    (connected, next) = (Some(source), next_round_time(began));
                     Ok(Vec::new())
                 }
                 .await;
@@ -179,13 +181,13 @@ impl Director {
                 && task.with_progress(|mirror_progress| mirror_progress.rounds_requested)
                     == rounds_requested
             {
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
 
     /// Runs one round. `is_open` is false once the whole mirror is cut over.
-    async fn round(&self, source: &Source, is_open: bool) -> Result<()> {
+    async fn run_round(&self, source: &Source, is_open: bool) -> Result<()> {
         let task = &self.task;
         source.cluster.forget_topics();
         if let Ok(written) = late_writes::watch(task, source).await {
@@ -227,7 +229,7 @@ impl Director {
     }
 
     /// Copies the schemas periodically, in rounds that are independent of the other ones.
-    async fn schema_rounds(&self) {
+    async fn run_schema_rounds(&self) {
         let task = &self.task;
         let mut connected = None;
         loop {
@@ -235,10 +237,10 @@ impl Director {
             let rounds_requested =
                 task.with_progress(|mirror_progress| mirror_progress.rounds_requested);
             if self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed)
-                && self.schema_round(&mut connected).await.is_err()
+                && self.run_schema_round(&mut connected).await.is_err()
             {
                 // The schemas' results are dropped as outdated. The error is not recorded, because
-                // `rounds` already reports an unreachable source.
+                // `run_rounds` already reports an unreachable source.
                 task.with_progress(|mirror_progress| {
                     mirror_progress.sections.remove(&DirectorJob::Schemas)
                 });
@@ -246,17 +248,17 @@ impl Director {
             task.with_progress(|mirror_progress| {
                 mirror_progress.schema_rounds_completed = rounds_requested
             });
-            let next = next_round(began);
+            let next = next_round_time(began);
             while Instant::now() < next
                 && task.with_progress(|mirror_progress| mirror_progress.rounds_requested)
                     == rounds_requested
             {
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    async fn schema_round(&self, connected: &mut Option<Source>) -> Result<()> {
+    async fn run_schema_round(&self, connected: &mut Option<Source>) -> Result<()> {
         if self.mirror_matches(|mirror| mirror.settings.without_schemas) {
             return publish(&self.task, DirectorJob::Schemas, Vec::new()).await;
         }
@@ -270,14 +272,15 @@ impl Director {
     }
 
     pub(crate) async fn copy_schemas(&self, source: &Source) -> Result<Vec<Item>> {
-        let _turn = self.registry.lock().await;
+        let _turn = self.schema_lock.lock().await;
         let (items, _) = schemas::copy(&self.task, source, false).await?;
         publish(&self.task, DirectorJob::Schemas, items.clone()).await.map(|()| items)
     }
 
-    /// Records when the source's topics are written, from the end offsets that the leaders here
-    /// have fetched. A promotion uses this to tell whether producers are still running.
-    async fn watch_ends(&self) {
+    /// Notes the times at which the end offsets of the source's topics move. This cluster's
+    /// partition leaders report those offsets. A promotion uses this to tell whether producers are
+    /// still running.
+    async fn watch_source_end_offsets(&self) {
         let task = &self.task;
         while self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed) {
             let began = Instant::now();
@@ -304,7 +307,7 @@ impl Director {
     }
 
     /// Carries out each promotion that the metadata asks for, and restarts one that fails.
-    async fn promotions(&self) {
+    async fn run_promotions(&self) {
         loop {
             let image = self.task.node.image();
             if (self.mirror_matches(|mirror| mirror.intake == Intake::Closing)
@@ -323,17 +326,17 @@ impl Director {
 
     /// Keeps advancing the steps of cut-overs and failbacks that need no connection to the source.
     async fn advance_cutovers(&self) {
-        let mut finished = Instant::now();
+        let mut last_success = Instant::now();
         loop {
             let image = self.task.node.image();
             let outcome = cutover::advance(&self.task).await;
             let pause = if outcome.is_ok() {
-                finished = Instant::now();
+                last_success = Instant::now();
                 Duration::from_secs(1)
             } else {
-                POLL
+                POLL_INTERVAL
             };
-            if outcome.is_ok() || finished.elapsed() > RETRY_TIMEOUT {
+            if outcome.is_ok() || last_success.elapsed() > RETRY_TIMEOUT {
                 self.record_problems(DirectorJob::CutOver, outcome.map(|()| Vec::new()));
             }
             self.task.node.changed(&image, pause).await;

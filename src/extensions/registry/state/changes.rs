@@ -125,13 +125,13 @@ fn not_permitted<T>(message: String) -> Result<T, Error> {
 }
 
 /// Names a scope for an error message. The empty scope is the whole registry.
-fn describe(scope: &str) -> String {
+fn describe_scope(scope: &str) -> String {
     if scope.is_empty() { "The registry".to_owned() } else { format!("Subject '{scope}'") }
 }
 
 fn check_writable(mode: Mode, scope: &str) -> Result<(), Error> {
     if matches!(mode, Mode::ReadOnly | Mode::ReadOnlyOverride) {
-        return not_permitted(format!("{} is in read-only mode.", describe(scope)));
+        return not_permitted(format!("{} is in read-only mode.", describe_scope(scope)));
     }
     Ok(())
 }
@@ -197,9 +197,9 @@ fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
     let version = version.or(next).ok_or_else(|| exhausted("version"))?;
     let schema = SchemaEntry { context: context.into(), id, guid, content: Some(content) };
     let version = VersionEntry { subject: Arc::clone(&subject), version, id, deleted: false };
-    check_version(store.version(&subject, version.version), &version)?;
+    check_version_keeps_id(store.version(&subject, version.version), &version)?;
     let mut plan = Plan::of(Outcome::Registered(version.clone()));
-    if is_new_schema(store.schema(context, id), &schema)? {
+    if check_schema_needs_storing(store.schema(context, id), &schema)? {
         plan.put(Entry::Schema(schema));
     }
     plan.put(Entry::Version(version));
@@ -207,7 +207,7 @@ fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
 }
 
 /// Whether `new` must be stored. Fails if its id means, or meant, another schema.
-fn is_new_schema(existing: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bool, Error> {
+fn check_schema_needs_storing(existing: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bool, Error> {
     let Some(existing) = existing else { return Ok(true) };
     match (&existing.content, &new.content) {
         (Some(old), Some(content)) if old == content => Ok(false),
@@ -223,7 +223,7 @@ fn is_new_schema(existing: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bo
 }
 
 /// Fails if the version exists already with another schema id.
-fn check_version(existing: Option<&VersionEntry>, new: &VersionEntry) -> Result<(), Error> {
+fn check_version_keeps_id(existing: Option<&VersionEntry>, new: &VersionEntry) -> Result<(), Error> {
     match existing.filter(|existing| existing.id != new.id) {
         None => Ok(()),
         Some(existing) => not_permitted(format!(
@@ -234,7 +234,7 @@ fn check_version(existing: Option<&VersionEntry>, new: &VersionEntry) -> Result<
 }
 
 /// Fails if another schema refers to `version`, or to any version of the subject if it is `None`. A
-/// soft-deleted referrer still resolves, so it prevents a hard deletion.
+/// soft-deleted schema can still be read, so its references prevent a permanent deletion.
 fn check_unreferenced(
     store: &Store,
     subject: &Name,
@@ -274,7 +274,7 @@ fn delete_version(
         return Err(Error::new(code, message));
     }
     check_unreferenced(store, subject, Some(selected.version), permanent)?;
-    Ok(delete(store, &[selected], permanent, false))
+    Ok(delete_versions(store, &[selected], permanent, false))
 }
 
 fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan, Error> {
@@ -293,7 +293,7 @@ fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan
     let mut all = store.versions(subject, permanent);
     let versions: Vec<_> = all.by_ref().take(ENTRIES_PER_STEP_MAX).collect();
     let has_more = all.next().is_some();
-    let mut plan = delete(store, &versions, permanent, has_more);
+    let mut plan = delete_versions(store, &versions, permanent, has_more);
     if permanent && !has_more {
         let settings = [Key::Config(Arc::clone(subject)), Key::Mode(Arc::clone(subject))];
         let present = settings.into_iter().filter(|key| store.get(key).is_some());
@@ -304,7 +304,7 @@ fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan
 
 /// Deletes versions of one subject. A permanent deletion also drops the text of each schema that no
 /// version uses any more.
-fn delete(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: bool) -> Plan {
+fn delete_versions(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: bool) -> Plan {
     let numbers: BTreeSet<i32> = versions.iter().map(|entry| entry.version).collect_tree();
     let mut plan =
         Plan::of(Outcome::Deleted { versions: numbers.iter().copied().collect(), has_more });
@@ -341,7 +341,7 @@ fn set_mode(store: &Store, scope: Name, mode: Option<Mode>, force: bool) -> Resu
     {
         return not_permitted(format!(
             "{} has versions, so IMPORT mode needs force=true.",
-            describe(&scope)
+            describe_scope(&scope)
         ));
     }
     let entry = mode.map(|mode| Entry::Mode { scope: Arc::clone(&scope), mode });
@@ -363,10 +363,10 @@ fn import(store: &Store, entries: Vec<Entry>, is_dry_run: bool) -> Result<Plan, 
         let current = |key: &Key| added.get(key).cloned().or_else(|| Some(store.get(key)?.entry));
         let is_new = match (&entry, current(&entry.key())) {
             (Entry::Schema(new), Some(Entry::Schema(existing))) => {
-                is_new_schema(Some(&existing), new)?
+                check_schema_needs_storing(Some(&existing), new)?
             }
             (Entry::Version(new), Some(Entry::Version(existing))) => {
-                check_version(Some(&existing), new).map(|()| false)?
+                check_version_keeps_id(Some(&existing), new).map(|()| false)?
             }
             // A new version needs its schema to be stored. A dry run skips this check, because the
             // schema may be on an earlier page of the export, which the dry run has not stored.

@@ -15,13 +15,13 @@ use std::sync::Arc;
 /// The name of the table's main branch.
 pub(super) const MAIN: &str = "main";
 
-/// The key in a snapshot's summary that holds the time on the writer's clock. It is set if the
-/// snapshot needed a much later timestamp, because timestamps in a table's history must not go
-/// back.
+/// The key in a snapshot's summary that holds the time on the writer's clock. Timestamps in a
+/// table's history must not go back, so a snapshot's timestamp can be much later than that time.
+/// Only then is the key set.
 pub(super) const CLOCK_KEY: &str = "purlin.clock-ms";
 
 /// The end of an error message, before which the caller puts the table's name.
-const CORRUPT: &str = "has corrupt metadata";
+const CORRUPT_SUFFIX: &str = "has corrupt metadata";
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -46,7 +46,7 @@ impl Snapshot {
 
     /// The writer's own time, if the summary has it under [`CLOCK_KEY`].
     pub(super) fn clock_ms(&self) -> Option<i64> {
-        parsed(&self.text)["summary"][CLOCK_KEY].as_str()?.parse().ok()
+        parse_or_null(&self.text)["summary"][CLOCK_KEY].as_str()?.parse().ok()
     }
 
     fn read(cursor: &mut Cursor<'_>) -> Option<Arc<Self>> {
@@ -86,7 +86,7 @@ pub(super) struct Metadata {
 }
 
 /// Parses JSON text. Returns null if the text is invalid.
-fn parsed(text: &str) -> Value {
+fn parse_or_null(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
 
@@ -149,7 +149,7 @@ impl Metadata {
         Self::check(
             UncheckedMetadata::read(&mut cursor, known)
                 .filter(|_| cursor.is_at_end())
-                .ok_or(CORRUPT)?,
+                .ok_or(CORRUPT_SUFFIX)?,
         )
     }
 
@@ -158,38 +158,38 @@ impl Metadata {
     pub(super) fn check(
         UncheckedMetadata { mut members, snapshots }: UncheckedMetadata<'_>,
     ) -> Result<Self, String> {
-        let version = members.get("format-version").and_then(|text| parsed(text).as_u64());
-        if let Some(version) = Some(version.ok_or(CORRUPT)?).filter(|version| *version != 2) {
+        let version = members.get("format-version").and_then(|text| parse_or_null(text).as_u64());
+        if let Some(version) = Some(version.ok_or(CORRUPT_SUFFIX)?).filter(|version| *version != 2) {
             return Err(format!(
                 "has format version {version}, but Purlin writes only version 2; use a table of that version"
             ));
         }
         let mut take = |key| members.remove(key).unwrap_or("null");
-        let properties = parsed(take("properties"));
-        let refs = parsed(take("refs"));
-        let snapshots = snapshots.into_iter().collect::<Option<_>>().ok_or(CORRUPT)?;
+        let properties = parse_or_null(take("properties"));
+        let refs = parse_or_null(take("refs"));
+        let snapshots = snapshots.into_iter().collect::<Option<_>>().ok_or(CORRUPT_SUFFIX)?;
         let object = |value: Value| match value {
             Value::Null => Ok(json!({})),
             Value::Object(_) => Ok(value),
-            _ => Err(CORRUPT),
+            _ => Err(CORRUPT_SUFFIX),
         };
         let members = members.into_iter().map(|(key, value)| (key, value.into())).collect_tree();
         let mut metadata =
             Self { members, properties: object(properties)?, refs: object(refs)?, snapshots };
         let current = metadata.get("current-snapshot-id").as_i64().filter(|id| *id != -1);
         if let (Some(id), Value::Null) = (current, &metadata.refs[MAIN]) {
-            metadata.refs[MAIN] = metadata.main_at(id);
+            metadata.refs[MAIN] = metadata.main_ref_at(id);
         }
         // If the current snapshot were missing, the table would look empty, and a commit would drop
         // its files.
         let is_complete = (metadata.refs[MAIN].is_null() || metadata.current().is_some())
             && ["table-uuid", "location"].iter().all(|key| metadata.get(key).is_string());
-        if is_complete { Ok(metadata) } else { Err(CORRUPT.to_owned()) }
+        if is_complete { Ok(metadata) } else { Err(CORRUPT_SUFFIX.to_owned()) }
     }
 
     /// Returns a top-level member of the metadata, or null if it is absent.
     pub(super) fn get(&self, key: &str) -> Value {
-        self.members.get(key).map_or(Value::Null, |text| parsed(text))
+        self.members.get(key).map_or(Value::Null, |text| parse_or_null(text))
     }
 
     /// Returns a top-level member as an integer, or 0 if it is absent or has another type.
@@ -251,7 +251,7 @@ impl Metadata {
         self.list(list)
             .into_iter()
             .rev()
-            .map(parsed)
+            .map(parse_or_null)
             .find(|item| item[key] == id)
             .unwrap_or_default()
     }
@@ -266,7 +266,7 @@ impl Metadata {
     }
 
     /// Appends `item` to the top-level array named `key`, without parsing the array.
-    fn push(&mut self, key: &str, item: &Value) {
+    fn push_to_array(&mut self, key: &str, item: &Value) {
         let open = self
             .members
             .get(key)
@@ -278,7 +278,7 @@ impl Metadata {
 
     /// Returns the JSON of the branch `main`, pointing at snapshot `id`, with its retention
     /// settings kept.
-    fn main_at(&self, id: i64) -> Value {
+    fn main_ref_at(&self, id: i64) -> Value {
         let mut main = self.refs[MAIN].clone();
         (main["type"], main["snapshot-id"]) = ("branch".into(), id.into());
         main
@@ -297,14 +297,14 @@ impl Metadata {
         let logged = self
             .list("metadata-log")
             .pop()
-            .and_then(|entry| parsed(entry)["timestamp-ms"].as_i64());
+            .and_then(|entry| parse_or_null(entry)["timestamp-ms"].as_i64());
         self.number("last-updated-ms").max(logged.unwrap_or(0))
     }
 
     /// Adds `url`, the file that holds this metadata, to `metadata-log`, which keeps `count`
     /// entries.
     pub(super) fn log_file(&mut self, url: &str, count: usize) {
-        self.push(
+        self.push_to_array(
             "metadata-log",
             &json!({ "timestamp-ms": self.updated_ms(), "metadata-file": url }),
         );
@@ -319,7 +319,7 @@ impl Metadata {
         for update in updates {
             match update {
                 Update::Schema { schema, last_column_id } => {
-                    self.push("schemas", schema);
+                    self.push_to_array("schemas", schema);
                     self.set("current-schema-id", &schema["schema-id"]);
                     self.set("last-column-id", last_column_id);
                 }
@@ -327,10 +327,10 @@ impl Metadata {
                 Update::Snapshot(snapshot) => {
                     time_ms = snapshot.timestamp_ms;
                     self.snapshots.push(Arc::clone(snapshot));
-                    self.refs[MAIN] = self.main_at(snapshot.id);
+                    self.refs[MAIN] = self.main_ref_at(snapshot.id);
                     self.set("current-snapshot-id", &snapshot.id);
                     self.set("last-sequence-number", &snapshot.sequence);
-                    self.push(
+                    self.push_to_array(
                         "snapshot-log",
                         &json!({ "timestamp-ms": time_ms, "snapshot-id": snapshot.id }),
                     );
@@ -350,7 +350,7 @@ impl Metadata {
 
     fn remove_snapshots(&mut self, ids: &BTreeSet<i64>) {
         let is_removed =
-            |item: &&str| parsed(item)["snapshot-id"].as_i64().is_some_and(|id| ids.contains(&id));
+            |item: &&str| parse_or_null(item)["snapshot-id"].as_i64().is_some_and(|id| ids.contains(&id));
         self.snapshots.retain(|snapshot| !ids.contains(&snapshot.id));
         // The log is dropped up to the last removed snapshot, because a gap in it would make time
         // travel return a snapshot that was not current then.
@@ -409,9 +409,9 @@ impl Metadata {
                 ]),
                 Update::CurrentSchema(id) => actions.push(json!({ "action": "set-current-schema", "schema-id": id })),
                 Update::Snapshot(snapshot) => {
-                    let mut main = self.main_at(snapshot.id);
+                    let mut main = self.main_ref_at(snapshot.id);
                     (main["action"], main["ref-name"]) = ("set-snapshot-ref".into(), MAIN.into());
-                    actions.extend([json!({ "action": "add-snapshot", "snapshot": parsed(&snapshot.text) }), main]);
+                    actions.extend([json!({ "action": "add-snapshot", "snapshot": parse_or_null(&snapshot.text) }), main]);
                 }
                 Update::Property(key, value) => actions.push(json!({ "action": "set-properties", "updates": { key: value } })),
                 Update::RemoveProperty(key) => actions.push(json!({ "action": "remove-properties", "removals": [key] })),
@@ -490,14 +490,14 @@ pub(super) mod tests {
         let known = history(r#""é\"":"]}""#);
         let text = known.to_text();
         let read = |text: &str| Metadata::parse(text, Some(&known));
-        let mut json = parsed(&text);
+        let mut json = parse_or_null(&text);
         json["snapshots"].as_array_mut().expect("a list").reverse();
         for layout in [json.to_string(), format!(" {json:#}\n")] {
-            assert_eq!(parsed(&read(&layout).expect("valid").to_text()), json);
+            assert_eq!(parse_or_null(&read(&layout).expect("valid").to_text()), json);
         }
         for (at, letter) in text.char_indices() {
             let cut = [&text[..at], &text[at + letter.len_utf8()..]].concat();
-            assert!(read(&cut).is_err() || parsed(&cut).is_object(), "{cut}");
+            assert!(read(&cut).is_err() || parse_or_null(&cut).is_object(), "{cut}");
         }
         for (old, new) in [("}]}", "},]}"), ("}]}", "}]}}"), ("manifest-list", "lost")] {
             assert!(read(&text.replacen(old, new, 1)).is_err(), "{new}");
@@ -517,7 +517,7 @@ pub(super) mod tests {
             let Ok(read) = read else { continue };
             assert!(raw_members(&text).is_some(), "{text}");
             if let Ok(json) = serde_json::from_str::<Value>(&text) {
-                assert_eq!(items(&parsed(&read)["snapshots"]), items(&json["snapshots"]), "{text}");
+                assert_eq!(items(&parse_or_null(&read)["snapshots"]), items(&json["snapshots"]), "{text}");
                 accepted += 1;
             }
         }
@@ -528,7 +528,7 @@ pub(super) mod tests {
     fn a_rollback_differs_from_an_expiry() {
         let mut metadata = history(r#""refs":null"#);
         metadata.apply(&[Update::RemoveSnapshots([5].into())], 0);
-        metadata.refs[MAIN] = metadata.main_at(8);
+        metadata.refs[MAIN] = metadata.main_ref_at(8);
         assert_eq!(
             [4, 5, 7, 8, 9].map(|id| metadata.is_rolled_back(id)),
             [false, false, false, false, true]

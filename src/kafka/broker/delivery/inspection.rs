@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// Bytes that a node reads in one refresh, for all of its queues.
-const BYTES_MAX: usize = 8 << 20;
+const REFRESH_READ_BYTES_MAX: usize = 8 << 20;
 
 /// How many offsets the search for a queue's first delayed job may fall behind the log's end. If it
 /// falls further behind, it skips ahead, so a busy queue is only sampled.
@@ -45,7 +45,7 @@ impl<'a> Inspection<'a> {
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
-        self.bytes >= BYTES_MAX
+        self.bytes >= REFRESH_READ_BYTES_MAX
     }
 
     /// Runs the background reads of one queue. Failed reads are ignored, since a fetch reports
@@ -53,10 +53,10 @@ impl<'a> Inspection<'a> {
     pub(super) async fn inspect(&mut self, queue: &Queue, is_compacted: bool) {
         if !self.is_exhausted() {
             let _ = self.find_first_delay(queue).await;
-            let _ = self.look_ahead(queue).await;
+            let _ = self.read_ahead(queue).await;
             if is_compacted {
-                let _ = self.verify(queue, VerificationScope::Blocking).await;
-                let _ = self.verify(queue, VerificationScope::All).await;
+                let _ = self.verify_waiting_jobs(queue, VerificationScope::Blocking).await;
+                let _ = self.verify_waiting_jobs(queue, VerificationScope::All).await;
             }
         }
         let mut inner = queue.lock();
@@ -68,7 +68,7 @@ impl<'a> Inspection<'a> {
     }
 
     /// Reads ahead of the group's fetches, to find delayed jobs while the members are busy or away.
-    async fn look_ahead(&mut self, queue: &Queue) -> Result<(), Error> {
+    async fn read_ahead(&mut self, queue: &Queue) -> Result<(), Error> {
         let Ok(mut reader) = queue.reader.try_lock() else { return Ok(()) };
         let Reader { sizes, ahead, .. } = &mut *reader;
         if ahead.is_exhausted() || !self.memory.allows_read_ahead() {
@@ -90,7 +90,7 @@ impl<'a> Inspection<'a> {
     }
 
     /// Reads a few batches at `from`, and charges them to the budget.
-    async fn sample(&mut self, queue: &Queue, from: Offset) -> Result<Read, Error> {
+    async fn read_sample(&mut self, queue: &Queue, from: Offset) -> Result<Read, Error> {
         let read =
             queue.read(from, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
         self.bytes += read.bytes.len();
@@ -111,7 +111,7 @@ impl<'a> Inspection<'a> {
         if offsets.is_empty() || queue.partition.tiered().is_remote(offsets.start) {
             return Ok(());
         }
-        let read = self.sample(queue, offsets.start).await?;
+        let read = self.read_sample(queue, offsets.start).await?;
         if !queue.detect_first_delay(&read).await?
             && let Some(offsets) = read.offsets()
         {
@@ -122,12 +122,12 @@ impl<'a> Inspection<'a> {
 
     /// Checks that a few waiting jobs are still in a compacted log. A job that compaction removed
     /// is counted as expired, and no longer blocks its key.
-    async fn verify(&mut self, queue: &Queue, scope: VerificationScope) -> Result<(), Error> {
+    async fn verify_waiting_jobs(&mut self, queue: &Queue, scope: VerificationScope) -> Result<(), Error> {
         let compactions = queue.partition.compaction().runs();
         let Some(offset) = queue.lock().state.next_to_verify(scope, compactions) else {
             return Ok(());
         };
-        let read = self.sample(queue, offset).await?;
+        let read = self.read_sample(queue, offset).await?;
         let (scan, _) = queue.unpack(read.is_compressed(), move || read.scan(offset, None)).await?;
         queue.lock_refreshed()?.state.verify(scope, &scan);
         Ok(())
@@ -135,13 +135,13 @@ impl<'a> Inspection<'a> {
 }
 
 impl Queue {
-    /// Waits for the downloads from the bucket that fetches start but do not wait for, and records
-    /// their failures. The health report thus shows a failure even while the members work on other
-    /// jobs. Never returns.
+    /// Reports failed downloads from the bucket. A fetch starts such a download but does not wait
+    /// for it, so this task does. The health report thus shows a failure even while the members
+    /// work on other jobs. Never returns.
     pub(super) async fn watch_downloads(&self) {
         loop {
             self.downloads_wakeup.notified().await;
-            while let Some(why) = Box::pin(self.download_failure()).await {
+            while let Some(why) = Box::pin(self.probe_download()).await {
                 self.lock().risks.set_unreadable(Some(why));
                 tokio::time::sleep(Duration::from_millis(REFRESH_MS)).await;
             }
@@ -151,7 +151,7 @@ impl Queue {
 
     /// Downloads the next job if only the bucket (the object store) has it. Returns the cause if
     /// that fails.
-    async fn download_failure(&self) -> Option<String> {
+    async fn probe_download(&self) -> Option<String> {
         let log = self.partition.tiered();
         let (offset, isolation, _) =
             self.next_read().ok()?.filter(|(at, ..)| log.is_remote(*at))?;

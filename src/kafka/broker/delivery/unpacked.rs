@@ -19,13 +19,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// A smaller batch is always sent whole.
 const TRIMMED_BYTES_MIN: usize = 512;
 /// The most batches that one share-partition keeps unpacked, because it delivers them in parts.
-const UNPACKED_BATCHES_MAX: usize = 64;
+const CACHED_BATCHES_MAX: usize = 64;
 /// How long an unpacked batch stays cached. A record that compaction has removed may still be
 /// delivered from the cache during that time.
-const UNPACKED_MS_MAX: i64 = 5_000;
+const CACHE_AGE_MS_MAX: i64 = 5_000;
 
-/// The acquired offsets of a batch, if trimming is worthwhile: they are at most half of its
-/// offsets, and its size, `bytes`, is not too small.
+/// Returns the acquired ranges within a batch of size `bytes`. Returns `None` if trimming is not
+/// worthwhile, because the batch is small or more than half of its offsets are acquired.
 pub(super) fn ranges_to_trim_to(
     batch: &Range<Offset>,
     bytes: usize,
@@ -115,13 +115,13 @@ struct CachedBatch {
     batch: UnpackedBatch,
     /// The isolation level under which the batch is deliverable.
     isolation: Isolation,
-    /// The time from which `UNPACKED_MS_MAX` counts.
+    /// When the batch was cached, on the monotonic clock.
     since_ms: i64,
     /// The batch's share of the node's memory budget, which is returned on drop.
     _memory: OwnedSemaphorePermit,
 }
 
-/// The batches that a share-partition last delivered a part of, oldest first.
+/// A share-partition's recently trimmed batches, in unpacked form and oldest first.
 #[derive(Debug)]
 pub(super) struct UnpackedCache {
     cached: VecDeque<CachedBatch>,
@@ -146,7 +146,7 @@ impl UnpackedCache {
     /// Keeps a batch if there is memory for it.
     pub(super) fn keep(&mut self, batch: UnpackedBatch, isolation: Isolation, since_ms: i64) {
         let bytes = u32::try_from(batch.bytes + batch.stored.len()).unwrap_or(u32::MAX);
-        while (self.cached.len() >= UNPACKED_BATCHES_MAX
+        while (self.cached.len() >= CACHED_BATCHES_MAX
             || self.memory.available_permits() < bytes as usize)
             && self.cached.pop_front().is_some()
         {}
@@ -156,6 +156,6 @@ impl UnpackedCache {
     }
 
     pub(super) fn expire(&mut self, now_ms: i64) {
-        self.cached.retain(|cached| now_ms - cached.since_ms < UNPACKED_MS_MAX);
+        self.cached.retain(|cached| now_ms - cached.since_ms < CACHE_AGE_MS_MAX);
     }
 }

@@ -147,7 +147,7 @@ impl Shares {
         Ok(all)
     }
 
-    /// Stores a change. `Ok` means that it is replicated, and says whether the job index had space
+    /// Stores a change, and waits until it is replicated. Returns whether the job index had space
     /// for all `pages`. `expired` counts the records that left the log before the group finished
     /// them.
     pub async fn write(
@@ -186,9 +186,9 @@ impl Shares {
         }
     }
 
-    /// Asks each shard for the lowest offset in each dead-letter partition that must not be deleted
-    /// yet, because a new leader may search from there for dead letters that were already written.
-    /// Returns `None` unless all shards respond. The caller bounds the wait.
+    /// Asks each shard from which offsets the dead-letter partitions must be kept. A new leader may
+    /// search from there for dead letters that were already written. Returns `None` unless all
+    /// shards respond. The caller bounds the wait.
     pub async fn holds(self: &Arc<Self>) -> Option<Vec<Holds>> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Some(Vec::new()) };

@@ -1,10 +1,12 @@
 //! The operations on the stored delivery state of share groups (KIP-932), and their outcomes. They
 //! travel between nodes, so variants are only ever appended, and obsolete ones keep their index.
 //!
-//! A job is a record to deliver, and is finished once it is acknowledged or archived. Its (dead)
-//! letter is the copy that goes to a dead-letter topic if the group gives up on it. A partition
-//! leader claims a share-partition to become its owner, the only writer of its state. A shard is
-//! the part of the coordinator that stores a group's state. The start offset is the
+//! A job is a record to deliver, and is finished once it is acknowledged or archived. If the group
+//! gives up on a job, a copy goes to a dead-letter topic. That copy is its dead letter, or just
+//! letter.
+//!
+//! A partition leader claims a share-partition to become its owner, the only writer of its state. A
+//! shard is the part of the coordinator that stores a group's state. The start offset is the
 //! share-partition's first offset that may be unfinished.
 
 use super::ranges::Ranges;
@@ -43,8 +45,8 @@ pub enum RecordState {
     Acquired([u8; 8]),
     /// Like `Archiving`, for a job that left the log while it waited.
     Removed,
-    /// Locked for an HTTP caller, which acknowledges it with a token called a receipt. The bytes
-    /// identify the holder that the receipt names.
+    /// Like `Acquired`, but locked to an HTTP caller. The caller acknowledges the record with a
+    /// receipt, which names its holder. These bytes identify that holder.
     Held([u8; 8]),
 }
 
@@ -111,8 +113,8 @@ pub struct DeadLetterMark {
     pub is_sealed: bool,
 }
 
-/// For each partition of a dead-letter topic, the lowest offset from which a new leader may still
-/// search it (see `DeadLetterMark`). Records from there on must not be deleted.
+/// The offset in each dead-letter partition from which no record may be deleted. A new leader may
+/// still search from there for letters that were already written (see `DeadLetterMark`).
 pub(crate) type Holds = BTreeMap<PartitionId, Offset>;
 
 /// The right to write one share-partition. A shard never issues a token twice.
@@ -155,7 +157,7 @@ pub struct Write {
     pub mark: Option<DeadLetterMark>,
 }
 
-/// A page of a share-partition's job index, which stores the key hashes and delivery times of
+/// A page of a share-partition's job index. The index stores the key hashes and delivery times of
 /// waiting jobs, so that a new leader need not read them from the log. Only the partition's leaders
 /// interpret its bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,8 +237,8 @@ pub enum Operation {
     Load { key: Key, leader_epoch: LeaderEpoch },
     /// Like `Describe`, but only the number of finished offsets is exact.
     Summarize { group: Arc<str>, after: Option<PartitionId> },
-    /// Reads the ranges in Archiving from `first` to `last`, if the owner may write their letters
-    /// to this topic now.
+    /// Reads the ranges from `first` to `last` that wait for their dead letters. It fails unless
+    /// the owner may write those letters to `topic` now.
     DueLettersIn { key: Key, token: Token, topic: TopicId, first: Offset, last: Offset },
     /// Like `Reset`, but offsets that are already finished stay finished.
     Finish { key: Key, start: Offset, finished: Vec<Range> },

@@ -36,8 +36,8 @@ pub(super) struct Markers {
     /// Calls other nodes. Without it, only this node's partitions can be written.
     pub(super) network: Option<Arc<Network>>,
     pub(super) config: Config,
-    /// Numbers the calls that carry markers, so that a receiver can reject one that was retried
-    /// since.
+    /// Numbers the calls that carry markers. A receiver can thus reject a delayed call that its
+    /// sender has given up on.
     pub(super) attempts: Attempts,
 }
 
@@ -86,7 +86,7 @@ impl Markers {
                 }
             }
             let sends =
-                by_leader.into_iter().map(|(node, names)| self.send(&image, node, marker, names));
+                by_leader.into_iter().map(|(node, names)| self.send_to_leader(&image, node, marker, names));
             partitions.extend(join_all(sends).await.into_iter().flatten());
             if partitions.is_empty() {
                 return;
@@ -96,7 +96,7 @@ impl Markers {
     }
 
     /// One attempt on one leader. Returns the partitions to retry.
-    async fn send(
+    async fn send_to_leader(
         &self,
         image: &Image,
         leader: NodeId,
@@ -123,7 +123,7 @@ impl Markers {
             let codes = tokio::select! {
                 biased;
                 codes = network.call(leader, request) => codes,
-                () = self.fenced(leader) => None,
+                () = self.wait_until_fenced(leader) => None,
             };
             if codes.is_none() {
                 self.attempts.abandon();
@@ -138,7 +138,7 @@ impl Markers {
     }
 
     /// Resolves once a node has lost its leaderships, so that a call need not run to its deadline.
-    async fn fenced(&self, node: NodeId) {
+    async fn wait_until_fenced(&self, node: NodeId) {
         loop {
             sleep(Duration::from_millis(MARKER_BACKOFF_MS_MAX)).await;
             if !self.groups.local.metadata.image().is_alive(node) {
@@ -147,9 +147,10 @@ impl Markers {
         }
     }
 
-    /// Appends a marker to a partition that this node leads, and waits until it is replicated. For
-    /// a marker from another node, `sent` has the call's attempt number and the leader epoch that
-    /// it was sent to. They let the append reject a late call that was retried since.
+    /// Appends a marker to a partition that this node leads, and waits until it is replicated. If
+    /// the marker comes from another node, `sent` has the call's attempt number, and the leader
+    /// epoch that the sender expected. They let the append reject a delayed call that its sender
+    /// has given up on.
     pub(super) async fn write_local(
         &self,
         marker: &Marker,

@@ -81,7 +81,7 @@ impl Readiness {
             let message = format!("the metadata quorum member failed: {reason}; restart the node");
             add(codes::METADATA_FAILED, &message);
         } else if self.quorum.is_without_quorum() && !self.quorum.is_locked_out() {
-            add(codes::NO_CONTROLLER, &self.no_quorum());
+            add(codes::NO_CONTROLLER, &self.no_quorum_message());
         } else if !is_registered {
             // Nothing is added, because the `not_serving` finding above already gives the reason.
         } else if !status.unfenced {
@@ -142,7 +142,7 @@ impl Readiness {
     }
 
     /// Why no controller responds, as far as this node can tell.
-    fn no_quorum(&self) -> String {
+    fn no_quorum_message(&self) -> String {
         if let Some(other) = self.metadata.conflicting().first() {
             return format!(
                 "no controller responds; this node and node {other} hold different histories; start the \

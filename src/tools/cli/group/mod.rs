@@ -249,8 +249,8 @@ async fn delete_one(
     Ok(existed)
 }
 
-/// Returns the `fallback` of [`group_failure`] for a request that changes a group. Its advice names
-/// the command that shows the group.
+/// Returns a function that converts the error of a request that changes a group into a failure. The
+/// failure's advice names the command that shows the group.
 fn change_failure(group: &str) -> impl FnOnce(Error) -> Failure {
     let show_command = format!("purlin group describe {}", shell_word(group));
     move |error| Failure::of_change(error, &show_command)

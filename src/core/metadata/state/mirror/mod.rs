@@ -97,7 +97,7 @@ pub struct Mirror {
     pub is_paused: bool,
     /// Whether the mirror still takes on new topics.
     pub intake: Intake,
-    /// Why the last promotion changed nothing.
+    /// The reason why the last promotion was refused.
     pub refusal: Option<String>,
     /// Whether the mirror has put the schema registry into import mode.
     pub holds_registry: bool,
@@ -155,15 +155,16 @@ pub struct Checkpoint {
     pub source_end: Option<Offset>,
     /// The copy has every record that the source had at this time.
     pub synced_at: Option<TimestampMs>,
-    /// The time until which the source's compaction keeps the tombstones and transaction markers
-    /// that the copy still lacks.
+    /// The source's compaction removes tombstones and transaction markers after a while. Until this
+    /// time, it keeps those that have not been copied yet.
     pub safe_until: Option<TimestampMs>,
     /// Whether the source's compaction may have removed such a tombstone or marker, so that the
     /// copy has to be compared with the source.
     pub is_doubted: bool,
     /// The last offsets that the source deleted before they were copied, and when that was seen.
     pub skipped: Option<(Range<Offset>, TimestampMs)>,
-    /// The reason why further copying could mix two histories, if the partition has stopped.
+    /// Why the copying of the partition has stopped, if it has. It stops when it could otherwise
+    /// mix two different histories of the log.
     pub stopped: Option<String>,
 }
 
@@ -171,7 +172,7 @@ pub struct Checkpoint {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fork {
     pub offset: Offset,
-    /// The first offsets of the transactions that were open there.
+    /// The first offset of each transaction that was still open at the fork.
     pub aborted: Vec<Offset>,
 }
 
@@ -198,13 +199,15 @@ pub struct Link {
     pub is_promoted: bool,
     /// Whether the source's topic was made to refuse writes.
     pub is_source_fenced: bool,
-    /// The source was written after the promotion, so offsets past a fork are ambiguous.
+    /// Whether the source's topic received writes after the promotion. An offset past a fork can
+    /// then mean a different record in each cluster.
     pub is_overrun: bool,
     /// Whether the topic became a copy through a failback.
     pub is_failback: bool,
     /// Whether a local topic with this id was deleted earlier.
     pub was_deleted: bool,
-    /// The name of the mirror that took the topic to another cluster, and that cluster's id.
+    /// This is set on a source topic that has moved to another cluster. It has the mirror's name
+    /// and that cluster's id.
     pub moved: Option<(String, String)>,
 }
 
@@ -299,7 +302,7 @@ impl Mirrors {
     }
 
     /// Whether a mirror may later create a topic of this name.
-    pub fn reserves(&self, topic: &str) -> bool {
+    pub fn reserves_topic_name(&self, topic: &str) -> bool {
         self.by_name
             .values()
             .any(|mirror| mirror.intake != Intake::Closed && mirror.settings.selects(topic))
@@ -346,7 +349,7 @@ impl State {
 
     /// Whether a copy may later need this name, so that it must not be created automatically.
     pub fn is_topic_name_reserved(&self, topic: &str) -> bool {
-        self.mirrors.reserves(topic)
+        self.mirrors.reserves_topic_name(topic)
     }
 
     /// Why a mirror keeps clients from changing the topic's records.

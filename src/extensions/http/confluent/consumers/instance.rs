@@ -51,7 +51,8 @@ pub(super) struct Instance {
     /// The positions that the last poll moved. They stay here until the client commits them or
     /// polls again, and no rebalance is applied meanwhile.
     unconfirmed: Vec<Commit>,
-    /// Where the records of a poll begin, until its response is sent.
+    /// The positions from before the last poll, with which it can be undone if its response does
+    /// not reach the client.
     poll_starts: Vec<ReadPosition>,
     /// The offsets of the last automatic commit, so that an unchanged commit is not repeated.
     committed: Vec<Commit>,
@@ -125,7 +126,7 @@ impl Instance {
         match command {
             Command::Poll(poll) => return self.poll(caller, &poll).boxed().await,
             Command::HeadRecords(poll) => {
-                return self.check_accepted(&poll).map(|()| records::head(self.format()));
+                return self.check_accept_header(&poll).map(|()| records::head(self.format()));
             }
             Command::Commit(commits) => return self.commit(caller, commits).await,
             Command::Committed(partitions) => {
@@ -315,7 +316,7 @@ impl Instance {
     }
 
     /// Fails if the poll's `Accept` header names formats, but not this instance's.
-    fn check_accepted(&self, poll: &Poll) -> Result<(), Error> {
+    fn check_accept_header(&self, poll: &Poll) -> Result<(), Error> {
         let format = self.format();
         if !poll.accepted.is_empty() && !poll.accepted.contains(&format) {
             return Err(confluent_error(
@@ -327,7 +328,7 @@ impl Instance {
     }
 
     async fn poll(&mut self, caller: &Caller, poll: &Poll) -> Result<Response, Error> {
-        self.check_accepted(poll)?;
+        self.check_accept_header(poll)?;
         let Settings { format, reset, .. } = self.settings;
         let until = Instant::now() + poll.timeout.unwrap_or(self.settings.timeout);
         let session = caller.session().await?;

@@ -38,7 +38,7 @@ struct Body<'a> {
 /// One record, as the client posted it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Posted<'a> {
+struct PostedRecord<'a> {
     #[serde(borrow)]
     key: Option<&'a RawValue>,
     value: Option<&'a RawValue>,
@@ -47,12 +47,12 @@ struct Posted<'a> {
     timestamp: Option<&'a RawValue>,
 }
 
-fn invalid(cause: impl Into<String>) -> Error {
+fn invalid_body(cause: impl Into<String>) -> Error {
     error::confluent_error(error::INVALID_BODY, cause)
 }
 
 /// Adds the position of the failed record to `error`.
-fn at_record(error: Error, index: usize) -> Error {
+fn with_record_index(error: Error, index: usize) -> Error {
     error.at(&format!("records[{index}]"))
 }
 
@@ -111,8 +111,8 @@ struct RecordParser<'a> {
 }
 
 impl RecordParser<'_> {
-    fn record(&self, json: &RawValue, budget: &WorkBudget<'_>) -> Result<ProducerRecord, Error> {
-        let posted: Posted<'_> = object(json.get().as_bytes()).map_err(invalid)?;
+    fn parse_record(&self, json: &RawValue, budget: &WorkBudget<'_>) -> Result<ProducerRecord, Error> {
+        let posted: PostedRecord<'_> = object(json.get().as_bytes()).map_err(invalid_body)?;
         let encode = |part: Part| {
             let Some(json) = part.pick(posted.key, posted.value) else { return Ok(None) };
             let name = part.name();
@@ -131,22 +131,22 @@ impl RecordParser<'_> {
         Ok(ProducerRecord {
             topic: self.target.rules().name.clone(),
             partition: self.partition.or(posted.partition),
-            timestamp_ms: timestamp(posted.timestamp).map_err(invalid)?,
+            timestamp_ms: timestamp(posted.timestamp).map_err(invalid_body)?,
             key: encode(Part::Key)?,
             value: encode(Part::Value)?,
-            headers: headers(posted.headers).map_err(invalid)?,
+            headers: headers(posted.headers).map_err(invalid_body)?,
         })
     }
 
     /// Parses `list`, the body's `records` array, into `records`. The array is known to be valid
     /// JSON.
-    async fn read(&self, list: &str, records: &mut Records) -> Result<(), Error> {
+    async fn parse_all(&self, list: &str, records: &mut Records) -> Result<(), Error> {
         let mut parse = |budget: &WorkBudget<'_>| {
             records.clear();
             let all: Vec<&RawValue> =
-                serde_json::from_str(list).map_err(|error| invalid(error.to_string()))?;
+                serde_json::from_str(list).map_err(|error| invalid_body(error.to_string()))?;
             all.iter().enumerate().try_for_each(|(index, json)| {
-                records.push(self.record(json, budget).map_err(|error| at_record(error, index))?)
+                records.push(self.parse_record(json, budget).map_err(|error| with_record_index(error, index))?)
             })
         };
         self.target.compute(self.schema_ids() != [None; 2], list.len(), &mut parse).await
@@ -175,13 +175,13 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let json = without_bom(&bytes);
     let body: Body<'_> =
         object(json).map_err(|cause| match serde_json::from_slice::<IgnoredAny>(json) {
-            Ok(_) => invalid(cause),
+            Ok(_) => invalid_body(cause),
             Err(error) => Error::bad_request(format!("the body is not JSON: {error}")),
         })?;
     let list = body.records.get();
     let count = serde_json::from_str::<Vec<IgnoredAny>>(list).map_or(0, |all| all.len());
     if count == 0 {
-        return Err(invalid("records must be a list of at least one record"));
+        return Err(invalid_body("records must be a list of at least one record"));
     }
     let mut records = Records::new(bytes.clone());
     records.reserve(target.memory(), count, list.len()).await?;
@@ -192,12 +192,12 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         key: encoder(&call, format, &body, Part::Key).await?,
         value: encoder(&call, format, &body, Part::Value).await?,
     };
-    parser.read(list, &mut records).await?;
+    parser.parse_all(list, &mut records).await?;
     let ids = parser.schema_ids();
     let reservation = records.reservation();
     let outcomes = target.write(records, key).await;
     let outcomes =
-        outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, at_record))?;
+        outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, with_record_index))?;
     let failure = Outcome::decisive_error(&outcomes);
     let text = reservation.attach(render(&outcomes, ids, failure));
     Ok(match failure {

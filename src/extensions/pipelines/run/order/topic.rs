@@ -2,11 +2,13 @@
 //! for a sink that keeps one row for each key.
 //!
 //! A record is *displaced* if it is outside the partition that its key hashes to, as after an
-//! addition of partitions. A *scan* reads a window ahead of the sink to find the *moved* keys,
-//! which are in several partitions. It yields *gates*, at which a record waits for an earlier one
-//! in another partition, and *obsolete* records, which are dropped because the sink has a later
-//! one. An *instance* is one process of the pipeline, and a *position* is the offset up to which
-//! the sink has a partition's records. A *period* is the range of records between two additions of
+//! addition of partitions. A key has *moved* if it is in several partitions. A *scan* reads a
+//! window ahead of the sink to find such keys. It sets a *gate* where a record must wait for an
+//! earlier one in another partition. It marks a record as *obsolete*, to be dropped, if the sink
+//! already has a later one.
+//!
+//! An *instance* is one process of the pipeline, and a *position* is the offset up to which the
+//! sink has a partition's records. A *period* is the range of records between two additions of
 //! partitions.
 
 use super::super::forks::unless_transient;
@@ -31,7 +33,7 @@ use tokio::time::Instant;
 
 /// How long windows are scanned after an addition of partitions, or a displaced record. It is twice
 /// the time after which Kafka's producers refresh their metadata.
-const SCAN_PERIOD: Duration = Duration::from_secs(600);
+const SCAN_DURATION: Duration = Duration::from_secs(600);
 
 /// How many offsets at the front of each partition are hashed before a window opens without a scan.
 const PROBE_OFFSETS: i64 = 1_000;
@@ -53,7 +55,7 @@ struct Window {
     count: usize,
     /// The moved keys that the window's scan has found. It is `None` if there was no scan.
     moves: Option<MovedKeyOrder>,
-    /// How long no position may move before the window is given up.
+    /// The window is given up if no position advances for this long.
     gate_wait: Duration,
 }
 
@@ -88,8 +90,8 @@ pub(super) struct TopicOrder {
     ordered_below: Option<Vec<Offset>>,
     /// The earliest time for the next query of the logs, or of the offsets of other instances.
     next_poll: Instant,
-    /// When a position last moved.
-    moved_at: Instant,
+    /// When a position last changed, or the last window was opened.
+    position_changed_at: Instant,
     /// The earliest time for the next warning.
     warning_due: Instant,
 }
@@ -102,7 +104,7 @@ impl TopicOrder {
         policy: MovedKeys,
     ) -> Result<Self, Error> {
         let partition_additions = PartitionAdditions::load(cluster, topic, count).await?;
-        let age = partition_additions.last_at().map_or(SCAN_PERIOD, |at| {
+        let age = partition_additions.last_at().map_or(SCAN_DURATION, |at| {
             Duration::from_millis(SystemClock.now().0.saturating_sub(at.0).max(0).unsigned_abs())
         });
         let now = Instant::now();
@@ -114,10 +116,10 @@ impl TopicOrder {
             window: None,
             pending_window: None,
             must_scan: false,
-            scan_until: now + SCAN_PERIOD.saturating_sub(age),
+            scan_until: now + SCAN_DURATION.saturating_sub(age),
             ordered_below: None,
             next_poll: now,
-            moved_at: now,
+            position_changed_at: now,
             warning_due: now,
         })
     }
@@ -130,7 +132,7 @@ impl TopicOrder {
     pub(super) fn limit(&self, index: usize) -> Offset {
         let position = self.positions[index].unwrap_or_default();
         let Some(window) = &self.window else { return position };
-        let gate = window.moves.as_ref().map(|moves| moves.gates.limit(index, &self.known()));
+        let gate = window.moves.as_ref().map(|moves| moves.gates.limit(index, &self.positions_or_zero()));
         window.ends[index].min(gate.unwrap_or(NO_LIMIT)).max(position)
     }
 
@@ -181,13 +183,13 @@ impl TopicOrder {
         }
         let is_exhausted = self.window.as_ref().is_none_or(|window| {
             own_positions.iter().all(|(index, at)| *at >= window.ends[*index])
-                || self.moved_at.elapsed() >= window.gate_wait
+                || self.position_changed_at.elapsed() >= window.gate_wait
         });
         if is_exhausted && own_positions.iter().all(|own_position| is_blocked(self, own_position)) {
             let began = Instant::now();
             self.window = self.next_window(scanner, own_positions).await?;
             if let Some(window) = &mut self.window {
-                (window.gate_wait, self.moved_at) =
+                (window.gate_wait, self.position_changed_at) =
                     (GATE_WAIT + 4 * began.elapsed(), Instant::now());
             }
         }
@@ -196,12 +198,12 @@ impl TopicOrder {
 
     fn set_position(&mut self, index: usize, position: Option<Offset>) {
         if std::mem::replace(&mut self.positions[index], position) != position {
-            self.moved_at = Instant::now();
+            self.position_changed_at = Instant::now();
         }
     }
 
     /// Returns the position in each partition, with 0 for an unknown one.
-    fn known(&self) -> Vec<Offset> {
+    fn positions_or_zero(&self) -> Vec<Offset> {
         self.positions.iter().map(|position| position.unwrap_or_default()).collect()
     }
 
@@ -219,10 +221,10 @@ impl TopicOrder {
         let from: Vec<Offset> = all_bounds.iter().map(|bounds| bounds.position).collect();
         if self.pending_window.is_none() {
             let period = self.partition_additions.period(&all_bounds);
-            let is_in_scan_period = period.ends.is_none() && Instant::now() < self.scan_until;
-            let must_scan = self.must_scan || period.is_mixed || is_in_scan_period;
+            let is_before_scan_until = period.ends.is_none() && Instant::now() < self.scan_until;
+            let must_scan = self.must_scan || period.is_mixed || is_before_scan_until;
             if self.policy == MovedKeys::Ignore
-                || (!must_scan && self.probe(scanner, &period, &from).await?)
+                || (!must_scan && self.first_records_fit_partitioner(scanner, &period, &from).await?)
             {
                 self.ordered_below = None;
                 let ends = period.ends.unwrap_or_else(|| vec![NO_LIMIT; from.len()]);
@@ -235,7 +237,7 @@ impl TopicOrder {
             }
             self.must_scan |= !must_scan;
             self.pending_window =
-                self.pending_window(scanner, period, &all_bounds, own_positions).await?;
+                self.plan_window(scanner, period, &all_bounds, own_positions).await?;
         }
         let Some(mut pending_window) = self.pending_window.take() else { return Ok(None) };
         let stable =
@@ -267,7 +269,7 @@ impl TopicOrder {
             let start = start.unwrap_or_default();
             PartitionOffsets { start, position: position.max(start), end }
         };
-        Ok(starts.into_iter().zip(ends).zip(self.known()).map(bounds).collect())
+        Ok(starts.into_iter().zip(ends).zip(self.positions_or_zero()).map(bounds).collect())
     }
 
     /// Lists an offset of each partition. It asks each leader once, so that a leader which cannot
@@ -298,7 +300,7 @@ impl TopicOrder {
 
     /// Whether the first unread records are all in the partitions that their keys hash to. Moved
     /// keys show there, since a partition's older records come first.
-    async fn probe(
+    async fn first_records_fit_partitioner(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
         period: &LayoutPeriod,
@@ -323,7 +325,7 @@ impl TopicOrder {
 
     /// Fixes the ends of the next window. Returns `None` if this instance has nothing to read, or
     /// if a partition cannot be scanned now.
-    async fn pending_window(
+    async fn plan_window(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
         period: LayoutPeriod,
@@ -380,7 +382,7 @@ impl TopicOrder {
         // *Suspects* are keys that may have moved.
         if key_scan.has_suspects() {
             let ordered_below = self.ordered_below.as_deref().unwrap_or(&period.starts);
-            let starts = look_back(scanner, &key_scan, ordered_below, from).await?;
+            let starts = look_back_starts(scanner, &key_scan, ordered_below, from).await?;
             let rules = Rules {
                 partitioner: self.partitioner,
                 additions: if period.follows_addition {
@@ -406,7 +408,7 @@ impl TopicOrder {
         self.check_conflicts(scanner.topic, &mut moves, from)?;
         let (partitioner, fits) = key_scan.best(self.partitioner);
         if !fits && period.ends.is_none() {
-            self.scan_until = Instant::now() + SCAN_PERIOD;
+            self.scan_until = Instant::now() + SCAN_DURATION;
         }
         (self.partitioner, self.must_scan) = (partitioner, false);
         // With several instances, the order is known only up to `from`, because another instance
@@ -445,19 +447,19 @@ impl TopicOrder {
                  moved_keys = \"continue\" in [source] to go by the timestamps, which may leave stale rows"
             )));
         }
-        if self.may_warn() {
+        if self.claim_warning_if_due() {
             purlin_base::warn!("{cause}; rows may be stale");
         }
         Ok(())
     }
 
     fn warn_of_wait(&mut self, topic: &str, index: usize, cause: &str) {
-        if self.moved_at.elapsed() >= WARNING_INTERVAL && self.may_warn() {
+        if self.position_changed_at.elapsed() >= WARNING_INTERVAL && self.claim_warning_if_due() {
             purlin_base::warn!("waiting to put moved keys in order: {topic}-{index} {cause}");
         }
     }
 
-    fn may_warn(&mut self) -> bool {
+    fn claim_warning_if_due(&mut self) -> bool {
         let is_due = Instant::now() >= self.warning_due;
         if is_due {
             self.warning_due = Instant::now() + WARNING_INTERVAL;
@@ -466,9 +468,10 @@ impl TopicOrder {
     }
 }
 
-/// Returns the offset in each partition from which already applied records may be later than the
-/// displaced records of the scan.
-async fn look_back(
+/// Returns the offset in each partition at which the comparison of keys must start. It can lie
+/// below `from`, because the sink may already have records that are later than the scan's displaced
+/// ones.
+async fn look_back_starts(
     scanner: &Scanner<'_, '_>,
     key_scan: &KeyHashScan,
     ordered_below: &[Offset],

@@ -14,7 +14,7 @@ use purlin_coordinator::{Caller, Error, Request, Response};
 use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
 
 /// The number of groups that one request handles before it yields to other tasks.
-const GROUPS_PER_TURN: usize = 64;
+const GROUPS_PER_YIELD: usize = 64;
 
 /// Every operation that exists on a group, as bits (KIP-430): read, delete, describe, describe
 /// configs, alter configs. Without access control everything is allowed.
@@ -66,12 +66,13 @@ pub(super) fn check_protocol(broker: &Broker, protocol: &str) -> Result<(), Refu
     Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
 }
 
-/// The message for an error of [`send_request`].
+/// The error message for a code from [`send_request`]. Only a refusal by `admit` has one.
 pub(super) fn message(code: ErrorCode) -> Option<Str> {
     (code == ErrorCode::PolicyViolation).then(|| Str::from_static(REFUSAL))
 }
 
-/// The state that a member's request may add to the coordinator, sized by the request.
+/// Estimates the state that a member's request adds to the coordinator, for `admit`. The estimate
+/// is the size of the request.
 pub(super) fn member(call: &Call, is_new: bool) -> Addition<'static> {
     if is_new { Addition::Member(call.frame_bytes) } else { Addition::Update(call.frame_bytes) }
 }
@@ -161,10 +162,10 @@ impl ResponseBudget {
         Self { left: GROUP_RESPONSE_BYTES_MAX.min(broker.hooks.pools.responses.bytes()) }
     }
 
-    /// Whether another group may be asked for.
+    /// Checks that the response has room for another group.
     ///
-    /// # Errors
-    /// A code on which clients ask again, for the groups that are missing.
+    /// # Errors If the response is full, the error is one that makes clients request the group
+    /// again.
     pub(super) fn check(&self) -> Result<(), ErrorCode> {
         if self.left > 0 { Ok(()) } else { Err(ErrorCode::CoordinatorLoadInProgress) }
     }
@@ -173,16 +174,16 @@ impl ResponseBudget {
     pub(super) fn take(&mut self, row: &impl Wire, version: i16) {
         let mut writer = Writer::new();
         row.write(&mut writer, Layout { version, flexible: true, nullable: false });
-        self.left = self.left.saturating_sub(writer.len() + ROW_BYTES);
+        self.left = self.left.saturating_sub(writer.len() + ROW_OVERHEAD_BYTES);
     }
 }
 
 /// The bytes of memory that a group's response entry takes in addition to its encoded size.
-const ROW_BYTES: usize = 128;
+const ROW_OVERHEAD_BYTES: usize = 128;
 
 /// Gives other tasks a turn every now and then in a loop over many groups.
 pub(super) async fn yield_periodically(handled_count: usize) {
-    if handled_count % GROUPS_PER_TURN == GROUPS_PER_TURN - 1 {
+    if handled_count % GROUPS_PER_YIELD == GROUPS_PER_YIELD - 1 {
         tokio::task::yield_now().await;
     }
 }

@@ -25,7 +25,8 @@ pub(in crate::kafka) const GROUP_ERROR_SINCE: i16 = 2;
 /// First version that knows UNSTABLE_OFFSET_COMMIT.
 const UNSTABLE_SINCE: i16 = 7;
 
-/// librdkafka's `RD_KAFKA_OFFSET_STORED`. Other clients read it as "no offset", as they do -1.
+/// The value of librdkafka's `RD_KAFKA_OFFSET_STORED`, which tells it to fetch the committed
+/// offset. Other clients read it as "no offset", as they do -1.
 const OFFSET_TO_BE_FETCHED: Offset = Offset(-1000);
 
 /// Handles the request.
@@ -41,7 +42,7 @@ pub(in crate::kafka) async fn handle(
     let mut budget = ResponseBudget::new(broker);
     for (handled_count, group) in request.groups.into_iter().enumerate() {
         let result = match budget.check() {
-            Ok(()) => fetch(broker, call, group, request.require_stable).await,
+            Ok(()) => fetch_from_coordinator(broker, call, group, request.require_stable).await,
             // The response is full, so this group gets an error and no rows.
             Err(error_code) => {
                 let group_id = group.group_id;
@@ -52,13 +53,13 @@ pub(in crate::kafka) async fn handle(
         results.push(result);
         groups::yield_periodically(handled_count).await;
     }
-    add_ages(broker, &mut results).await;
+    add_unread_record_ages(broker, &mut results).await;
     OffsetFetchResponse { groups: results, ..Default::default() }
 }
 
 /// Adds the age of the group's next unread record to each partition that has `POSITION_TAG`. That
 /// tagged field holds details of the group's lag, and only Purlin's tools ask for it.
-async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
+async fn add_unread_record_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
     let mut offsets = Vec::new();
     let mut rows = Vec::new();
     for topic in groups.iter_mut().flat_map(|group| &mut group.topics) {
@@ -87,7 +88,7 @@ async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
     }
 }
 
-async fn fetch(
+async fn fetch_from_coordinator(
     broker: &Broker,
     call: &Call,
     group: OffsetFetchGroup,
@@ -106,7 +107,7 @@ async fn fetch(
             ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
             other => other,
         };
-        failed_group(call.version, group, error_code)
+        failed_group_result(call.version, group, error_code)
     })
 }
 
@@ -116,7 +117,7 @@ async fn fetch(
 /// librdkafka ask again. On NOT_COORDINATOR alone, librdkafka finds the new coordinator but never
 /// asks it for the offsets, and so never reads its partitions. Other clients act on the group's
 /// error, and ignore the partitions.
-fn failed_group(
+fn failed_group_result(
     version: i16,
     group: OffsetFetchGroup,
     error_code: ErrorCode,
@@ -169,14 +170,14 @@ async fn fetch_single_group(
         topics: requested.clone(),
         ..Default::default()
     };
-    let result = fetch(broker, call, group, request.require_stable).await;
+    let result = fetch_from_coordinator(broker, call, group, request.require_stable).await;
     let failed = result.error_code != ErrorCode::None;
     let topics = if failed && call.version < GROUP_ERROR_SINCE {
         // These versions have no error field for the group, so each partition gets the error.
         requested
             .into_iter()
             .flatten()
-            .map(|topic| failed_topic(topic, result.error_code))
+            .map(|topic| failed_topic_result(topic, result.error_code))
             .collect()
     } else {
         let topics = result.topics.into_iter().map(|topic| OffsetFetchTopicResult {
@@ -189,7 +190,7 @@ async fn fetch_single_group(
     OffsetFetchResponse { topics, error_code: result.error_code, ..Default::default() }
 }
 
-fn failed_topic(topic: OffsetFetchGroupTopic, error_code: ErrorCode) -> OffsetFetchTopicResult {
+fn failed_topic_result(topic: OffsetFetchGroupTopic, error_code: ErrorCode) -> OffsetFetchTopicResult {
     let partitions =
         topic.partition_indexes.into_iter().map(|partition_index| OffsetFetchPartitionResult {
             partition_index,

@@ -33,16 +33,16 @@ use purlin_base::protocol::messages::write_txn_markers::{
 use purlin_base::types::ProducerEpoch;
 use purlin_security::access::{Operation, Resource};
 
-const DENIED: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
+const TRANSACTIONAL_ID_DENIED: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
 
-fn may_write(call: &Call, id: &str) -> bool {
+fn may_write_transactional_id(call: &Call, id: &str) -> bool {
     call.access.may(Operation::Write, Resource::transactional_id(id))
 }
 
 /// The error if the caller may not commit `group`'s offsets under the transactional id `id`.
 fn offsets_denial(call: &Call, id: &str, group: &str) -> Option<ErrorCode> {
-    if !may_write(call, id) {
-        return Some(DENIED);
+    if !may_write_transactional_id(call, id) {
+        return Some(TRANSACTIONAL_ID_DENIED);
     }
     groups::denies(call, Operation::Read, group).then_some(ErrorCode::GroupAuthorizationFailed)
 }
@@ -54,8 +54,8 @@ pub(in crate::kafka) fn init_producer_id(
     request: &mut InitProducerIdRequest,
 ) -> AuthDecision<InitProducerIdResponse> {
     let error_code = match &request.transactional_id {
-        Some(id) if may_write(call, id) => return AuthDecision::Allow,
-        Some(_) => DENIED,
+        Some(id) if may_write_transactional_id(call, id) => return AuthDecision::Allow,
+        Some(_) => TRANSACTIONAL_ID_DENIED,
         None if call.access.may_write_some_topic()
             || call.access.may(Operation::IdempotentWrite, Resource::CLUSTER) =>
         {
@@ -83,11 +83,11 @@ pub(in crate::kafka) fn add_partitions(
         let is_broker = call.access.may(Operation::ClusterAction, Resource::CLUSTER);
         return require!(is_broker, ClusterAuthorizationFailed);
     }
-    let owns_id = may_write(call, &request.v3_and_below_transactional_id);
+    let owns_id = may_write_transactional_id(call, &request.v3_and_below_transactional_id);
     let mut is_denied = !owns_id;
     let rows = request.v3_and_below_topics.iter().map(|topic| {
         let partition_error_code = if !owns_id {
-            DENIED
+            TRANSACTIONAL_ID_DENIED
         } else if !is_forbidden_topic(call.version, &topic.name)
             && call.access.may(Operation::Write, Resource::topic(&topic.name))
         {
@@ -153,7 +153,7 @@ pub(in crate::kafka) fn end(
     request: &mut EndTxnRequest,
 ) -> AuthDecision<EndTxnResponse> {
     type R = EndTxnRequest;
-    require!(may_write(call, &request.transactional_id), TransactionalIdAuthorizationFailed)
+    require!(may_write_transactional_id(call, &request.transactional_id), TransactionalIdAuthorizationFailed)
 }
 
 pub(in crate::kafka) fn describe(
@@ -164,7 +164,7 @@ pub(in crate::kafka) fn describe(
         let is_denied = !call.access.may(Operation::Describe, Resource::transactional_id(id));
         is_denied.then(|| TransactionState {
             transactional_id: id.clone(),
-            error_code: DENIED,
+            error_code: TRANSACTIONAL_ID_DENIED,
             ..Default::default()
         })
     });

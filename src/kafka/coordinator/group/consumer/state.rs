@@ -53,7 +53,8 @@ pub(in crate::group) struct ConsumerGroup {
     pub(super) is_stale: bool,
     /// The unfinished matching of the group's patterns against all topic names, if any.
     pub(super) scan: Option<Scan>,
-    /// For each pattern that ACLs limit: the member whose rights apply, and those rights.
+    /// A pattern matches only the topics that ACLs let one of its subscribers see. For each pattern
+    /// that is limited in this way, this has that member's id and rights.
     pub(super) viewers: BTreeMap<Str, (Str, super::Viewer)>,
     /// Tracks which members have not yet confirmed their assignments, so that the assignments are
     /// sent again.
@@ -147,8 +148,9 @@ impl ConsumerGroup {
             })
     }
 
-    /// The time from which offsets of unsubscribed topics expire: when the group became empty. With
-    /// members it is `TimestampMs::NONE`, and the commit time counts, as in Kafka.
+    /// The time from which the retention of offsets counts, for topics without subscribers. For an
+    /// empty group, it is when the group became empty. Otherwise it is `TimestampMs::NONE`, and
+    /// each offset's commit time counts, as in Kafka.
     pub(in crate::group) fn offset_expiry_start(&self) -> Option<TimestampMs> {
         Some(if self.is_empty() { self.target_time } else { TimestampMs::NONE })
     }
@@ -214,13 +216,13 @@ impl ConsumerGroup {
                 self.static_members.insert(instance.clone(), id.clone());
             }
         }
-        self.drop_if_gone(id);
+        self.remove_member_if_deleted(id);
     }
 
     /// Applies the record with a member's target assignment. `None` is a tombstone.
     pub(super) fn set_target(&mut self, id: &Str, target: Option<Partitions>) {
         self.members.entry(id.clone()).or_default().target = target;
-        self.drop_if_gone(id);
+        self.remove_member_if_deleted(id);
     }
 
     /// Applies the record with a member's current assignment. `None` is a tombstone.
@@ -234,11 +236,11 @@ impl ConsumerGroup {
         new.into_iter()
             .flat_map(CurrentAssignment::held)
             .for_each(|partition| adjust_count(&mut self.holders, partition, true));
-        self.drop_if_gone(id);
+        self.remove_member_if_deleted(id);
     }
 
     /// Removes a member once its metadata, target and current assignment have all been deleted.
-    fn drop_if_gone(&mut self, id: &Str) {
+    fn remove_member_if_deleted(&mut self, id: &Str) {
         if self.members.get(id).is_some_and(Member::is_gone) {
             self.members.remove(id);
             self.resends.forget(id);

@@ -1,6 +1,6 @@
-//! Reads committed offsets. OffsetFetch reads those of one group. Reports, and the export to the
-//! catalog (the backup of the cluster's state in object storage), read those of a whole shard
-//! (partition of `__consumer_offsets`).
+//! Reads committed offsets. OffsetFetch reads those of one group. Reports and exports read those of
+//! a whole shard, which is a partition of `__consumer_offsets`. An export goes to the catalog, the
+//! backup of the cluster's state in object storage.
 //!
 //! An offset that was never committed is no error: it is -1.
 //!
@@ -27,7 +27,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// The most bytes of commit metadata in one group's OffsetFetch response.
-const GROUP_FETCH_BYTES_MAX: usize = 16 * 1024 * 1024;
+const RESPONSE_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Bytes of offsets that an export reads under a shard's lock at a time.
 const CATALOG_PAGE_BYTES: usize = 256 * 1024;
@@ -153,7 +153,7 @@ impl GroupTable {
         let group = &request.group;
         let is_by_id = caller.version >= BY_ID_FROM;
         let fetched = self.check_fetch(group).and_then(|()| match &group.topics {
-            Some(topics) => self.offsets.fetch_some(step, is_by_id, request, topics),
+            Some(topics) => self.offsets.fetch_listed(step, is_by_id, request, topics),
             None => self.offsets.fetch_all(step, is_by_id, request),
         });
         let (mut topics, error_code) = match fetched {
@@ -164,7 +164,7 @@ impl GroupTable {
         if group.unknown_tagged_fields.get(POSITION_TAG).is_some() {
             topics
                 .iter_mut()
-                .for_each(|topic| self.offsets.add_details(step, &group.group_id, topic));
+                .for_each(|topic| self.offsets.add_lag_details(step, &group.group_id, topic));
         }
         let group_id = group.group_id.clone();
         Response::OffsetFetch(OffsetFetchGroupResult {
@@ -195,7 +195,7 @@ impl Offsets {
     /// Adds Purlin's tagged field with lag details to each partition: how many offsets were deleted
     /// before the group read them. The field's `age_ms` stays empty, because only the partition's
     /// leader knows the age of records.
-    fn add_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
+    fn add_lag_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
         let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
         for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
             if let Some(stored) = self.store.get(group, &topic.name, row.partition_index) {
@@ -208,7 +208,7 @@ impl Offsets {
     }
 
     /// Reads the group's offsets of the `requested` partitions.
-    fn fetch_some(
+    fn fetch_listed(
         &self,
         step: &Step<'_>,
         is_by_id: bool,
@@ -245,7 +245,7 @@ impl Offsets {
                 let committed = self.store.get(group, name, *partition);
                 partitions.push(
                     match committed.filter(|commit| may_be_same_topic(commit.topic_id(), id)) {
-                        Some(committed) => budget.row(*partition, committed)?,
+                        Some(committed) => budget.charge_and_build_row(*partition, committed)?,
                         None => no_offset(*partition, ErrorCode::None),
                     },
                 );
@@ -282,7 +282,7 @@ impl Offsets {
             if request.require_stable && self.pending.has(group, name, partition) {
                 topic.partitions.push(no_offset(partition, ErrorCode::UnstableOffsetCommit));
             } else if may_be_same_topic(committed.topic_id(), topic.topic_id) {
-                topic.partitions.push(budget.row(partition, committed)?);
+                topic.partitions.push(budget.charge_and_build_row(partition, committed)?);
             }
         }
         // A response by topic id cannot name a topic that has been deleted, because its id is no
@@ -299,13 +299,13 @@ struct MetadataBudget(usize);
 
 impl Default for MetadataBudget {
     fn default() -> Self {
-        Self(GROUP_FETCH_BYTES_MAX)
+        Self(RESPONSE_METADATA_BYTES_MAX)
     }
 }
 
 impl MetadataBudget {
     /// Builds one partition's result, and deducts its metadata from the budget.
-    fn row(
+    fn charge_and_build_row(
         &mut self,
         partition_index: PartitionIndex,
         committed: &StoredOffset,

@@ -1,7 +1,6 @@
 //! The part of `purlin dev --chaos` that runs inside a node. It drops some responses, and reports
 //! the redirections and assignments that the application under test receives. A redirection is an
-//! error that says that a leader or coordinator has moved. A `slot` is an API's index in
-//! `DROPPABLE_APIS`.
+//! error that says that a leader or coordinator has moved.
 
 use super::CLIENT_ID;
 use super::fault_tracker::{Event, Member};
@@ -45,11 +44,11 @@ const DROPPABLE_APIS: [ApiKey; 7] = [
     ApiKey::ShareAcknowledge,
 ];
 
-/// The shortest time between two lost responses of one API on one node. Clients back off from a
+/// The shortest time between two dropped responses of one API on one node. Clients back off from a
 /// node that drops them more often.
-const PAUSE_MS_MIN: u64 = 5_000;
-/// The upper bound of the random time that is added to `PAUSE_MS_MIN`.
-const PAUSE_MS_SPREAD: u64 = 10_000;
+const DROP_INTERVAL_MS_MIN: u64 = 5_000;
+/// The upper bound of the random time that is added to `DROP_INTERVAL_MS_MIN`.
+const DROP_INTERVAL_MS_JITTER: u64 = 10_000;
 
 /// The client ids of Purlin's own clients, whose requests are ignored.
 const INTERNAL_CLIENT_IDS: [&str; 2] = [CLIENT_ID, "purlin-console"];
@@ -66,31 +65,31 @@ pub(in crate::dev) struct NodeTap(Mutex<DropSchedule>);
 #[derive(Debug)]
 struct DropSchedule {
     random: Seeded,
-    /// When the next response of each API in [`DROPPABLE_APIS`] is to be lost.
+    /// When the next response of each API in [`DROPPABLE_APIS`] is to be dropped.
     due: [Instant; DROPPABLE_APIS.len()],
 }
 
 impl DropSchedule {
     /// Schedules the API's next dropped response, after a random pause.
-    fn postpone(&mut self, slot: usize) {
-        let pause_ms = PAUSE_MS_MIN + self.random.below(PAUSE_MS_SPREAD);
-        self.due[slot] = Instant::now() + Duration::from_millis(pause_ms);
+    fn postpone(&mut self, api_index: usize) {
+        let pause_ms = DROP_INTERVAL_MS_MIN + self.random.below(DROP_INTERVAL_MS_JITTER);
+        self.due[api_index] = Instant::now() + Duration::from_millis(pause_ms);
     }
 
-    fn is_due(&self, slot: usize) -> bool {
-        self.due[slot] <= Instant::now()
+    fn is_due(&self, api_index: usize) -> bool {
+        self.due[api_index] <= Instant::now()
     }
 }
 
 impl NodeTap {
-    /// `lost` names the APIs of which the application has already lost a response. For each other
-    /// API the first response is lost, so that even the shortest command meets a fault.
+    /// `lost` names the APIs for which a response was already dropped. The first response of each
+    /// other API is dropped, so that even the shortest command meets a fault.
     pub(in crate::dev) fn new(seed: u64, lost: &[String]) -> Self {
         let mut schedule =
             DropSchedule { random: Seeded::new(seed), due: [Instant::now(); DROPPABLE_APIS.len()] };
-        for (slot, api) in DROPPABLE_APIS.iter().enumerate() {
+        for (api_index, api) in DROPPABLE_APIS.iter().enumerate() {
             if lost.iter().any(|name| name == api.name()) {
-                schedule.postpone(slot);
+                schedule.postpone(api_index);
             }
         }
         Self(Mutex::new(schedule))
@@ -98,11 +97,11 @@ impl NodeTap {
 
     /// Claims the response drop that is due for an API. Returns false if none is due, as when
     /// another connection has claimed it.
-    fn claim_drop(&self, slot: usize) -> bool {
+    fn claim_drop(&self, api_index: usize) -> bool {
         let mut schedule = self.0.lock();
-        let is_due = schedule.is_due(slot);
+        let is_due = schedule.is_due(api_index);
         if is_due {
-            schedule.postpone(slot);
+            schedule.postpone(api_index);
         }
         is_due
     }
@@ -110,7 +109,7 @@ impl NodeTap {
 
 impl Tap for NodeTap {
     fn connect(self: Arc<Self>, shutdown: Shutdown) -> Box<dyn TappedConnection> {
-        Box::new(ClientConnection { tap: self, shutdown, is_counted: AtomicBool::new(false) })
+        Box::new(ClientConnection { tap: self, shutdown, is_reported: AtomicBool::new(false) })
     }
 }
 
@@ -121,7 +120,7 @@ struct ClientConnection {
     /// Tells whether the node is stopping.
     shutdown: Shutdown,
     /// Whether this connection has been reported as one of the application's.
-    is_counted: AtomicBool,
+    is_reported: AtomicBool,
 }
 
 impl TappedConnection for ClientConnection {
@@ -137,11 +136,11 @@ impl TappedConnection for ClientConnection {
         {
             return None;
         }
-        if !self.is_counted.swap(true, Relaxed) {
+        if !self.is_reported.swap(true, Relaxed) {
             Report::Seen(Event::Connected).print();
         }
-        let slot = DROPPABLE_APIS.iter().position(|droppable| *droppable == api);
-        let slot = slot.filter(|slot| self.tap.0.lock().is_due(*slot));
+        let api_index = DROPPABLE_APIS.iter().position(|droppable| *droppable == api);
+        let api_index = api_index.filter(|api_index| self.tap.0.lock().is_due(*api_index));
         let tap = Arc::clone(&self.tap);
         let client = client.to_owned();
         let version = header.api_version;
@@ -150,7 +149,7 @@ impl TappedConnection for ClientConnection {
             let response_kind = exchange.classify(api);
             let is_lost = matches!(response_kind, Some(ResponseKind::Progress))
                 && exchange.errors.is_empty()
-                && slot.is_some_and(|slot| tap.claim_drop(slot));
+                && api_index.is_some_and(|api_index| tap.claim_drop(api_index));
             let event = match response_kind {
                 _ if is_lost => Event::Lost { api: api.name().to_owned(), client },
                 Some(ResponseKind::Membership(event)) => event,
@@ -160,13 +159,13 @@ impl TappedConnection for ClientConnection {
             Report::Seen(event).print();
             is_lost
         };
-        Some(Interest { may_lose: slot.is_some(), inspect: Box::new(inspect) })
+        Some(Interest { may_lose: api_index.is_some(), inspect: Box::new(inspect) })
     }
 }
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        if *self.is_counted.get_mut() {
+        if *self.is_reported.get_mut() {
             Report::Seen(Event::Disconnected { by_stop: self.shutdown.has_begun() }).print();
         }
     }
@@ -207,7 +206,7 @@ impl Exchange {
 
     /// Turns a response to a group member into an event. `owned` is the member's new assignment, if
     /// the response has one.
-    fn membership(
+    fn membership_event(
         &self,
         group: &str,
         id: &str,
@@ -249,7 +248,7 @@ impl Exchange {
             }
             ApiKey::OffsetCommit => {
                 let (request, _) = self.decode::<OffsetCommitRequest>()?;
-                self.membership(&request.group_id, &request.member_id, None)
+                self.membership_event(&request.group_id, &request.member_id, None)
                     .or(Some(ResponseKind::Progress))
             }
             _ => self.classify_group_response(api),
@@ -263,16 +262,16 @@ impl Exchange {
         match api {
             ApiKey::SyncGroup => {
                 let (request, _) = self.decode::<SyncGroupRequest>()?;
-                self.membership(&request.group_id, &request.member_id, Some(BTreeSet::new()))
+                self.membership_event(&request.group_id, &request.member_id, Some(BTreeSet::new()))
             }
             ApiKey::Heartbeat => {
                 let (request, _) = self.decode::<HeartbeatRequest>()?;
-                self.membership(&request.group_id, &request.member_id, None)
+                self.membership_event(&request.group_id, &request.member_id, None)
             }
             ApiKey::ShareGroupHeartbeat => {
                 let (request, response) = self.decode::<ShareGroupHeartbeatRequest>()?;
                 let owned = response.assignment.map(|_| BTreeSet::new());
-                self.membership(&request.group_id, &request.member_id, owned)
+                self.membership_event(&request.group_id, &request.member_id, owned)
             }
             ApiKey::ConsumerGroupHeartbeat => {
                 let (request, response) = self.decode::<ConsumerGroupHeartbeatRequest>()?;
@@ -283,7 +282,7 @@ impl Exchange {
                         .collect_tree()
                 });
                 let id = response.member_id.unwrap_or(request.member_id);
-                self.membership(&request.group_id, &id, owned)
+                self.membership_event(&request.group_id, &id, owned)
             }
             ApiKey::StreamsGroupHeartbeat => {
                 let (request, response) = self.decode::<StreamsGroupHeartbeatRequest>()?;
@@ -293,7 +292,7 @@ impl Exchange {
                         .flat_map(|task| partition_names(&task.subtopology_id, &task.partitions))
                         .collect_tree()
                 });
-                self.membership(&request.group_id, &request.member_id, owned)
+                self.membership_event(&request.group_id, &request.member_id, owned)
             }
             _ => None,
         }

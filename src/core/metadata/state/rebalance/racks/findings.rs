@@ -16,7 +16,7 @@ use purlin_admin_api::rebalance::{DownState, HealingStatus, Progress};
 use purlin_base::types::NodeId;
 
 /// With fewer racks than this, one rack holds at least half of the voters.
-const RACKS_MIN: usize = 3;
+const QUORUM_RACKS_MIN: usize = 3;
 
 /// The findings about racks. It takes one pass over the partitions, and none in a cluster with
 /// fewer than two racks.
@@ -32,12 +32,12 @@ pub fn rack_findings(state: &State, voters: &[NodeId], healing: &HealingStatus) 
     all
 }
 
-fn nodes(ids: &[NodeId]) -> String {
+fn describe_nodes(ids: &[NodeId]) -> String {
     let names: Vec<String> = ids.iter().map(NodeId::to_string).collect();
     format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, names.join(", "))
 }
 
-fn partitions(count: usize) -> String {
+fn describe_partition_count(count: usize) -> String {
     format!("{count} {}", if count == 1 { "partition" } else { "partitions" })
 }
 
@@ -46,7 +46,7 @@ fn missing_rack_finding(racks: &Racks<'_>) -> Option<Finding> {
         codes::RACK_MISSING.finding(format!(
             "no rack is set on {}, so replicas that share a rack are not moved apart; add \
              `rack = \"NAME\"` to the config file or DIR/node.toml of each, and restart it",
-            nodes(&racks.unassigned)
+            describe_nodes(&racks.unassigned)
         ))
     })
 }
@@ -67,7 +67,7 @@ fn down_rack_findings(state: &State, racks: &Racks<'_>, healing: &HealingStatus)
         .filter(|(_, ids)| ids.iter().all(is_fenced) && !ids.iter().all(is_replaced));
     down.map(|(rack, ids)| {
         codes::RACK_DOWN
-            .finding(format!("rack {rack} is down ({}); check its power and network", nodes(ids)))
+            .finding(format!("rack {rack} is down ({}); check its power and network", describe_nodes(ids)))
     })
     .collect()
 }
@@ -94,13 +94,13 @@ fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -
     let mut stops: Vec<StopCostBuilder<'_>> =
         racks.members.values().map(|ids| StopCostBuilder::new(ids, availability.clone())).collect();
     for topic in state.topics() {
-        let configured = shared_config(state, &topic.name).insync_replicas_min;
+        let configured_min_isr = shared_config(state, &topic.name).insync_replicas_min;
         let mut exposed = Vec::new();
         for (_, partition) in topic.partitions() {
             // A partition counts only if two of its replicas share a rack. One whose minimum ISR
             // needs every replica is skipped, because no layout would help it.
             let target = partition.target();
-            if target.len() > insync_min_of(configured, target.len())
+            if target.len() > insync_min_of(configured_min_isr, target.len())
                 && target.iter().any(|id| racks.count_in_rack_of(&target, *id) > 1)
             {
                 exposed.push(partition);
@@ -108,11 +108,11 @@ fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -
         }
         if !exposed.is_empty() {
             for stop in &mut stops {
-                stop.add_topic(topic.name.as_str(), configured, exposed.iter().copied());
+                stop.add_topic(topic.name.as_str(), configured_min_isr, exposed.iter().copied());
             }
         }
     }
-    let has_few_racks = racks.members.len() < RACKS_MIN;
+    let has_few_racks = racks.members.len() < QUORUM_RACKS_MIN;
     let mut all = Vec::new();
     for (rack, stop) in racks.members.keys().zip(stops) {
         let cost = stop.cost(voters);
@@ -129,7 +129,7 @@ fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -
         }
         if let Some(writes) = cost.unavoidable(StopImpact::Writes) {
             report(
-                &stopped_writes(writes),
+                &describe_stopped_writes(writes),
                 "spread their replicas over the racks, or lower min.insync.replicas",
             );
         }
@@ -140,14 +140,14 @@ fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -
 /// The advice for a quorum that would not survive the loss of one rack.
 fn quorum_remedy(voters: &[NodeId]) -> &'static str {
     match voters.len() {
-        ..RACKS_MIN => "run `purlin quorum set-voters 3`",
-        RACKS_MIN => "a vote moves by itself once a node in a third rack is up and in sync",
+        ..QUORUM_RACKS_MIN => "run `purlin quorum set-voters 3`",
+        QUORUM_RACKS_MIN => "a vote moves by itself once a node in a third rack is up and in sync",
         _ => "start or add nodes in the other racks, or run `purlin quorum set-voters 3`",
     }
 }
 
 /// Describes the writes that losing a rack would stop, with some of their topics.
-fn stopped_writes(cost: &Cost) -> String {
+fn describe_stopped_writes(cost: &Cost) -> String {
     // Users' own topics come before the internal ones.
     let (internal, user_topics): (Vec<&str>, Vec<&str>) =
         cost.topics.iter().map(String::as_str).partition(|name| name.starts_with("__"));
@@ -157,5 +157,5 @@ fn stopped_writes(cost: &Cost) -> String {
         0 => String::new(),
         more => format!(" and {more} more topics"),
     };
-    format!("writes to {} of {}{more}", partitions(cost.partitions), names.join(", "))
+    format!("writes to {} of {}{more}", describe_partition_count(cost.partitions), names.join(", "))
 }
