@@ -22,7 +22,7 @@ const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
 /// The time limit for finding out which members are alive. It is below the five seconds after which
 /// a client asks another node.
-const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
+const LIVENESS_CHECK_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long this node may take to apply the entries that the controller has applied.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
@@ -56,8 +56,8 @@ impl Description {
         }
     }
 
-    /// The members that responded since the description `first` was taken, if the controller is the
-    /// same and they include a majority of the voters.
+    /// Returns the members that have responded since the description `first` was taken. Returns
+    /// `None` if the controller has changed, or if they include no majority of the voters.
     fn responded_since(&self, first: &Self) -> Option<Vec<NodeId>> {
         let began_ms = *first.heard_at_ms.get(&first.leader)?;
         let responders = self.heard_at_ms.iter().filter(|(_, at_ms)| **at_ms >= began_ms);
@@ -98,7 +98,7 @@ impl LivenessCheck {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(CONFIRMATION_MAX, call).await.ok().flatten()
+        timeout(LIVENESS_CHECK_TIME_MAX, call).await.ok().flatten()
     }
 }
 

@@ -45,10 +45,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A PUT without a response is *hedged*, which means sent once more, after this time plus the time
-/// to send its body.
-const HEDGE_MS: u64 = 12_000;
-/// The lowest upload rate at which a PUT is not sent a second time.
+/// A PUT is sent a second time (*hedged*) if it has no response after this time plus the time to
+/// send its body.
+const HEDGE_DELAY_MS: u64 = 12_000;
+/// The upload rate from which the time to send a PUT's body is estimated.
 const HEDGE_BYTES_PER_MS: u64 = 200;
 
 /// An object's version, which changes whenever its content does.
@@ -70,8 +70,8 @@ pub struct Bucket {
     prefix: Key,
     /// The local directory, if the URL begins with `file://`.
     directory: Option<PathBuf>,
-    /// Sets the modes that keep the machine's other users out of `directory`. It is present only if
-    /// they must not read its objects.
+    /// Sets the file permissions that keep the machine's other users out of `directory`. It is
+    /// `None` unless the directory is private.
     private: Option<PrivateRoot>,
 }
 
@@ -130,7 +130,7 @@ impl Bucket {
         }
     }
 
-    /// The bucket that consists of this one's subdirectory `name`.
+    /// Returns a handle whose prefix is this one's subdirectory `name`.
     pub fn below(&self, name: &str) -> io::Result<Self> {
         let directory = self.directory.as_ref().map(|directory| directory.join(name));
         Ok(Self { prefix: self.key(name)?, directory, ..self.clone() })
@@ -268,7 +268,7 @@ impl Bucket {
             waits::tracked(self.store().put_opts(key, body.clone(), mode.clone().into())).await
         };
         let hedge_delay =
-            Duration::from_millis(HEDGE_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS);
+            Duration::from_millis(HEDGE_DELAY_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS);
         let second = async {
             tokio::time::sleep(hedge_delay).await;
             attempt().await

@@ -33,7 +33,8 @@ pub(crate) struct LocalTopics {
 /// The rules of the topics that were written to since the metadata or the settings last changed.
 #[derive(Default)]
 struct RulesCache {
-    /// The counts of applied metadata entries and of settings reloads for which `rules` is valid.
+    /// The number of applied metadata entries and the number of settings reloads. If either
+    /// changes, `rules` is cleared.
     valid_for: (u64, u64),
     rules: HashMap<Arc<str>, Arc<TopicRules>>,
 }

@@ -18,7 +18,8 @@ use std::time::Duration;
 /// How long the check of the advertised address waits for a connection.
 const ADVERTISED_CHECK_MS_MAX: u64 = 3_000;
 
-/// Milliseconds that a joining node waits for another to respond at its own advertised rpc address.
+/// How long a joining node waits for a response from the rpc address that it is about to advertise.
+/// A response means that another node has that address.
 const TAKEN_ADDRESS_CHECK_MS_MAX: u64 = 1_000;
 
 /// Completes a configured address. Port 0 stands for the bound port, and an empty host for the
@@ -139,8 +140,8 @@ fn is_same_address(first: &Endpoint, second: &Endpoint) -> bool {
     first.port == second.port && host(first) == host(second)
 }
 
-/// Reports, as health findings, this node's addresses that another live node advertises too. A node
-/// that is down does not count, because its replacement may take over its address.
+/// Returns a health finding for each address of this node that another live node advertises too. A
+/// node that is down does not count, because its replacement may take over its address.
 pub(crate) fn findings(handles: &Handles) -> Vec<Finding> {
     let image = handles.metadata.image();
     let node = handles.node;

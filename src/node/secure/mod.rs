@@ -52,7 +52,8 @@ pub struct Options {
     pub files: Option<PeerFiles>,
     /// Whether `--allow-plaintext` was given, with which the node also serves without a login.
     pub allows_plaintext: bool,
-    /// Whether `--create-ca` was given, which the first node takes when a cluster is secured.
+    /// Whether `--create-ca` was given. Only the first node of a cluster that is being secured
+    /// takes that flag.
     pub creates_ca: bool,
     /// Whether this start resets the administrator's password.
     pub resets_admin: bool,
@@ -69,7 +70,7 @@ fn unusable(error: trust::Error) -> Error {
 }
 
 /// The error for a fault in the operator's own certificate files.
-fn bad_files(error: trust::Error) -> Error {
+fn peer_files_error(error: trust::Error) -> Error {
     misuse(error.0, "see \"Your own certificates\" in docs/securing/SECURITY.md")
 }
 
@@ -96,8 +97,9 @@ impl Options {
             .or_else(|| self.secret.clone().map(JoinCredential::Secret))
     }
 
-    /// Where a joiner's certificate comes from, if that can be known at once. Writes nothing, here or
-    /// in the cluster: a seed stores no record of a token or of giving out the CA.
+    /// Returns where a joining node's certificate comes from, if that can be known at once. It
+    /// writes nothing on this node or in the cluster, because a seed keeps no record of tokens or
+    /// of giving out the CA.
     pub(super) async fn source_of_joiner(
         &self,
         config: &NodeConfig,
@@ -136,7 +138,7 @@ impl Options {
             return Err(misuse("joining a secure cluster needs a credential", CREDENTIAL_ADVICE));
         }
         let Some(node) =
-            self.files.as_ref().map(PeerFiles::node).transpose().map_err(bad_files)?.flatten()
+            self.files.as_ref().map(PeerFiles::node).transpose().map_err(peer_files_error)?.flatten()
         else {
             return Ok(());
         };
@@ -180,7 +182,9 @@ pub(super) struct Security {
 }
 
 impl Security {
-    /// `None` for a plaintext node. Changes no file. `fetched` is from [`Options::source_of_joiner`].
+    /// Decides how the node gets its certificate, and sets the secure defaults in `config`. It
+    /// returns `None` for a plaintext node, and changes no file. `fetched` is from
+    /// [`Options::source_of_joiner`].
     pub(super) fn plan(
         options: Options,
         fetched: Option<Source>,
@@ -260,7 +264,7 @@ impl Security {
             names: certificate_names(hosts.into_iter().chain(names.iter().cloned())),
             lifetime_s: lifetime_s.unwrap_or(CERTIFICATE_LIFETIME_S),
         };
-        let failed = if matches!(source, Source::Files(_)) { bad_files } else { unusable };
+        let failed = if matches!(source, Source::Files(_)) { peer_files_error } else { unusable };
         let node = dir.has_identity().then(|| dir.identity().node_id);
         let trust = Trust::new(&self.root, source.clone(), node, issuance).map_err(failed)?;
         store::save(&self.root, &source).map_err(unusable)?;

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 const UPKEEP_MS: u64 = 1_000;
 /// How long a rotation keeps the old CA after the new one has begun to sign, so that listeners have
 /// time to reload their files.
-const RETIRE_DELAY_MS: u64 = 3_000;
+const OLD_CA_RETIRE_DELAY_MS: u64 = 3_000;
 /// Milliseconds between two repetitions of a warning about certificates.
 const WARNING_INTERVAL_MS: u64 = 600_000;
 
@@ -33,7 +33,7 @@ const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
 
 /// A member's broker epoch, and the keyring revision that it has reported having. The report counts
 /// only for that epoch, because the member may restart from an older disk.
-type Confirmation = (Option<BrokerEpoch>, Revision);
+type ConfirmedRevision = (Option<BrokerEpoch>, Revision);
 
 /// The state of the background work.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct Upkeep {
     /// The connections to other nodes.
     pool: Pool,
     /// The keyring revision that each other member is known to have.
-    confirmed: Mutex<BTreeMap<NodeId, Confirmation>>,
+    confirmed: Mutex<BTreeMap<NodeId, ConfirmedRevision>>,
 }
 
 impl Upkeep {
@@ -99,7 +99,8 @@ impl Upkeep {
         }
     }
 
-    /// Closes connections that a new handshake would not allow.
+    /// Periodically closes the connections to removed nodes. It closes all connections when the
+    /// oldest trusted CA changes.
     async fn disconnect(&self) {
         let oldest_ca = || Some(self.trust.keyring()?.authorities().next()?.fingerprint());
         let mut trusted = oldest_ca();
@@ -119,7 +120,8 @@ impl Upkeep {
         }
     }
 
-    /// Sends `keyring` to the members that may lack it, and names those that still do.
+    /// Sends `keyring` to the members that may lack it. Returns a message for each member that did
+    /// not confirm it, or the reason why nothing was sent.
     async fn distribute(&self, keyring: &Keyring) -> Vec<String> {
         let revision = keyring.revision();
         if revision.is_first() {
@@ -185,7 +187,7 @@ impl Upkeep {
                 ));
             }
             if keyring.stage() == Stage::Switched {
-                sleep(Duration::from_millis(RETIRE_DELAY_MS)).await;
+                sleep(Duration::from_millis(OLD_CA_RETIRE_DELAY_MS)).await;
             }
             self.advance(keyring).await?;
             keyring = self.keyring()?;

@@ -50,8 +50,8 @@
 //! returned with committed metadata entries that the cluster has lost. Below a *horizon*,
 //! compaction may have removed tombstones.
 //!
-//! Invariants: [`visit`] and [`Loader`] are each other's inverse; [`changes`] between two states
-//! turns the records of the one into those of the other.
+//! Invariants: [`visit`] and [`Loader`] are each other's inverse; applying the result of
+//! [`changes`] to the first state's records gives those of the second.
 
 pub use super::record_format::{RecordChange, fingerprint};
 
@@ -78,7 +78,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Why records are not a state.
+/// Why a state cannot be loaded from its records.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The key has none of the known forms.
@@ -115,7 +115,7 @@ impl TopicRecord {
     }
 }
 
-fn pins_key(topic: TopicId) -> Vec<u8> {
+fn hard_pins_key(topic: TopicId) -> Vec<u8> {
     [&b"a"[..], &topic.0].concat()
 }
 
@@ -143,7 +143,7 @@ fn rebalancing_key() -> Vec<u8> {
     b"m".to_vec()
 }
 
-fn stored_pins(topic: &Topic) -> Option<&PinMap> {
+fn stored_hard_pins(topic: &Topic) -> Option<&PinMap> {
     Some(&topic.pins.hard).filter(|pins| !pins.is_empty())
 }
 
@@ -177,11 +177,11 @@ fn stored_receipts(state: &State) -> Option<&Receipts> {
 }
 
 /// The key of the set of nodes that hold a lost history.
-fn diverged_key() -> Vec<u8> {
+fn lost_history_key() -> Vec<u8> {
     b"z".to_vec()
 }
 
-fn stored_diverged(state: &State) -> Option<&BTreeSet<NodeId>> {
+fn stored_lost_history(state: &State) -> Option<&BTreeSet<NodeId>> {
     Some(&state.diverged).filter(|nodes| !nodes.is_empty())
 }
 
@@ -221,7 +221,7 @@ fn commit_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"k"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
-fn tombstones_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
+fn tombstone_horizon_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"T"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
@@ -246,7 +246,7 @@ fn risky_election_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
 }
 
 /// The key of the node's latest broker epoch that was unfenced.
-fn served_key(id: NodeId) -> Vec<u8> {
+fn last_unfenced_epoch_key(id: NodeId) -> Vec<u8> {
     [&b"s"[..], &id.0.to_be_bytes()].concat()
 }
 
@@ -287,7 +287,7 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         each(node_key(node.id), codec::encode(VERSION, &**node));
     }
     for (id, epoch) in &state.served {
-        each(served_key(*id), codec::encode(VERSION, epoch));
+        each(last_unfenced_epoch_key(*id), codec::encode(VERSION, epoch));
     }
     for topic in state.topics() {
         each(topic_key(topic.id), codec::encode(VERSION, &TopicRecord::of(topic)));
@@ -300,8 +300,8 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         if let Some(factor) = &topic.replenish_to {
             each(replenish_key(topic.id), codec::encode(VERSION, factor));
         }
-        if let Some(pins) = stored_pins(topic) {
-            each(pins_key(topic.id), codec::encode(VERSION, pins));
+        if let Some(pins) = stored_hard_pins(topic) {
+            each(hard_pins_key(topic.id), codec::encode(VERSION, pins));
         }
         if let Some(pins) = stored_soft_pins(topic) {
             each(soft_pins_key(topic.id), codec::encode(VERSION, pins));
@@ -315,7 +315,7 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
                 each(commit_key(topic.id, *index), codec::encode(VERSION, commit));
             }
             if let Some(offset) = &bounds.tombstones {
-                each(tombstones_key(topic.id, *index), codec::encode(VERSION, offset));
+                each(tombstone_horizon_key(topic.id, *index), codec::encode(VERSION, offset));
             }
             if let Some(rewind) = &bounds.rewind {
                 each(rewind_key(topic.id, *index), codec::encode(VERSION, rewind));
@@ -331,8 +331,8 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     if let Some(deletions) = stored_receipts(state) {
         each(receipts_key(), codec::encode(VERSION, deletions));
     }
-    if let Some(nodes) = stored_diverged(state) {
-        each(diverged_key(), codec::encode(VERSION, nodes));
+    if let Some(nodes) = stored_lost_history(state) {
+        each(lost_history_key(), codec::encode(VERSION, nodes));
     }
     access::visit(state, &mut each);
     let mut deleted = state.deletions.changes_since(&Default::default());
@@ -358,7 +358,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         let encoded = |state: &State| value(state.broker(*id).map(|broker| &**broker));
         push(broker_key(*id), encoded(before), encoded(after));
         let encoded = |state: &State| value(state.served.get(id));
-        push(served_key(*id), encoded(before), encoded(after));
+        push(last_unfenced_epoch_key(*id), encoded(before), encoded(after));
     }
     for resource in &delta.configs {
         let encoded = |state: &State| value(state.configs(resource));
@@ -405,7 +405,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     if !Arc::ptr_eq(&before.receipts, &after.receipts) {
         push(receipts_key(), value(stored_receipts(before)), value(stored_receipts(after)));
     }
-    push(diverged_key(), value(stored_diverged(before)), value(stored_diverged(after)));
+    push(lost_history_key(), value(stored_lost_history(before)), value(stored_lost_history(after)));
     for id in &delta.nodes {
         let encoded = |state: &State| value(state.node(*id).map(|node| &**node));
         push(node_key(*id), encoded(before), encoded(after));
@@ -420,7 +420,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         let encoded = |topic: Option<&Topic>| value(topic.and_then(stored_first_epoch));
         push(first_epoch_key(*id), encoded(old), encoded(new));
         if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pins, &new.pins)) {
-            push(pins_key(*id), value(old.and_then(stored_pins)), value(new.and_then(stored_pins)));
+            push(hard_pins_key(*id), value(old.and_then(stored_hard_pins)), value(new.and_then(stored_hard_pins)));
             let encoded = |topic: Option<&Topic>| value(topic.and_then(stored_soft_pins));
             push(soft_pins_key(*id), encoded(old), encoded(new));
         }
@@ -440,7 +440,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(rewind_key(*id, index), encoded(old), encoded(new));
             let encoded =
                 |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tombstones.as_ref());
-            push(tombstones_key(*id, index), encoded(old), encoded(new));
+            push(tombstone_horizon_key(*id, index), encoded(old), encoded(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -459,7 +459,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     out
 }
 
-/// The sum of all records' fingerprints: equal on nodes that applied the same entries alike.
+/// The sum of all records' fingerprints. It is equal on nodes that have the same state.
 pub(crate) fn digest(state: &State) -> u64 {
     let mut sum = 0u64;
     visit(state, |key, value| sum = sum.wrapping_add(fingerprint(&key, &value)));

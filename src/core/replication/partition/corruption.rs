@@ -118,7 +118,7 @@ impl Integrity<'_> {
             return;
         }
         inner.condition.begin_refetch();
-        inner.corrupt_at(offset);
+        inner.note_corruption_at(offset);
         self.0.release(inner);
     }
 
@@ -162,14 +162,14 @@ impl Integrity<'_> {
         if !inner.log.as_ref().is_some_and(|log| log.ledger().knows(*offset)) {
             purlin_base::error!(partition = %self.0.name, %error, "corrupt records are not served");
         }
-        inner.corrupt_at(*offset);
+        inner.note_corruption_at(*offset);
         self.0.release(inner);
     }
 }
 
 impl Inner {
     /// Records that the log is corrupt at `offset`.
-    fn corrupt_at(&mut self, offset: Offset) {
+    fn note_corruption_at(&mut self, offset: Offset) {
         let Some(log) = self.log.as_mut() else { return };
         if let Err(error) = log.corruption_marks().mark_corrupt(offset) {
             let dir = log.dir().display();
@@ -198,7 +198,7 @@ impl Inner {
         let dir = log.dir().display();
         purlin_base::warn!(%dir, %from, "the log does not fit the leader's batches, and will be fetched again from its damage");
         self.condition.begin_refetch();
-        self.corrupt_at(from);
+        self.note_corruption_at(from);
     }
 
     /// Ends the refetch once a truncation or the log start has removed the corruption.
@@ -335,7 +335,7 @@ impl Inner {
     }
 }
 
-/// Whether a range that begins or ends at `bound` has only a part of the batch.
+/// Whether the offset `bound` lies inside the batch, after its first offset.
 fn splits(bound: Offset, batch: &BatchHeader) -> bool {
     batch.base_offset < bound && bound < batch.next_offset()
 }

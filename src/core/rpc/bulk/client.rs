@@ -30,10 +30,10 @@ type Wire<Req, Resp> = Transport<Socket, Response<Resp>, ClientMessage<Req>>;
 
 /// A response that takes at least this long to arrive extends the deadlines of the other calls.
 /// Faster ones do not, so that an unanswered call still times out on a busy connection.
-const SLOW_RESPONSE: Duration = Duration::from_millis(250);
+const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// The most by which slow responses extend a call's deadline.
-const EXTENSION_MAX: Duration = Duration::from_secs(120);
+const DEADLINE_EXTENSION_MAX: Duration = Duration::from_secs(120);
 
 /// A call that waits for its response.
 struct Call<Resp> {
@@ -151,7 +151,7 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
         let id = self.next_id;
         self.next_id += 1;
         let deadline = Instant::from(context.deadline);
-        self.calls.push(Call { id, deadline, deadline_max: deadline + EXTENSION_MAX, caller });
+        self.calls.push(Call { id, deadline, deadline_max: deadline + DEADLINE_EXTENSION_MAX, caller });
         let Ok(()) = self.transport.start_send_unpin(ClientMessage::Request(Request {
             context,
             id,
@@ -205,7 +205,7 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
             let Some(Ok(response)) = next else { return Poll::Ready(()) };
             self.finish(response.request_id, response.message.map_err(RpcError::Server));
             let took = self.receiving_since.take().map(|since| since.elapsed());
-            if let Some(took) = took.filter(|took| *took >= SLOW_RESPONSE) {
+            if let Some(took) = took.filter(|took| *took >= SLOW_RESPONSE_THRESHOLD) {
                 for call in &mut self.calls {
                     call.deadline = call.deadline_max.min(call.deadline + took);
                 }

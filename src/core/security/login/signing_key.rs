@@ -14,12 +14,12 @@ use serde_json::Value;
 pub(super) struct SigningKey {
     /// The key id (`kid`), by which a token names its key.
     pub(super) id: Option<String>,
-    material: Material,
+    material: KeyMaterial,
 }
 
 /// The numbers that make up a public key.
 #[derive(Debug)]
-enum Material {
+enum KeyMaterial {
     Rsa {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
@@ -99,7 +99,7 @@ fn rsa_parameters(algorithm: &str) -> Option<&'static lc::RsaParameters> {
 
 /// Whether a key's fields `use` and `key_ops` allow verification. An empty `key_ops` counts as
 /// unset, because some serialisers write it that way.
-fn may_verify(entry: &Value) -> bool {
+fn allows_verification(entry: &Value) -> bool {
     let has_operation = match &entry["key_ops"] {
         Value::Array(operations) => {
             operations.is_empty() || operations.iter().any(|operation| operation == "verify")
@@ -119,13 +119,13 @@ impl SigningKey {
     /// Reads one entry of a JWKS document. Returns `None` for a key that is malformed or not for
     /// signatures, and for a symmetric one, with which anyone could sign.
     pub(super) fn parse(entry: &Value) -> Option<Self> {
-        if !may_verify(entry) {
+        if !allows_verification(entry) {
             return None;
         }
         let curve = CURVES.iter().find(|curve| entry["crv"] == curve.name);
         let material = match (entry["kty"].as_str()?, curve) {
             ("RSA", _) => {
-                Material::Rsa { modulus: number(entry, "n")?, exponent: number(entry, "e")? }
+                KeyMaterial::Rsa { modulus: number(entry, "n")?, exponent: number(entry, "e")? }
             }
             ("EC", Some(curve)) => {
                 // The key is encoded as an uncompressed point: the byte 4, then x and y.
@@ -134,10 +134,10 @@ impl SigningKey {
                     let padding = curve.coordinate_bytes.checked_sub(coordinate.len())?;
                     bytes.extend(std::iter::repeat_n(0, padding).chain(coordinate));
                 }
-                Material::Point { curve, bytes }
+                KeyMaterial::Point { curve, bytes }
             }
             ("OKP", Some(curve)) => {
-                Material::Point { curve, bytes: decode_base64(entry["x"].as_str()?)? }
+                KeyMaterial::Point { curve, bytes: decode_base64(entry["x"].as_str()?)? }
             }
             _ => return None,
         };
@@ -147,13 +147,13 @@ impl SigningKey {
     /// Whether this key signed `message` with the JWS algorithm of that name.
     pub(super) fn verifies(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
         match &self.material {
-            Material::Point { curve, bytes } => {
+            KeyMaterial::Point { curve, bytes } => {
                 curve.algorithms.contains(&algorithm)
                     && UnparsedPublicKey::new(curve.verifier, bytes)
                         .verify(message, signature)
                         .is_ok()
             }
-            Material::Rsa { modulus, exponent } => {
+            KeyMaterial::Rsa { modulus, exponent } => {
                 let Some(parameters) = rsa_parameters(algorithm) else { return false };
                 let key = RsaPublicKeyComponents { n: modulus, e: exponent };
                 key.verify(parameters, message, signature).is_ok()

@@ -14,15 +14,16 @@ use purlin_base::types::{Offset, TimestampMs};
 
 /// The most refused records of one batch that are reported individually.
 const RECORD_ERRORS_MAX: usize = 1_000;
-/// A larger batch is validated before its partition is locked, as is any compressed one.
+/// The largest uncompressed batch that is validated under its partition's lock. Larger or
+/// compressed batches are validated before the lock is taken.
 const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
-/// For a compressed batch of at most this size, validation is first attempted directly on the async
-/// worker thread, without moving the worker's other tasks to another thread.
+/// A compressed batch of at most this size first gets a *quick* validation. That runs directly on
+/// the async worker thread, without moving the worker's other tasks to another thread.
 const QUICK_VALIDATION_BYTES_MAX: usize = 32 * 1024;
-/// The attempt on the async worker thread gives up after this many decompressed bytes, or after
-/// `QUICK_RATIO_MAX` times the batch's size, which is the most that lz4 expands.
+/// A quick validation gives up after this many decompressed bytes, or after `QUICK_RATIO_MAX` times
+/// the batch's size, which is the most that lz4 expands.
 const QUICK_OUTPUT_BYTES_MAX: usize = 512 * 1024;
-/// The largest ratio of decompressed to compressed bytes in the attempt on the worker thread.
+/// The largest ratio of decompressed to compressed bytes in a quick validation.
 const QUICK_RATIO_MAX: usize = 255;
 
 /// What the checks learned about a batch.

@@ -41,7 +41,7 @@ pub(super) struct FilteredBatch {
     pub(super) timestamp: TimestampMs,
 }
 
-/// The state of an active producer that must stay recoverable from the log.
+/// An active producer's state, which must still be recoverable from the log after compaction.
 #[derive(Debug)]
 struct ActiveProducerState {
     epoch: ProducerEpoch,
@@ -299,7 +299,7 @@ impl Filter {
             changed.max_timestamp = max;
         }
         let bytes = if needs_horizon {
-            self.with_horizon(&changed, &kept, kept_count)?
+            self.pack_with_delete_horizon(&changed, &kept, kept_count)?
         } else {
             pack_records(&changed, &kept)?
         };
@@ -317,7 +317,7 @@ impl Filter {
 
     /// Packs records with a delete horizon as their base timestamp (KIP-534): until then readers
     /// get to see the tombstones.
-    fn with_horizon(
+    fn pack_with_delete_horizon(
         &self,
         header: &BatchHeader,
         records: &[u8],
@@ -375,7 +375,7 @@ impl Filter {
 
     fn marker_with_horizon(&self, header: &BatchHeader, batch: &[u8]) -> FilteredBatch {
         let changed = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)
-            .and_then(|(records, count)| self.with_horizon(header, &records, count));
+            .and_then(|(records, count)| self.pack_with_delete_horizon(header, &records, count));
         let kept = keep(header);
         match changed {
             Ok(bytes) => FilteredBatch { action: BatchAction::Change(bytes), ..kept },

@@ -26,9 +26,9 @@ const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 /// before the next check.
 const PREALLOCATION_DIVISOR: u64 = 16;
 
-/// Blocks that are reserved ahead and still unused may total the usable space divided by this. They
-/// are released once they reach twice that limit.
-const UNUSED_DIVISOR: u64 = 8;
+/// The limit for all unused reservations is the usable space divided by this number. They are
+/// released once they reach twice that limit.
+const UNUSED_RESERVATIONS_DIVISOR: u64 = 8;
 
 /// The guard of one data directory.
 #[derive(Debug)]
@@ -62,13 +62,14 @@ impl crate::SharedResources {
     /// Whether the unused blocks may be near their limit, so that they have to be counted.
     pub fn may_exceed_unused_limit(&self) -> bool {
         let bytes = self.space.unused_bytes.load(Ordering::Relaxed);
-        bytes > 0 && self.usable_bytes().is_some_and(|usable| 4 * bytes >= usable / UNUSED_DIVISOR)
+        bytes > 0 && self.usable_bytes().is_some_and(|usable| 4 * bytes >= usable / UNUSED_RESERVATIONS_DIVISOR)
     }
 
-    /// Takes the sum of all logs' unused blocks, and returns whether they must be given back.
+    /// Stores `bytes`, the size of all logs' unused reservations. Returns whether they must be
+    /// released.
     pub fn report_unused_bytes(&self, bytes: u64) -> bool {
         self.space.unused_bytes.store(bytes, Ordering::Relaxed);
-        bytes > 0 && self.usable_bytes().is_some_and(|usable| bytes / 2 >= usable / UNUSED_DIVISOR)
+        bytes > 0 && self.usable_bytes().is_some_and(|usable| bytes / 2 >= usable / UNUSED_RESERVATIONS_DIVISOR)
     }
 }
 
@@ -156,7 +157,7 @@ impl DiskSpaceGuard {
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
         let unused = self.unused_bytes.load(Ordering::Relaxed);
         let has_capacity =
-            spare / PREALLOCATION_DIVISOR >= bytes && spare / UNUSED_DIVISOR >= unused + bytes;
+            spare / PREALLOCATION_DIVISOR >= bytes && spare / UNUSED_RESERVATIONS_DIVISOR >= unused + bytes;
         if has_capacity {
             self.unused_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.bytes_until_check.store(0, Ordering::Relaxed);

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 const STATE_VERSION: u32 = 1;
 
-/// The content of the hidden file.
+/// The committed state, which is stored in the hidden file `.NAME.purlin-offsets`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct State {
     version: u32,
@@ -40,8 +40,8 @@ struct State {
     end: Mark,
     /// The next offset, by `TOPIC_ID/PARTITION`.
     offsets: BTreeMap<String, i64>,
-    /// For each offset, under the same key, what was known of the partition's log when the offset
-    /// was stored, such as the leader epoch. A release before 0.1.3 drops this map when it commits.
+    /// What was known of each partition's log when its offset was stored, such as the leader epoch.
+    /// The keys are those of `offsets`. A release before 0.1.3 drops this map when it commits.
     #[serde(default)]
     bases: BTreeMap<String, Basis>,
 }

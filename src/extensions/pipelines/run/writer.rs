@@ -100,9 +100,9 @@ async fn load_sources(attempt: &Attempt<'_>) -> Result<Sources, Error> {
     Sources::load(attempt.cluster, pipeline).await
 }
 
-/// Returns the partitions that get an event about all keys, such as a truncation, or `None` for any
-/// other record. Each of these partitions needs a copy, so that the event precedes the later events
-/// of every key. `count` is the number of partitions of the target topic.
+/// Returns the partitions to which the record is broadcast, or `None` for an ordinary record. An
+/// event about all keys, such as a truncation, is broadcast so that it precedes the later events of
+/// every key. `count` is the number of partitions of the target topic.
 fn broadcast_partitions(
     attempt: &Attempt<'_>,
     record: &Record,
@@ -146,7 +146,8 @@ impl Writer {
         Self::open_after(attempt, id, None).await
     }
 
-    /// See [`producer`] for `previous`.
+    /// Opens a writer that may fence only the producer `previous`, if one is given. See
+    /// [`producer`].
     pub(super) async fn open_after(
         attempt: &Attempt<'_>,
         id: String,
@@ -315,7 +316,7 @@ pub(super) struct Targets<'a> {
     /// The topics opened so far, by table name, if the sink has a topic for each table.
     by_table: HashMap<String, Topic>,
     /// When the partition counts were last refreshed.
-    counted_at: Instant,
+    partitions_refreshed_at: Instant,
 }
 
 impl<'a> Targets<'a> {
@@ -337,12 +338,12 @@ impl<'a> Targets<'a> {
             short_retention_topic,
             fixed,
             by_table: HashMap::new(),
-            counted_at: Instant::now(),
+            partitions_refreshed_at: Instant::now(),
         })
     }
 
-    /// Returns the first record that the sink's topic would delete at once although its source
-    /// keeps it, with the error. See [`Sources::first_expired`].
+    /// Finds the first record that has already expired in the sink's topic, although its source
+    /// topic keeps it. Returns its index and the error. See [`Sources::first_expired`].
     fn first_expired(&self, records: &[Record]) -> Option<(usize, Error)> {
         self.sources.first_expired(
             self.short_retention_topic.as_ref()?,
@@ -358,13 +359,13 @@ impl<'a> Targets<'a> {
         table: &str,
     ) -> Result<(), Error> {
         if self.fixed.is_none() {
-            self.add_table(cluster, table).await?;
+            self.open_table_topic(cluster, table).await?;
         }
         Ok(())
     }
 
-    /// Starts to use added partitions. A pipeline that reads these topics in key order expects
-    /// producers to notice an addition soon.
+    /// Refreshes the partition counts, so that added partitions are used. A pipeline that reads
+    /// these topics in key order expects producers to notice an addition soon.
     async fn refresh_partition_counts(&mut self, cluster: &Cluster) {
         let names = self.fixed.iter().chain(self.by_table.values()).map(|topic| &*topic.name);
         best_effort(cluster.refresh(Some(&Vec::from_iter(names)))).await;
@@ -372,7 +373,7 @@ impl<'a> Targets<'a> {
             let count = cluster.topic(&topic.name).map_or(0, |info| info.partitions.len());
             topic.partitions = topic.partitions.max(count);
         }
-        self.counted_at = Instant::now();
+        self.partitions_refreshed_at = Instant::now();
     }
 
     fn topic_of(&self, record: &Record) -> Option<&Topic> {
@@ -381,7 +382,7 @@ impl<'a> Targets<'a> {
 
     /// Opens the records' topics, and sets the fault of those that a broker would reject.
     async fn admit(&mut self, cluster: &Arc<Cluster>, records: &mut [Record]) -> Result<(), Error> {
-        if self.counted_at.elapsed() >= PARTITION_REFRESH_INTERVAL {
+        if self.partitions_refreshed_at.elapsed() >= PARTITION_REFRESH_INTERVAL {
             Box::pin(self.refresh_partition_counts(cluster)).await;
         }
         // Delay headers are checked only for a fixed topic. Only records from a source topic have
@@ -392,7 +393,7 @@ impl<'a> Targets<'a> {
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {
             let topic = match self.topic_of(record) {
                 Some(topic) => topic,
-                None => self.add_table(cluster, record.origin.name()).await?,
+                None => self.open_table_topic(cluster, record.origin.name()).await?,
             };
             let Topic { name, batch_bytes_max, .. } = topic;
             if topic.is_compacted && record.key.is_none() {
@@ -409,7 +410,7 @@ impl<'a> Targets<'a> {
     }
 
     /// Opens the topic for this table's records, and remembers it.
-    async fn add_table(&mut self, cluster: &Arc<Cluster>, table: &str) -> Result<&Topic, Error> {
+    async fn open_table_topic(&mut self, cluster: &Arc<Cluster>, table: &str) -> Result<&Topic, Error> {
         if self.by_table.len() >= limits::TOPICS_MAX {
             let cause = format!("more than {} tables; split the pipeline", limits::TOPICS_MAX);
             return Err(Error::Fatal(cause));

@@ -91,8 +91,9 @@ impl Item {
     }
 }
 
-/// The context of the id in a request: that of its `subject` parameter, or of its path. If neither
-/// names one, it is the first context in which that subject has the id, or the default.
+/// Returns the context in which to look up the schema `id`. The request's `subject` parameter or
+/// its path may name one. Otherwise it is the first context in which that subject has the id, or
+/// else the default context.
 fn context_of_id(store: &Store, route: &Route, id: i32) -> Name {
     let (named_context, name) = split_prefix(route.text("subject").unwrap_or_default());
     if let Some(context) = named_context.or(route.context.as_deref()) {

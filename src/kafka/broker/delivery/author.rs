@@ -15,9 +15,9 @@ use purlin_security::access::{
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The empty text that was stored as the author, in place of a super user's name, before
-/// `Feature::NamedAuthors`. With that feature it counts as no author, because the unknown user may
-/// no longer be a super user.
+/// Before `Feature::NamedAuthors`, this empty text was stored as the author instead of a super
+/// user's name. With that feature it counts as no author, because the unknown user may no longer be
+/// a super user.
 const UNNAMED: &str = "";
 
 /// Whether the stored author `text` names nobody, so that letters have only anonymous rights.
@@ -37,7 +37,7 @@ impl Author {
         Self(Some(session.clone()))
     }
 
-    /// The author of a group's letters, from the text that is stored for it.
+    /// Reads the author of a group's dead letters from its stored text.
     pub(super) fn stored(text: Option<&str>, version: MetadataVersion) -> Self {
         match text.filter(|_| !lacks_author(text, version)) {
             None => Self::anonymous(),

@@ -28,7 +28,7 @@ const GROUPS_PER_REQUEST: usize = 200;
 /// The first version of OffsetFetch that takes several groups.
 const BATCHED_SINCE: i16 = 8;
 /// The last version of OffsetFetch that identifies topics by name.
-const BY_NAME_UNTIL: i16 = 9;
+const TOPIC_NAMES_UNTIL: i16 = 9;
 
 /// What was read of each group, by its name.
 pub(super) type Outcomes<T> = BTreeMap<String, Result<T, Error>>;
@@ -94,7 +94,7 @@ fn parse_group<'a>(
 }
 
 impl Bulk {
-    /// Every group.
+    /// Lists every group of the cluster.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let list = async |_| self.admin.list_groups().await;
         self.retrying(Some(&[]), async || self.query_coordinators(OFFSETS_TOPIC, &list).await).await
@@ -107,39 +107,39 @@ impl Bulk {
 
     /// As [`Self::read_groups`], but a group that is refused does not fail the others.
     pub async fn read_each_group(&self, listed: &[GroupListing]) -> Result<Outcomes<Group>, Error> {
-        let batch = async |node, names: &[&str]| {
+        let send_request = async |node, names: &[&str]| {
             let request = requests::offset_fetch(names);
-            Some(parse(names.first()?, &self.try_call(node, &request, BY_NAME_UNTIL).await?))
+            Some(parse(names.first()?, &self.try_call(node, &request, TOPIC_NAMES_UNTIL).await?))
         };
         let connection =
             self.retrying(Some(&[]), async || self.cluster.any_connection().await).await?;
-        let batches =
-            connection.version_of::<OffsetFetchRequest>(BY_NAME_UNTIL) >= Some(BATCHED_SINCE);
+        let allows_several_groups =
+            connection.version_of::<OffsetFetchRequest>(TOPIC_NAMES_UNTIL) >= Some(BATCHED_SINCE);
         let listed = listed.iter().filter(|listing| !is_share_group(listing));
-        self.read_each(listed, batches, batch, async |name| self.read_group(name).await).await
+        self.read_each(listed, allows_several_groups, send_request, async |name| self.read_group(name).await).await
     }
 
-    /// Reads the groups by sending concurrent requests to the brokers that listed them. `batch`
-    /// sends one request, and `batches` says whether a request may name several groups. A group
-    /// that has moved since, or did not fit a response, is then read with `read_single`. Fails if a
-    /// coordinator stays unavailable.
+    /// Reads the groups by sending concurrent requests to the brokers that listed them.
+    /// `allows_several_groups` says whether one call of `send_request` may name several groups. A
+    /// group that has moved since, or did not fit a response, is then read with `read_single`.
+    /// Fails if a coordinator stays unavailable.
     pub(super) async fn read_each<T>(
         &self,
         listed: impl Iterator<Item = &GroupListing>,
-        batches: bool,
-        batch: impl AsyncFn(NodeId, &[&str]) -> Option<Outcomes<T>>,
+        allows_several_groups: bool,
+        send_request: impl AsyncFn(NodeId, &[&str]) -> Option<Outcomes<T>>,
         read_single: impl AsyncFn(&str) -> Result<T, Error>,
     ) -> Result<Outcomes<T>, Error> {
         let mut by_node = BTreeMap::<_, Vec<&str>>::new();
         listed.for_each(|group| by_node.entry(group.coordinator).or_default().push(&group.group));
-        let (size, in_flight) = if batches {
+        let (size, in_flight) = if allows_several_groups {
             (GROUPS_PER_REQUEST, super::CONCURRENCY)
         } else {
             (1, CLIENT_IN_FLIGHT_MAX)
         };
         let parts =
             by_node.iter().flat_map(|(node, names)| names.chunks(size).map(|chunk| (*node, chunk)));
-        let requests = stream::iter(parts).map(|(node, names)| batch(node, names));
+        let requests = stream::iter(parts).map(|(node, names)| send_request(node, names));
         let responses: Vec<_> = requests.buffer_unordered(in_flight).collect().await;
         let mut all: Outcomes<T> = responses.into_iter().flatten().flatten().collect_tree();
         let is_final = |error: &Error| error.code() == Some(ErrorCode::GroupAuthorizationFailed);

@@ -84,13 +84,13 @@ impl Default for ProducerOptions {
 pub struct ProducerRecord {
     /// The topic.
     pub topic: Arc<str>,
-    /// The partition; by the partitioner when not given.
+    /// The partition. With `None`, the partitioner chooses it.
     pub partition: Option<i32>,
-    /// Milliseconds since 1970; now when not given.
+    /// The timestamp in milliseconds since 1970. `None` stands for the current time.
     pub timestamp_ms: Option<i64>,
     /// The key.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Bytes>,
     /// Headers in their order; a name may come more than once.
     pub headers: Vec<Header>,
@@ -149,8 +149,9 @@ pub struct Producer {
 impl Producer {
     /// Starts a producer; with idempotence it gets its producer id first.
     ///
-    /// # Errors [`Error::Settings`] for settings that contradict one another, or the error of the
-    /// request for a producer id.
+    /// # Errors
+    /// [`Error::Settings`] for settings that contradict one another, or the error of the request
+    /// for a producer id.
     pub async fn start(cluster: Arc<Cluster>, options: ProducerOptions) -> Result<Self, Error> {
         check(&options)?;
         let memory = Arc::new(Semaphore::new(options.buffer_bytes));
@@ -177,7 +178,8 @@ impl Producer {
     /// Queues a record, and waits while the buffer is full. The returned delivery reports its
     /// outcome, and may be dropped.
     ///
-    /// # Errors [`Error::UnknownTopic`], [`Error::UnknownPartition`], [`Error::RecordTooLarge`],
+    /// # Errors
+    /// [`Error::UnknownTopic`], [`Error::UnknownPartition`], [`Error::RecordTooLarge`],
     /// [`Error::Closed`], or the error of a metadata request.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, Error> {
         let bytes = record.bytes_max();

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// Milliseconds without a poll after which a requested audit is abandoned.
-const ABANDONED_MS: i64 = 10_000;
+const ABANDON_AFTER_MS: i64 = 10_000;
 
 /// The running audits, by partition and the command's token.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ struct Job {
 }
 
 impl Auditor {
-    /// Responds within about [`POLL_MS`].
+    /// Serves one request of the command, within about [`POLL_MS`].
     pub(crate) async fn serve_command(
         self: Arc<Self>,
         tiering: Arc<Tiering>,
@@ -125,23 +125,23 @@ impl Auditor {
             let runtime = tier.0.runtime().unwrap_or_else(|_| this.host.peers.data().clone());
             let _runtime_guard = runtime.enter();
             spawn::spawn("requested audit", async move {
-                sender.send_replace(Reply::Done(with_tier(outcome, key.0, tier, &pacer).await));
+                sender.send_replace(Reply::Done(add_tier_check(outcome, key.0, tier, &pacer).await));
             });
         });
         Some(reply)
     }
 
-    /// The jobs, without those that nobody polls any more.
+    /// Locks the jobs, and first drops those that nobody polls any more.
     fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobKey, Job>> {
         let now_ms = self.reconciler.clock.monotonic_ms();
         let mut jobs = self.requests.0.lock();
-        jobs.retain(|_, job| now_ms - job.polled_at_ms < ABANDONED_MS);
+        jobs.retain(|_, job| now_ms - job.polled_at_ms < ABANDON_AFTER_MS);
         jobs
     }
 }
 
 /// Verifies the partition's data in tiered storage, and adds the result to `outcome`.
-async fn with_tier(
+async fn add_tier_check(
     outcome: Outcome,
     partition_id: PartitionId,
     (tiering, check): (Arc<Tiering>, TierCheck),

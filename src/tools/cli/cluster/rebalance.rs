@@ -200,9 +200,9 @@ fn duration_text(ms: u64) -> String {
 }
 
 /// Describes automatic healing, in which the cluster moves replicas away from dead nodes, full
-/// disks and shared racks. The text says how long a node may be down before it is replaced, and has
-/// a line for each node that is down or in maintenance, for each full disk, and for replicas that
-/// share a rack.
+/// disks and shared racks. The first line says how long a node may be down before it is replaced.
+/// Further lines report nodes that are down or in maintenance, full disks, and replicas that share
+/// a rack.
 fn healing_text(healing: &HealingStatus) -> String {
     let is_paused = healing.down.iter().any(|down_node| down_node.state == DownState::Paused);
     let mut lines = vec![match healing.node_timeout_ms {

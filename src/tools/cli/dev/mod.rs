@@ -82,6 +82,7 @@ fn address(text: &str) -> Result<HostPort, &'static str> {
     HostPort::parse(text).ok_or("write it as HOST:PORT, such as localhost:19092")
 }
 
+/// Parses the value of `--topic`.
 fn topic(text: &str) -> Result<NewTopic, String> {
     let mut parts = text.split(':').map(str::trim);
     let name = TopicName::new(parts.next().unwrap_or_default())
@@ -120,7 +121,7 @@ struct Summary {
     directory: String,
     /// The seed with which the faults of `--chaos` can be repeated.
     seed: Option<u64>,
-    /// The variables that a command gets.
+    /// The environment variables that are passed to the command after `--`.
     environment: BTreeMap<String, String>,
 }
 

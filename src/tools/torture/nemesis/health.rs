@@ -17,7 +17,7 @@ use tokio::time::sleep;
 /// Pause between two runs of the command.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 
-/// How long writes are still tried after the longest allowed write stall has passed.
+/// The extra time for which a write is retried beyond `STALL_MAX`, the longest allowed stall.
 const STALL_MARGIN: Duration = Duration::from_secs(5);
 
 /// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
@@ -73,7 +73,7 @@ pub(super) enum Advice {
 
 /// Extracts the advised steps from a message about `node`, or about the cluster if that is `None`.
 /// Clauses that tell the operator how to accept a loss are skipped.
-fn advice_in(message: &str, node: Option<i32>) -> Vec<Advice> {
+fn parse_advice(message: &str, node: Option<i32>) -> Vec<Advice> {
     let mut steps = Vec::new();
     for clause in message.split(';').filter(|clause| !clause.contains("accept")) {
         steps.extend(node.filter(|_| clause.contains("restart the node")).map(Advice::Restart));
@@ -92,10 +92,10 @@ impl Testbed {
         let mut steps = BTreeSet::new();
         let Some(report) = self.health().await else { return steps };
         for text in report.reasons.iter().chain(&report.warnings) {
-            steps.extend(advice_in(text, None));
+            steps.extend(parse_advice(text, None));
         }
         for finding in &report.findings {
-            steps.extend(advice_in(&finding.message, Some(finding.node)));
+            steps.extend(parse_advice(&finding.message, Some(finding.node)));
         }
         steps
     }
@@ -262,8 +262,8 @@ mod tests {
     #[test]
     fn advice_is_followed_unless_it_accepts_a_loss() {
         let both = "restart the node; then run `purlin cluster verify`";
-        assert_eq!(advice_in(both, Some(2)), [Advice::Restart(2), Advice::Verify]);
-        assert_eq!(advice_in("or run `purlin node remove 4`", None), [Advice::Remove(4)]);
-        assert!(advice_in("accept the loss with `purlin node remove 4`", None).is_empty());
+        assert_eq!(parse_advice(both, Some(2)), [Advice::Restart(2), Advice::Verify]);
+        assert_eq!(parse_advice("or run `purlin node remove 4`", None), [Advice::Remove(4)]);
+        assert!(parse_advice("accept the loss with `purlin node remove 4`", None).is_empty());
     }
 }

@@ -1,8 +1,8 @@
 //! Decodes the protocol's primitive types from one frame.
 //!
 //! The frame is untrusted, so every length is checked against the remaining bytes, and arrays
-//! against a memory budget too. A `flexible` parameter says that the message version uses compact,
-//! variable-length lengths (KIP-482).
+//! against a memory budget too. A `flexible` parameter says that the message version encodes
+//! lengths as varints (KIP-482).
 
 use super::{DecodeError, TaggedFields};
 use crate::limits;
@@ -113,8 +113,8 @@ impl Reader {
         Err(DecodeError::Varint)
     }
 
-    /// Reads the length of a string, of bytes or of an array. `None` is null. `short` marks a
-    /// string, whose length has two bytes outside flexible versions.
+    /// Reads the length of a string, of bytes or of an array. `None` is null. `short` is true for a
+    /// string, whose length takes two bytes unless the version is flexible.
     fn length(&mut self, flexible: bool, short: bool) -> Result<Option<usize>, DecodeError> {
         let length = if flexible {
             i64::from(self.unsigned_varint()?) - 1

@@ -24,7 +24,7 @@ use purlin_settings::{Key, SingleLayer, Topic, topic};
 
 const UNLIMITED: i64 = -1;
 /// The value of `local.retention.*` that means "the same as `retention.*`".
-const AS_TOTAL: i64 = -2;
+const SAME_AS_TOTAL_RETENTION: i64 = -2;
 
 /// Whether a topic with these configs is tiered.
 pub(super) fn is_enabled(configs: Option<&ConfigMap>) -> bool {
@@ -48,8 +48,8 @@ pub fn has_snapshots(state: &State, topic: &TopicName) -> bool {
     SNAPSHOT.given(&SingleLayer(configs)).unwrap_or(by_default) && !is_enabled(configs)
 }
 
-/// Whether retention also deletes the objects that another cluster uploaded, and that a restore
-/// made part of this topic.
+/// Whether retention also deletes *attached* objects. Another cluster uploaded those, and a restore
+/// made them part of this topic.
 pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
     topic::REMOTE_DELETE_ATTACHED.get(&SingleLayer(configs))
 }
@@ -121,7 +121,8 @@ pub(crate) fn settings(state: &State, layers: &ConfigLayers<'_>) -> TierSettings
     }
 }
 
-/// Checks a change of a topic's configs, whose values are valid one by one.
+/// Checks the rules between a topic's configs when they change from `current` to `next`. Each value
+/// has already been validated on its own.
 pub(super) fn check(
     state: &State,
     topic: &TopicName,
@@ -206,7 +207,7 @@ fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
                 "{lag_name} cannot be '{lag}': it is at most {local_name} ({local_limit})"
             ));
         }
-        if COPY_DISABLE.get(layers) && ![AS_TOTAL, total].contains(&local) {
+        if COPY_DISABLE.get(layers) && ![SAME_AS_TOTAL_RETENTION, total].contains(&local) {
             problems.push(format!(
                 "{local_name} cannot be '{local}' with {COPY_DISABLE}=true, because nothing more \
                  is uploaded: set it to -2, or to {total_name} ({total})"

@@ -28,7 +28,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The most parts for which a response allocates capacity in advance.
-const PARTS_AHEAD_MAX: usize = 256;
+const PREALLOCATED_PARTS_MAX: usize = 256;
 
 /// One partition of a session.
 #[derive(Debug)]
@@ -46,9 +46,9 @@ struct SessionPartition {
     /// time. From then on, the follower takes only records that continue its log, so they can be
     /// sent before earlier ones are acknowledged.
     cursor: Option<Offset>,
-    /// Whether this follower could be elected, so that commits depended on its log, when the
-    /// session last read the partition.
-    is_needed: bool,
+    /// Whether this follower could be elected when the session last read the partition. If so,
+    /// commits depend on its log.
+    is_follower_electable: bool,
     /// While it lives, the partition reports its changes to the session's `ready` queue.
     _guard: WatchGuard,
 }
@@ -68,11 +68,12 @@ impl SessionPartition {
     /// Where the next records begin, if the follower is in sync, its position is counted, and no
     /// response awaits its acknowledgement.
     fn streaming_cursor(&self) -> Option<Offset> {
-        self.cursor.filter(|_| self.is_needed && self.counted && !self.responded)
+        self.cursor.filter(|_| self.is_follower_electable && self.counted && !self.responded)
     }
 
-    /// Whether `requested` says nothing but that more of what was sent has arrived, or is flushed.
-    fn is_only_acknowledged(&self, requested: &FetchPartition) -> bool {
+    /// Whether `requested` only acknowledges that sent records have arrived or are flushed. The
+    /// leader epoch and the log start are then unchanged.
+    fn is_pure_acknowledgement(&self, requested: &FetchPartition) -> bool {
         self.streaming_cursor().is_some_and(|cursor| requested.end <= cursor)
             && requested.leader_epoch == self.requested.leader_epoch
             && requested.log_start == self.requested.log_start
@@ -240,7 +241,7 @@ impl Session {
         let key = PartitionId::new(requested.topic_id, requested.partition);
         if let Some(&index) = self.indexes.get(&key) {
             let entry = &mut self.partitions[index];
-            let is_acknowledgement = entry.is_only_acknowledged(&requested);
+            let is_acknowledgement = entry.is_pure_acknowledgement(&requested);
             let flushed = requested.flushed;
             entry.acknowledge(requested);
             let claim = entry.claim(self.replica, self.broker_epoch);
@@ -295,7 +296,7 @@ impl Session {
             counted: false,
             responded: false,
             cursor: None,
-            is_needed: false,
+            is_follower_electable: false,
             _guard,
         });
         self.ready.push(index, true, None, || now_ms);
@@ -337,7 +338,7 @@ impl Session {
             is_in_sync
         });
         let mut budget = ReplicaFetchBudget::new(bytes_max);
-        let count = due.len().min(PARTS_AHEAD_MAX);
+        let count = due.len().min(PREALLOCATED_PARTS_MAX);
         for ((index, update), is_behind) in due.drain(..).map(|due| (due, false)).chain(behind) {
             match self.plan_part((index, update), is_behind, &mut budget, now_ms) {
                 PartPlan::Nothing => {}
@@ -406,7 +407,7 @@ impl Session {
                 Some(partition_response) => Ok(partition_response),
                 None => entry.partition.followers().fetch_from(&fetch, from, now_ms),
             };
-        entry.is_needed =
+        entry.is_follower_electable =
             matches!(outcome, Ok(PartitionResponse::Records { unneeded_above: None, .. }));
         if outcome.is_ok() {
             entry.counted = true;

@@ -1,5 +1,4 @@
-//! Checks, before a log's entries in the write-ahead log are replayed, that they belong to the
-//! history that its segments hold.
+//! Keeps outdated entries of the write-ahead log from being replayed over a log's newer batches.
 //!
 //! Before a log is truncated or compacted, it writes a cancellation, which voids its earlier
 //! entries. That can be lost if the end of the write-ahead log is damaged. The earlier entries then
@@ -48,7 +47,7 @@ impl ReplayTarget<'_> {
         durable: Option<DurableOffsets>,
     ) -> io::Result<usize> {
         if Mutant::ReplayOverwritesBatches.is_active() {
-            return self.fitting_by_first_batches(entries);
+            return self.mutant_replayable_count(entries);
         }
         let mut matching_count = 0;
         for entry in entries {
@@ -61,7 +60,7 @@ impl ReplayTarget<'_> {
         let overruns =
             entries.last().zip(next).is_some_and(|(last, next)| last.location.upto > next);
         let is_stale = matching_count < entries.len()
-            && (overruns || self.holds_other_batches(&entries[matching_count..], durable)?);
+            && (overruns || self.holds_other_history(&entries[matching_count..], durable)?);
         Ok(if is_stale { matching_count } else { entries.len() })
     }
 
@@ -73,7 +72,7 @@ impl ReplayTarget<'_> {
     }
 
     /// Whether writing `entries` would change an intact batch, or continue another history.
-    fn holds_other_batches(
+    fn holds_other_history(
         &self,
         entries: &[StoredEntry],
         durable: Option<DurableOffsets>,
@@ -86,7 +85,7 @@ impl ReplayTarget<'_> {
             && position < last.in_segment().end
         {
             let bytes = position..position + header.total_bytes() as u64;
-            if bytes.end == first.location.position && cannot_precede(&header, first, durable) {
+            if bytes.end == first.location.position && is_of_later_history(&header, first, durable) {
                 return Ok(true);
             }
             let from = entries.partition_point(|entry| entry.in_segment().end <= bytes.start);
@@ -155,7 +154,7 @@ impl ReplayTarget<'_> {
 
     /// The deliberate bug of a mutant, for testing the tests: only the first batch of each entry is
     /// compared.
-    fn fitting_by_first_batches(&self, entries: &[StoredEntry]) -> io::Result<usize> {
+    fn mutant_replayable_count(&self, entries: &[StoredEntry]) -> io::Result<usize> {
         for (index, entry) in entries.iter().enumerate() {
             let position = entry.location.position;
             let mut scanner = Scanner::new(self.file, position, self.length);
@@ -177,7 +176,7 @@ impl ReplayTarget<'_> {
 /// the batch counts as proof only if the file `durable-offsets` also records a newer epoch. No
 /// checksum covers that field, so one flipped bit in it would otherwise discard acknowledged
 /// entries.
-fn cannot_precede(
+fn is_of_later_history(
     batch: &BatchHeader,
     entry: &StoredEntry,
     durable: Option<DurableOffsets>,

@@ -54,6 +54,7 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     ))
 }
 
+/// Returns `value` as a string of valid length. `what` describes it in the error message.
 fn name<'a>(what: &str, value: &'a Value) -> Result<&'a str, Error> {
     let name = value.as_str().unwrap_or_default();
     check_name(what, name).map(|()| name)
@@ -235,6 +236,7 @@ fn partition(row: &Value) -> Result<AssignedPartition, Error> {
     Ok((name("topic", &row["topic"])?.into(), number(row, "partition", 0, i32::MAX.into())? as i32))
 }
 
+/// Parses the partition and the offset of a seek.
 fn position(row: &Value) -> Result<(AssignedPartition, StartAt), Error> {
     Ok((partition(row)?, StartAt::Offset(Offset(number(row, "offset", 0, i64::MAX)?))))
 }
@@ -273,6 +275,7 @@ fn subscribe(body: &Object) -> Result<Command, Error> {
     }
 }
 
+/// Parses the query parameters and the `Accept` header of `GET records`.
 fn poll(call: &Call) -> Result<Poll, Error> {
     let params = call.params(&["timeout", "max_bytes"])?;
     // Clients ask for the default with -1.

@@ -1,10 +1,11 @@
 //! Confluent's `POST /v3/clusters/C/topics/T/records`. The body has one JSON object for each
 //! record, and the response has one report for each: a line of JSON with its offset or error.
 //!
-//! A group is the records that are written together. A chunked request is a stream: it gets 200
-//! first, and its objects are written in groups as they arrive. Any other request is one group, and
-//! gets the status of its first failed record. A chunked request that ends promptly is treated as
-//! one group too, because many libraries send every body in chunks.
+//! Records that are written together form a *group*, which is unrelated to consumer groups. A
+//! chunked request is a stream: it gets 200 first, and its objects are written in groups as they
+//! arrive. Any other request is one group, and gets the status of its first failed record. A
+//! chunked request that ends promptly is treated as one group too, because many libraries send
+//! every body in chunks.
 
 use super::documents::Scanner;
 use super::group::{self, Reports, Scope};
@@ -27,7 +28,7 @@ const READ_AHEAD_BYTES_MAX: usize = 256 * 1024;
 const UNRESERVED_BYTES_MAX: usize = 16 * 1024;
 
 /// How long one object may hold memory while it arrives.
-const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
+const OBJECT_ARRIVAL_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long a chunked request may take to end, before it counts as a stream.
 const STREAM_DETECTION_WAIT: Duration = Duration::from_millis(500);
@@ -77,7 +78,7 @@ fn with_status(Reports { text, failure }: Reports) -> Response {
     }
 }
 
-/// A request in streaming mode.
+/// A chunked request, whose body is read as it arrives.
 struct Upload {
     call: Call,
     body: BodyStream,
@@ -108,7 +109,7 @@ impl Upload {
         if upload.call.header("expect").is_some() {
             // Reading the body sends `100 Continue`. That must come before the response's status,
             // which would tell the client not to upload.
-            upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
+            upload.receive(Instant::now() + OBJECT_ARRIVAL_TIME_MAX).await?;
         }
         if timeout(STREAM_DETECTION_WAIT, upload.try_read_whole_body())
             .await
@@ -138,7 +139,7 @@ impl Upload {
             if let Some(end) = &self.end {
                 return end.clone().map(|()| true);
             }
-            self.receive(Instant::now() + OBJECT_TIME_MAX).await?;
+            self.receive(Instant::now() + OBJECT_ARRIVAL_TIME_MAX).await?;
         }
         Ok(false)
     }
@@ -178,7 +179,7 @@ impl Upload {
     /// empty at the end of the body.
     async fn next_objects(&mut self) -> Result<Vec<Bytes>, Error> {
         let mut objects = Vec::new();
-        let mut deadline = Instant::now() + OBJECT_TIME_MAX;
+        let mut deadline = Instant::now() + OBJECT_ARRIVAL_TIME_MAX;
         while objects.len() < GROUP_MAX {
             match (self.scanner.first_object_end(&self.buffer), &self.end) {
                 (Ok(Some(end)), _) => objects.push(self.buffer.split_to(end).freeze()),
@@ -190,7 +191,7 @@ impl Upload {
                     // White space between objects is not kept.
                     (self.buffer, self.scanner, self.reservation) = Default::default();
                     self.receive(deadline).await?;
-                    deadline = Instant::now() + OBJECT_TIME_MAX;
+                    deadline = Instant::now() + OBJECT_ARRIVAL_TIME_MAX;
                 }
                 (Ok(None), Some(Err(error))) => return Err(error.clone()),
                 (Ok(None), Some(Ok(()))) if !self.scanner.is_inside_object() => break,

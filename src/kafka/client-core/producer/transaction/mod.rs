@@ -85,7 +85,7 @@ pub struct TransactionalProducer {
     identity: Identity,
     phase: Phase,
     /// Whether the coordinator may know of the current transaction.
-    is_started: bool,
+    may_be_known_to_coordinator: bool,
 }
 
 impl TransactionalProducer {
@@ -99,8 +99,9 @@ impl TransactionalProducer {
         Self::init_after(cluster, options, None).await
     }
 
-    /// As [`Self::init`]. With the last [`Self::producer_id`] of a previous producer, it replaces
-    /// only that producer: the coordinator refuses if another has taken over since (KIP-360).
+    /// As [`Self::init`]. `previous` is the last [`Self::producer_id`] of an earlier producer. If
+    /// it is given, only that producer is replaced, and the coordinator refuses if another has
+    /// taken over since (KIP-360).
     #[doc(hidden)]
     pub async fn init_after(
         cluster: Arc<Cluster>,
@@ -114,7 +115,7 @@ impl TransactionalProducer {
         let session = Arc::new(Session::open(cluster.clone(), &options).await?);
         let identity = session.init(previous.map(|(id, epoch)| Identity { id, epoch })).await?;
         let producer = Producer::start_transactional(cluster, options.producer, session.clone());
-        Ok(Self { producer, session, identity, phase: Phase::Idle, is_started: false })
+        Ok(Self { producer, session, identity, phase: Phase::Idle, may_be_known_to_coordinator: false })
     }
 
     /// Begins a transaction. Its timeout counts from the first record or offset.
@@ -144,7 +145,7 @@ impl TransactionalProducer {
         self.require_open().await?;
         match self.producer.send(record).await {
             Ok(delivery) => {
-                self.is_started = true;
+                self.may_be_known_to_coordinator = true;
                 Ok(delivery)
             }
             Err(error) => Err(self.fail(error).await),
@@ -161,7 +162,7 @@ impl TransactionalProducer {
         if offsets.is_empty() {
             return Ok(());
         }
-        self.is_started = true;
+        self.may_be_known_to_coordinator = true;
         // The phase is `Failed` during the call, so that the transaction cannot commit without its
         // offsets if this future is dropped.
         self.phase = Phase::Failed(self.session.error("sending offsets was cancelled"));
@@ -192,7 +193,7 @@ impl TransactionalProducer {
             self.flush().await;
             self.require_open().await?;
         }
-        if self.is_started {
+        if self.may_be_known_to_coordinator {
             self.phase = Phase::Committing;
             match self.session.end(self.identity, true, &mut may_have_committed).await {
                 Ok(identity) => self.identity = identity,
@@ -205,7 +206,7 @@ impl TransactionalProducer {
                 Err(error) => return Err(self.fail(error).await),
             }
         }
-        (self.phase, self.is_started) = (Phase::Idle, false);
+        (self.phase, self.may_be_known_to_coordinator) = (Phase::Idle, false);
         Ok(())
     }
 
@@ -251,7 +252,7 @@ impl TransactionalProducer {
         partition: i32,
     ) -> Result<(), TransactionError> {
         self.begin().await?;
-        self.is_started = true;
+        self.may_be_known_to_coordinator = true;
         let partitions = Partitions::of([(topic.into(), Tree::of([partition]))]);
         if let Err(error) = self.session.register(self.identity, &partitions).await {
             return Err(self.fail(error).await);
@@ -308,7 +309,7 @@ impl TransactionalProducer {
     async fn roll_back(&mut self) -> Result<(), TransactionError> {
         self.producer.accumulator.fail_transaction(self.session.error("it was aborted"));
         self.flush().await;
-        if !self.is_started {
+        if !self.may_be_known_to_coordinator {
             return Ok(());
         }
         match self.session.end(self.identity, false, &mut false).await {
@@ -318,7 +319,7 @@ impl TransactionalProducer {
             // producer continues under a new epoch.
             Err(_) => self.raise_epoch().await?,
         }
-        self.is_started = false;
+        self.may_be_known_to_coordinator = false;
         Ok(())
     }
 

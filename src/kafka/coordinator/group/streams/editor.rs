@@ -127,7 +127,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.write_group_value(|group_value| {
             group_value.epoch = group_value.epoch.saturating_add(1)
         });
-        self.end_shutdown();
+        self.end_shutdown_if_all_stopped();
         // The target record is rewritten to update its timestamp, because the offsets of an empty
         // group expire counting from that time.
         if self.group.is_empty() {
@@ -145,12 +145,12 @@ impl<'a, 's> GroupEditor<'a, 's> {
                 ..self.group.members[id].current.clone()
             },
         );
-        self.end_shutdown();
+        self.end_shutdown_if_all_stopped();
     }
 
-    /// For each task whose offset the commit moves back, records that the member has held it only
-    /// since its current epoch. Delayed commits of older epochs are then refused, and cannot undo
-    /// the rewind.
+    /// Protects the offsets that a commit moves back. Each such task is marked as held only since
+    /// the member's current epoch. Delayed commits of older epochs are then refused, and cannot
+    /// undo the rewind.
     pub(super) fn record_rewinds(&mut self, id: &Str, claim: &CommitClaim<'_>) {
         let group = &*self.group;
         let Some(old) = group.members.get(id).map(|member| &member.current) else { return };
@@ -171,7 +171,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
     }
 
     /// Clears a member's request to shut the application down, once all members have stopped.
-    fn end_shutdown(&mut self) {
+    fn end_shutdown_if_all_stopped(&mut self) {
         if self.group.members.values().all(|member| member.current.epoch == EPOCH_STATIC_LEAVE) {
             self.write_group_value(|group_value| group_value.stopped_by = Str::EMPTY);
         }
@@ -219,7 +219,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
         if group.assign_at_ms > self.now_ms() {
             return Some(group.assign_at_ms - self.now_ms());
         }
-        let changed = self.new_targets(settings);
+        let changed = self.compute_changed_targets(settings);
         for (id, target) in &changed {
             self.write_target(id, target);
         }
@@ -241,15 +241,15 @@ impl<'a, 's> GroupEditor<'a, 's> {
             let old = &self.group.members[id].target;
             new.keys().any(|copy| copy.1 == Role::Active && !old.contains_key(copy))
         };
-        if self.new_targets(settings).iter().any(moves) {
+        if self.compute_changed_targets(settings).iter().any(moves) {
             self.write_group_value(|group_value| {
                 group_value.epoch = group_value.epoch.saturating_add(1)
             });
         }
     }
 
-    /// The members whose targets an assignment would change now, with the new ones.
-    fn new_targets(&self, settings: &StreamsSettings) -> Vec<(Str, Tasks)> {
+    /// Runs the assignor, and returns each member whose target would change, with its new target.
+    fn compute_changed_targets(&self, settings: &StreamsSettings) -> Vec<(Str, Tasks)> {
         let group = &*self.group;
         let [stateful, stateless] = [false, true].map(|is_stateless| {
             let parts = group.topology.subtopologies.iter().filter(|subtopology| {

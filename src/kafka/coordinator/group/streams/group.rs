@@ -81,11 +81,11 @@ impl StreamsGroup {
     }
 
     pub(in crate::group) fn is_subscribed(&self, topic: &str) -> bool {
-        !self.is_empty() && self.reader_of(topic).is_some()
+        !self.is_empty() && self.subtopology_reading(topic).is_some()
     }
 
     /// The subtopology that has this topic as an input.
-    fn reader_of(&self, topic: &str) -> Option<&Subtopology> {
+    fn subtopology_reading(&self, topic: &str) -> Option<&Subtopology> {
         self.topology
             .subtopologies
             .iter()
@@ -129,7 +129,7 @@ impl StreamsGroup {
         topic: &Topic,
         partition: PartitionIndex,
     ) -> Option<(Task, Role)> {
-        Some(((self.reader_of(&topic.name)?.subtopology_id.clone(), partition), Role::Active))
+        Some(((self.subtopology_reading(&topic.name)?.subtopology_id.clone(), partition), Role::Active))
     }
 
     /// Derives the layout again if the topology's topics have changed, and returns their hash.
@@ -145,7 +145,8 @@ impl StreamsGroup {
         hash
     }
 
-    /// Keeps the task offsets and the task end offsets, in that order, that a member has reported.
+    /// Stores the offsets that a member has reported. `reported` has the task offsets first, and
+    /// the task end offsets second.
     pub(super) fn store_task_offsets(&mut self, id: &Str, reported: [Option<&[TaskOffset]>; 2]) {
         for (index, rows) in reported.into_iter().enumerate() {
             let Some(rows) = rows else { continue };
@@ -169,8 +170,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Applies a record. After compaction records come in any order, so any record of a member
-    /// creates the member if it has a value, and removes the member if it is a tombstone.
+    /// Applies a record. After compaction, a member's records may come in any order. So each of
+    /// them creates the member if it has a value, and removes the member if it is a tombstone.
     pub(super) fn replay(&mut self, record: StreamsRecord, value_bytes: usize) {
         self.endpoints = None;
         match record {

@@ -40,9 +40,9 @@ use purlin_security::access::{Operation, Resource};
 
 /// Records that a fetch may return without waiting for memory. They fit a socket's buffer.
 const SMALL_RESPONSE_BYTES: usize = 16 * 1024;
-/// A fetch may have at least this many bytes being downloaded from tiered storage, however small
-/// its own byte limit is.
-const FETCH_LOADING_BYTES_MIN: usize = 8 << 20;
+/// A fetch may download this many bytes from tiered storage at a time, even if its own byte limit
+/// is lower.
+const DOWNLOAD_ALLOWANCE_BYTES_MIN: usize = 8 << 20;
 
 /// First version that may be sent zstd (KIP-110).
 const ZSTD_SINCE: i16 = 10;
@@ -122,9 +122,9 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The inputs, besides the partition itself, on which a row without records or errors depends.
-    /// While these inputs and the partition stay the same, the row need not be read again. This is
-    /// `None` in read-only mode, where responses also depend on time and on other nodes.
+    /// Returns what an empty row depends on, besides its partition. A row without records or errors
+    /// need not be read again while these inputs and the partition stay the same. This is `None` in
+    /// read-only mode, where responses also depend on time and on other nodes.
     pub(super) fn inputs(&self) -> Option<FetchInputs> {
         ReadOnlyMode::of(self.broker, self.call).is_none().then(|| FetchInputs {
             applied_count: self.broker.context.metadata.image().applied_count(),
@@ -134,8 +134,9 @@ impl Reader<'_> {
         })
     }
 
-    /// In read-only mode, fails or redirects the partitions at whose end the client has waited for
-    /// a while, so that it looks for a replica with more records. It is called once per request.
+    /// In read-only mode, fails or redirects a partition once the client has waited at its end for
+    /// a while. The client then looks for a replica with more records. It is called once per
+    /// request.
     pub(super) fn refer_idle_partitions(
         &self,
         wanted: &[(PartitionKey, PartitionRequest)],
@@ -285,20 +286,20 @@ impl Reader<'_> {
             return self.failed(image, key, &name, wanted, ErrorCode::NotLeaderOrFollower);
         }
         let seen_changes = partition.changes.count();
-        if fetch_budget.loading >= fetch_budget.left.max(FETCH_LOADING_BYTES_MIN)
+        if fetch_budget.loading >= fetch_budget.left.max(DOWNLOAD_ALLOWANCE_BYTES_MIN)
             && partition.tiered().missing_bytes(request.offset).is_some()
         {
             (request.bytes_max, request.at_least_one) = (0, false);
         }
         let read = match mode {
             Some(mode) if mode.covers(&partition) => {
-                Box::pin(self.read_known(image, mode, &partition, wanted, request)).await
+                Box::pin(self.read_in_read_only_mode(image, mode, &partition, wanted, request)).await
             }
             _ => {
                 let preferred_follower = state
                     .and_then(|state| self.choose_follower(image, state, key, &partition, wanted));
                 let allows_disk = fetch_budget.allows_disk(limit);
-                self.read_hosted(&partition, key, wanted, request, preferred_follower, allows_disk)
+                self.read_in_normal_mode(&partition, key, wanted, request, preferred_follower, allows_disk)
                     .await
             }
         };
@@ -336,7 +337,7 @@ impl Reader<'_> {
     }
 
     /// Reads the records that this replica knows to be committed, in read-only mode.
-    async fn read_known(
+    async fn read_in_read_only_mode(
         &self,
         image: &Image,
         mode: &ReadOnlyMode<'_>,
@@ -365,7 +366,7 @@ impl Reader<'_> {
     /// Reads from this node's replica by the normal rules, not those of read-only mode. It returns
     /// no records if the client has diverged or is sent to `preferred_follower`, or if they are
     /// only on disk and `allows_disk` is false.
-    async fn read_hosted(
+    async fn read_in_normal_mode(
         &self,
         partition: &Partition,
         key: &PartitionKey,
@@ -397,7 +398,7 @@ impl Reader<'_> {
             Ok(response) => response,
             // A divergent offset may lie beyond the log end, and the client needs the divergence.
             Err(Error::OffsetOutOfRange { .. }) if diverges => {
-                let mut row = only_offsets(key, partition.offsets().map_err(code)?);
+                let mut row = row_without_records(key, partition.offsets().map_err(code)?);
                 row.data.diverging_epoch = diverging.unwrap_or_default();
                 return Ok((row, None));
             }
@@ -408,7 +409,7 @@ impl Reader<'_> {
                 if request.offset > offsets.log_end {
                     return Err(code(Error::OffsetNotAvailable));
                 }
-                return Ok((only_offsets(key, offsets), None));
+                return Ok((row_without_records(key, offsets), None));
             }
             // This topic mirrors one in another (upstream) cluster. A consumer that moves over from
             // there may be ahead of the mirror, so it gets an error that it retries.
@@ -440,9 +441,9 @@ impl Reader<'_> {
     }
 
     /// Chooses how to read. Records are normally sent in parts, without being loaded into one
-    /// buffer. They are loaded whole for a version that must not get zstd, so that they can be
-    /// searched for it, and for a copier (a mirror or backup), which also needs empty batches that
-    /// reading in parts would stop at.
+    /// buffer. They are loaded whole in two cases. If the request's version must not get zstd, they
+    /// have to be searched for it. A mirror or backup needs the empty batches too, at which reading
+    /// in parts would stop.
     fn reads<'a>(&'a self, partition: &'a Partition) -> Reads<'a> {
         let may_send_in_parts = self.version >= ZSTD_SINCE && self.audience == ReaderKind::Consumer;
         let cursors = self.call.cursors.as_deref().filter(|_| may_send_in_parts);
@@ -621,7 +622,7 @@ impl Reader<'_> {
 }
 
 /// A row with the partition's offsets, and no records.
-fn only_offsets(key: &PartitionKey, offsets: Offsets) -> Row {
+fn row_without_records(key: &PartitionKey, offsets: Offsets) -> Row {
     let data = PartitionData {
         partition_index: key.1,
         high_watermark: offsets.high_watermark,
