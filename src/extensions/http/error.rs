@@ -25,7 +25,7 @@ struct Details {
     code: &'static str,
     message: String,
     /// Advice on what the client should do next.
-    next: Cow<'static, str>,
+    advice: Cow<'static, str>,
     /// The delay for the `Retry-After` header, or zero for the default.
     retry_after: Duration,
     /// Whether the request failed because the node's memory for HTTP was used up.
@@ -33,7 +33,7 @@ struct Details {
     /// The `error_code` for Confluent's routes. With `None`, it follows from the status.
     confluent_code: Option<u32>,
     /// The top-level fields of the JSON body that `with` has added.
-    members: Map<String, Value>,
+    extra_fields: Map<String, Value>,
 }
 
 impl Error {
@@ -47,11 +47,11 @@ impl Error {
             status,
             code,
             message: message.into(),
-            next: advice.into(),
+            advice: advice.into(),
             retry_after: Duration::ZERO,
             is_out_of_memory: false,
             confluent_code: None,
-            members: Map::new(),
+            extra_fields: Map::new(),
         }))
     }
 
@@ -122,7 +122,7 @@ impl Error {
     /// Replaces the advice, which the response shows as `next`.
     #[must_use]
     pub fn with_advice(mut self, advice: impl Into<Cow<'static, str>>) -> Self {
-        self.0.next = advice.into();
+        self.0.advice = advice.into();
         self
     }
 
@@ -133,10 +133,10 @@ impl Error {
         self
     }
 
-    /// Adds a member to the body, beside `error`.
+    /// Adds a top-level field to the JSON body, beside `error`.
     #[must_use]
     pub fn with(mut self, name: &str, value: Value) -> Self {
-        self.0.members.insert(name.to_owned(), value);
+        self.0.extra_fields.insert(name.to_owned(), value);
         self
     }
 
@@ -186,7 +186,7 @@ impl Error {
 
     /// The JSON object that the response's body has under `error`.
     pub fn to_json(&self) -> Value {
-        json!({ "code": self.0.code, "message": self.0.message, "next": self.0.next })
+        json!({ "code": self.0.code, "message": self.0.message, "next": self.0.advice })
     }
 
     pub fn into_response(self) -> Response {
@@ -203,8 +203,8 @@ impl Error {
 
     fn into_response_as(self, media_type: &'static str) -> Response {
         let is_retriable = self.is_retriable();
-        let Details { status, code, retry_after, members, .. } = *self.0;
-        let mut response = respond(status, media_type, Value::Object(members).to_string());
+        let Details { status, code, retry_after, extra_fields, .. } = *self.0;
+        let mut response = respond(status, media_type, Value::Object(extra_fields).to_string());
         if is_retriable || status == StatusCode::REQUEST_TIMEOUT {
             let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
             response.headers_mut().insert(header::RETRY_AFTER, seconds.max(1).into());

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most tables of one pipeline that are opened at once.
-const FANOUT_REQUESTS_MAX: usize = 8;
+const FANOUT_OPENS_MAX: usize = 8;
 /// The most tables of one pipeline that commit at once. Each encodes its files during its commit.
 const FANOUT_COMMITS_MAX: usize = 4;
 /// A commit is forced once all tables together have this many bytes of uncommitted records.
@@ -74,7 +74,7 @@ impl Fanout {
                 TARGET_KEYS.into_iter().filter_map(|key| Some((key, settings.peek(key)?)))
             {
                 // Catalogs and file systems may ignore case.
-                if let Some(other) = names.insert((key, expand(text, topic).to_lowercase()), topic)
+                if let Some(other) = names.insert((key, fill_placeholders(text, topic).to_lowercase()), topic)
                 {
                     let target_kind = if key == "location" { "directory" } else { "table" };
                     let cause = format!(
@@ -84,7 +84,7 @@ impl Fanout {
                     return Err(settings.invalid(key, cause));
                 }
             }
-            let mut for_topic = settings.rewritten(&TARGET_KEYS, |text| expand(text, topic));
+            let mut for_topic = settings.rewritten(&TARGET_KEYS, |text| fill_placeholders(text, topic));
             for_topic.string("type")?;
             let connector = parse(&mut for_topic)?;
             for_topic.finish()?;
@@ -109,7 +109,7 @@ impl Fanout {
 
 /// Fills in the placeholders for `topic`. Its dots are replaced, because a dot would begin another
 /// level of a catalog's namespace.
-fn expand(template: &str, topic: &str) -> String {
+fn fill_placeholders(template: &str, topic: &str) -> String {
     let table = topic.rsplit('.').find(|part| !part.is_empty()).unwrap_or("_");
     template.replace(TABLE_PLACEHOLDER, table).replace(TOPIC_PLACEHOLDER, &topic.replace('.', "_"))
 }
@@ -186,7 +186,7 @@ impl SinkConnector for Fanout {
     fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
         Box::pin(async move {
             let mut open_sinks = Vec::new();
-            for connectors in Vec::from_iter(&self.0).chunks(FANOUT_REQUESTS_MAX) {
+            for connectors in Vec::from_iter(&self.0).chunks(FANOUT_OPENS_MAX) {
                 let opening = connectors.iter().map(|(topic, topic_connector)| {
                     OpenSink::open(topic, topic_connector, context)
                 });
@@ -194,7 +194,7 @@ impl SinkConnector for Fanout {
             }
             let report = context.report.clone();
             let sinks = FanoutSink { open_sinks, report, bytes: 0, upkeep: Upkeep::default() };
-            sinks.report();
+            sinks.update_gauges();
             Ok(Box::new(sinks) as _)
         })
     }
@@ -238,9 +238,10 @@ struct OpenSink {
     report: Arc<Report>,
     /// The offsets after the records that it has accepted since its last commit.
     advances: Vec<Advance>,
-    /// Whether it has accepted its part of a write that another sink refused. It cannot undo that
-    /// write, so it ignores the runner's retry, and commits its own offsets.
-    is_ahead: bool,
+    /// Whether it has accepted its part of the current write. The flag stays set if another sink
+    /// refuses its own part. This sink cannot undo the write, so it then ignores the runner's
+    /// retry, and commits its own offsets.
+    has_accepted_write: bool,
 }
 
 impl OpenSink {
@@ -255,7 +256,7 @@ impl OpenSink {
             sink: sink.map_err(|error| with_topic(topic, error))?,
             report: topic_connector.report.clone(),
             advances: Vec::new(),
-            is_ahead: false,
+            has_accepted_write: false,
         })
     }
 
@@ -266,14 +267,14 @@ impl OpenSink {
         indexes: &[usize],
         advances: Vec<Advance>,
     ) -> Result<(), WriteError> {
-        if self.is_ahead || (indexes.is_empty() && advances == self.advances) {
+        if self.has_accepted_write || (indexes.is_empty() && advances == self.advances) {
             return Ok(());
         }
         let for_topic: Vec<Record> = indexes.iter().map(|index| records[*index].clone()).collect();
         match self.sink.write(&for_topic, &advances).await {
             Ok(()) => {
                 self.advances = advances;
-                self.is_ahead = true;
+                self.has_accepted_write = true;
                 Ok(())
             }
             Err(WriteError::Rejected(bad)) => Err(WriteError::Rejected(
@@ -320,7 +321,7 @@ impl FanoutSink {
     }
 
     /// Sets the pipeline's gauges from those of all sinks.
-    fn report(&self) {
+    fn update_gauges(&self) {
         self.report.aggregate(self.open_sinks.iter().map(|open_sink| &*open_sink.report));
     }
 }
@@ -357,7 +358,7 @@ impl Sink for FanoutSink {
             for (open_sink, (indexes, advances)) in std::iter::zip(&mut self.open_sinks, per_sink) {
                 open_sink.write(records, &indexes, advances).await?;
             }
-            self.open_sinks.iter_mut().for_each(|open_sink| open_sink.is_ahead = false);
+            self.open_sinks.iter_mut().for_each(|open_sink| open_sink.has_accepted_write = false);
             self.bytes += records.iter().map(Record::bytes).sum::<usize>();
             Ok(())
         })
@@ -389,7 +390,7 @@ impl Sink for FanoutSink {
                 .await?;
             }
             self.bytes = 0;
-            self.report();
+            self.update_gauges();
             Ok(())
         })
     }
@@ -405,7 +406,7 @@ impl Sink for FanoutSink {
                     self.upkeep.waiting.push_back(sink_index);
                 }
             }
-            self.report();
+            self.update_gauges();
             Ok(!self.upkeep.waiting.is_empty())
         })
     }

@@ -244,7 +244,7 @@ pub(super) fn check_size(text: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The two texts in which a schema can be stored.
+/// A parsed schema, printed in the two forms in which it can be stored.
 pub(super) struct StoredTexts {
     /// The text as it is printed without normalization.
     pub(super) plain: Arc<str>,

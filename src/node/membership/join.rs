@@ -1,6 +1,6 @@
 //! Asks the seeds (the configured addresses of other nodes) to admit a new node to their cluster. A
-//! founder is a node that waits to create a cluster, which it does only once a majority of its
-//! seeds say that they have none.
+//! founder is a node that waits to create a cluster. It does so only once a majority of its seeds
+//! say that they have none.
 
 use super::migration::Guest;
 use crate::Error;
@@ -86,8 +86,8 @@ pub(crate) struct Joiner<'a> {
     pub(crate) preferred: Option<NodeId>,
     /// The credentials for TLS between nodes, if the cluster uses it.
     pub(crate) trust: Option<&'a Trust>,
-    /// Asks, before this node has an id there, whether a seed's cluster must first migrate its
-    /// metadata from an older release.
+    /// Asks a seed whether its cluster must first migrate its metadata from an older release. It
+    /// works before this node has an id in that cluster.
     pub(crate) guest: &'a Guest,
 }
 
@@ -141,12 +141,12 @@ pub(crate) async fn request_admission(
                 (Ok(identified), Some(own_identity))
                     if identified.cluster_id != own_identity.cluster_id =>
                 {
-                    other_cluster_error = Some(other_cluster(dir, seed, identified.cluster_id));
+                    other_cluster_error = Some(seed_of_other_cluster_error(dir, seed, identified.cluster_id));
                     continue;
                 }
                 (Ok(_), _) => has_own_seed = true,
                 (Err(error @ purlin_rpc::Error::Unreachable { .. }), _) => {
-                    record_delay(&mut tried, seed, &error.to_string());
+                    note_seed_failure(&mut tried, seed, &error.to_string());
                     continue;
                 }
                 // The admission request below fails in the same way, and its error has the advice.
@@ -159,7 +159,7 @@ pub(crate) async fn request_admission(
                         .as_ref()
                         .is_some_and(|own_identity| own_identity.cluster_id != admitted.cluster_id)
                     {
-                        return Err(other_cluster(dir, seed, admitted.cluster_id));
+                        return Err(seed_of_other_cluster_error(dir, seed, admitted.cluster_id));
                     }
                     dir.admitted(admitted.node_id, admitted.cluster_id)?;
                     purlin_base::info!(
@@ -168,7 +168,7 @@ pub(crate) async fn request_admission(
                     );
                     return Ok(seed.clone());
                 }
-                JoinAttempt::Retry(reason) => record_delay(&mut tried, seed, &reason),
+                JoinAttempt::Retry(reason) => note_seed_failure(&mut tried, seed, &reason),
                 JoinAttempt::IdTaken(_) if admission.wanted != wanted => {
                     purlin_base::warn!(
                         "the node id of Kafka's variables was in use; joining under a new one"
@@ -189,13 +189,13 @@ pub(crate) async fn request_admission(
 }
 
 /// Records why a seed has not admitted this node yet. Only the first reason of each seed is logged.
-fn record_delay(tried: &mut BTreeMap<String, String>, seed: &HostPort, reason: &str) {
+fn note_seed_failure(tried: &mut BTreeMap<String, String>, seed: &HostPort, reason: &str) {
     if tried.insert(seed.to_string(), reason.to_owned()).is_none() {
         purlin_base::info!(%seed, reason, "the seed does not let this node in yet");
     }
 }
 
-fn other_cluster(dir: &DataDir, seed: &HostPort, theirs: ClusterId) -> Error {
+fn seed_of_other_cluster_error(dir: &DataDir, seed: &HostPort, theirs: ClusterId) -> Error {
     let ours = dir.identity().cluster_id;
     Error::OtherClusterSeed { dir: dir.root().to_owned(), seed: seed.to_string(), ours, theirs }
 }

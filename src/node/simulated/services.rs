@@ -139,7 +139,7 @@ impl Services {
         timeout_ms: i32,
         fresh: ProducerId,
     ) -> Result<TransactionalProducer, ErrorCode> {
-        self.operate(transactor, Operation::Init { timeout_ms, held: None }, Some(fresh)).await
+        self.call_coordinator(transactor, Operation::Init { timeout_ms, held: None }, Some(fresh)).await
     }
 
     /// AddPartitionsToTxn.
@@ -152,10 +152,10 @@ impl Services {
         name: TopicPartition,
     ) -> Result<TransactionalProducer, ErrorCode> {
         let operation = Operation::Add { producer: transactor.producer(), partitions: vec![name] };
-        self.operate(transactor, operation, None).await
+        self.call_coordinator(transactor, operation, None).await
     }
 
-    /// EndTxn. Returns the producer that continues.
+    /// EndTxn. Returns the producer with the id and epoch for its next transaction.
     ///
     /// # Errors
     /// The response's error code.
@@ -166,12 +166,12 @@ impl Services {
     ) -> Result<TransactionalProducer, ErrorCode> {
         let producer = transactor.producer();
         let bumps_epoch = transactor.is_version_2;
-        self.operate(transactor, Operation::End { producer, commit, bumps_epoch }, None).await
+        self.call_coordinator(transactor, Operation::End { producer, commit, bumps_epoch }, None).await
     }
 
     /// Sends an operation to the transaction coordinator, and returns the producer with the id and
     /// epoch of the response.
-    async fn operate(
+    async fn call_coordinator(
         &self,
         transactor: &TransactionalProducer,
         operation: Operation,

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// The most polls in a row, before the task yields to others.
-const POLLS_MAX: usize = 4;
+const CONSECUTIVE_POLLS_MAX: usize = 4;
 
 /// The most tasks in a wake queue. tokio runs this many woken tasks in a row before it looks at its
 /// own queue.
@@ -63,14 +63,14 @@ impl Wake for WakeState {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, SeqCst);
-        let task = self.parked.lock().task.take_if(|_| !enqueue(self));
+        let task = self.parked.lock().task.take_if(|_| !try_join_wake_queue(self));
         task.into_iter().for_each(wakeups::wake);
     }
 }
 
 /// Adds the task to this thread's wake queue if queueing is on and it has space. Returns whether
 /// the task is in the queue.
-fn enqueue(state: &Arc<WakeState>) -> bool {
+fn try_join_wake_queue(state: &Arc<WakeState>) -> bool {
     IS_QUEUEING.get()
         && WAKE_QUEUE.with_borrow_mut(|queue| {
             let is_queued = queue.iter().any(|queued| Arc::ptr_eq(queued, state));
@@ -99,7 +99,7 @@ pub(super) fn release_wake_queue() {
     wake_next(WAKE_QUEUE.take());
 }
 
-/// Resets one of the thread's flags, after a panic too.
+/// Runs its closure when it is dropped, so that the thread's flags are reset after a panic too.
 struct OnDrop<F: Fn()>(F);
 
 impl<F: Fn()> Drop for OnDrop<F> {
@@ -108,8 +108,8 @@ impl<F: Fn()> Drop for OnDrop<F> {
     }
 }
 
-/// Runs `work`. If `are_tasks_short` says that the tasks which it wakes have little to do, the
-/// first few of them are woken after this poll, one after another.
+/// Runs `work`, which may wake other tasks. `are_tasks_short` says that those have little to do. If
+/// so, the first few of them are woken only after this poll, one after another.
 pub fn wake_in_sequence<T>(are_tasks_short: bool, work: impl FnOnce() -> T) -> T {
     IS_QUEUEING.set(are_tasks_short && IS_POLLING.get());
     let _end = OnDrop(|| IS_QUEUEING.set(false));
@@ -167,7 +167,7 @@ pub async fn repolled<F: Future>(mut future: Pin<&mut F>) -> F::Output {
     let waker = signal.waker();
     poll_fn(|cx| {
         signal.run_poll(|| {
-            for _ in 0..POLLS_MAX {
+            for _ in 0..CONSECUTIVE_POLLS_MAX {
                 signal.begin();
                 let poll = future.as_mut().poll(&mut Context::from_waker(&waker));
                 if poll.is_ready() || signal.can_sleep(cx) {
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn only_later_or_endless_wakeups_reach_the_task() {
-        for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, POLLS_MAX, true)]
+        for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, CONSECUTIVE_POLLS_MAX, true)]
         {
             let task = RepollWaker::default();
             let wakers = RefCell::new(Vec::new());

@@ -19,7 +19,7 @@ pub struct LogBounds {
     /// since each is stored as its own metadata record.
     #[serde(skip)]
     pub tier: Option<Tier>,
-    /// The latest time that a leader committed records of an older leader epoch; see `Commit`.
+    /// The latest `Commit`, by which a leader committed records of an older leader epoch.
     #[serde(skip)]
     pub commit: Option<Commit>,
     /// The latest truncation that a mirror decided.
@@ -54,9 +54,10 @@ pub enum Writers {
     Upstream,
 }
 
-/// Says that a leader committed records of an older epoch. A Raft leader would append a no-op
-/// entry, so that its log beats those of the epochs in between in later elections. This record in
-/// the metadata has that effect instead (decision 010).
+/// Says that the leader of `leader_epoch` committed records of an older epoch, up to `end`. In
+/// later elections, its log must then beat logs that end in the epochs in between. A Raft leader
+/// would append a no-op entry for that. Here, this entry in the metadata has the same effect
+/// (decision 010).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Commit {
     pub leader_epoch: LeaderEpoch,
@@ -66,8 +67,8 @@ pub struct Commit {
 }
 
 impl LogBounds {
-    /// Takes the higher of each offset, and the later tier and commit. If the rewinds differ, the
-    /// offsets and the commit come from the bounds with the later one.
+    /// Takes the higher of each offset, and the later tier and commit. If one side has a later
+    /// `rewind`, the offsets and the commit come from that side, even if they are lower.
     pub fn merged(self, other: Self) -> Self {
         let recency = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
         Self {

@@ -57,8 +57,8 @@ impl TopicName {
         &self.0
     }
 
-    /// The name with `.` turned into `_`: two topics whose forms are equal collide in metrics, so
-    /// the second is refused.
+    /// The name with each `.` turned into `_`. Two topics with the same key would collide in
+    /// metrics, so the second is refused.
     #[must_use]
     pub fn collision_key(&self) -> String {
         self.0.replace('.', "_")

@@ -1,8 +1,8 @@
 //! Runs openraft on this node's disk, and guards it against members that have lost state.
 //!
 //! `engine` wraps openraft, `log_store` and `machine` are its storage, and `network` and `serve`
-//! carry its calls. `voter` and `campaign` replace its election timer, by the pure rules in
-//! `rules`, `vote_check` and `divergence`.
+//! carry its calls. `voter` and `campaign` replace its election timer. They follow the pure rules
+//! in `rules`, `vote_check` and `divergence`.
 //!
 //! The group's directory holds these files:
 //!
@@ -120,7 +120,7 @@ impl Threads {
 pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Result<Member, Error> {
     let dir = &options.dir;
     let owner = Owner { cluster_id: options.cluster_id, node_id: options.node_id };
-    let (trust, store) = prepare(options, owner)?;
+    let (trust, store) = inspect_and_repair(options, owner)?;
     let snapshot_dir = dir.join(SNAPSHOT_DIR);
     make_dir(&*options.disk, &snapshot_dir)?;
     let opened = Snapshots::open(Arc::clone(&options.disk), snapshot_dir.clone());
@@ -166,8 +166,8 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     Ok(Member { log, machine, threads, disk_retry, trust, stop, publisher })
 }
 
-/// The number of entries up to and including the last unapplied change of ACLs or users, or 0 if
-/// there is no such change. An unreadable entry counts as such a change.
+/// Finds the last unapplied entry that changes ACLs or users. Returns its index plus one, or 0 if
+/// there is no such entry. An unreadable entry counts as one that changes them.
 fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBounds) -> u64 {
     let leaves_access_unchanged = |index: u64| {
         let payload = log.entry(index).ok().flatten().map(|entry| entry.payload);
@@ -181,7 +181,7 @@ fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBou
 
 /// Inspects the files. It either fails without changing them, or leaves a directory that can be
 /// opened. Returns how far the files can be trusted, and the state store if it could be opened.
-fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<OpenStore>), Error> {
+fn inspect_and_repair(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<OpenStore>), Error> {
     let MetadataOptions { disk, dir, state_dir, .. } = options;
     let local_id = raft_id(owner.node_id);
     let open_store = || store::open(state_dir, owner).map_err(Error::foreign(state_dir, owner));

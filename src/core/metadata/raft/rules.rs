@@ -31,7 +31,7 @@ pub(super) struct Report {
     pub(super) rolled_back: bool,
 }
 
-/// Whether the members that count are a majority of every set.
+/// Whether the members for which `counts` returns true are a majority of every set of voters.
 pub(super) fn is_quorum(voters: &Voters, counts: impl Fn(u64) -> bool) -> bool {
     let majority =
         |set: &BTreeSet<u64>| 2 * set.iter().filter(|id| counts(**id)).count() > set.len();
@@ -52,7 +52,8 @@ pub(super) fn vote_to_adopt(local_vote: Vote, poll: &PollResponses) -> Option<Vo
         .then(|| Vote::new(term, 0))
 }
 
-/// Whether a voter has not reported its term, and so may know a term that `local_id` has forgotten.
+/// Whether the poll lacks the term of some other voter. That voter may know a term that `local_id`
+/// has forgotten.
 pub(super) fn misses_a_term(local_id: u64, voters: &Voters, poll: &PollResponses) -> bool {
     let has_reported =
         |report: &Option<Report>| report.is_some() || Mutant::AbstainerHidesTerm.is_active();
@@ -114,8 +115,8 @@ impl Trust {
         }
     }
 
-    /// Whether the member still has to catch up with the vote and log end that the other voters
-    /// report, its `Target`.
+    /// Whether the member still has to reach its `Target`. That is the highest vote and log end
+    /// that the other voters report.
     pub(super) fn is_pending(self) -> bool {
         matches!(self, Self::Restarted | Self::Lost)
     }
@@ -189,10 +190,11 @@ impl TrustStatus {
         self.target.as_ref().is_none_or(is_outdated)
     }
 
-    /// The catch-up target, if the respondents are a quorum without the member `local_id`, because
-    /// they then intersect every quorum that the member was part of. Every other voter for which a
-    /// respondent has voted must have responded too. Such a voter may be a leader, and may still
-    /// complete a quorum with an acknowledgement that the member has lost.
+    /// Computes the catch-up target from a poll, or returns `None` if too few voters responded. The
+    /// respondents must be a quorum without the member `local_id`, because they then intersect
+    /// every quorum that the member was part of. If a respondent has voted for another voter, that
+    /// voter must have responded too. It may be a leader, and may still complete a quorum with an
+    /// acknowledgement that the member has lost.
     pub(super) fn target_of(
         &self,
         local_id: u64,
@@ -221,7 +223,7 @@ impl TrustStatus {
         })
     }
 
-    /// The trust of a member with this vote and log, if it has reached its target.
+    /// Returns the member's new trust if `vote` and the log end `last` have reached its target.
     pub(super) fn caught_up(&self, vote: Vote, last: Option<LogId>) -> Option<Trust> {
         let target = self.target.as_ref()?;
         let has_log = last >= target.last || Mutant::TargetLogIgnored.is_active();
@@ -270,8 +272,9 @@ pub(super) struct Candidate {
     pub(super) id: u64,
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
-    /// Whether it waits if a voter answers the poll as a working leader, although that leader's
-    /// heartbeats do not arrive. This turns false once the leader has been silent for too long.
+    /// A voter may answer the poll as a working leader, although its heartbeats do not arrive here.
+    /// While this is true, the candidate believes that answer and waits. It turns false once the
+    /// leader has been silent for too long.
     pub(super) believes_leader: bool,
     /// Whether it leaves the election to a voter with a longer log. This turns false after several
     /// polls.
@@ -337,9 +340,10 @@ pub(super) struct OwnMembership {
 }
 
 impl OwnMembership {
-    /// Whether this member, a learner by its own log, votes for a candidate whose shorter log ends
-    /// at `last`. That is safe because the committed change is a joint membership: every later
-    /// entry needs a majority of the voters without this member, and so does the candidate.
+    /// Whether this member votes for a candidate although the candidate's log, which ends at
+    /// `last`, is shorter. Only a member that is a learner by its own log does so. That is safe
+    /// because the committed change is a joint membership: every later entry needs a majority of
+    /// the voters without this member, and so does the candidate.
     pub(super) fn waives_log_for(&self, last: Option<LogId>) -> bool {
         !self.is_voter
             && last < self.last

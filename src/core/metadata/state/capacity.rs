@@ -29,7 +29,7 @@ pub(super) struct ReplicaCounts(Option<BTreeMap<NodeId, usize>>);
 impl ReplicaCounts {
     /// The replicas on each node, or `None` if no node can pass the limit when `topic` gets `more`
     /// partitions.
-    fn counts(
+    fn count_if_limit_reachable(
         &mut self,
         state: &State,
         topic: &str,
@@ -41,7 +41,7 @@ impl ReplicaCounts {
             && !INTERNAL_TOPICS.contains(&topic);
         let all =
             || state.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition);
-        applies.then(|| &*self.0.get_or_insert_with(|| count(all())))
+        applies.then(|| &*self.0.get_or_insert_with(|| count_replicas_by_node(all())))
     }
 
     /// The nodes that new partitions of `topic` would take above the limit, with the refusal for
@@ -52,12 +52,13 @@ impl ReplicaCounts {
         topic: &str,
         new: &[Partition],
     ) -> BTreeMap<NodeId, Refusal> {
-        let Some(counts) = self.counts(state, topic, new.len()) else { return BTreeMap::new() };
-        let check = |(node, more)| Some((node, check(counts, node, more).err()?));
-        count(new.iter()).into_iter().filter_map(check).collect_tree()
+        let Some(counts) = self.count_if_limit_reachable(state, topic, new.len()) else { return BTreeMap::new() };
+        let check = |(node, more)| Some((node, check_room_on_node(counts, node, more).err()?));
+        count_replicas_by_node(new.iter()).into_iter().filter_map(check).collect_tree()
     }
 
-    /// Counts new partitions of `topic`, unless they take a node above the limit.
+    /// Adds new partitions of `topic` to the counts. It refuses them if they would take a node
+    /// above the limit.
     pub(super) fn add(
         &mut self,
         state: &State,
@@ -80,7 +81,7 @@ impl ReplicaCounts {
         before: &Partition,
         next: &Partition,
     ) -> Result<(), Refusal> {
-        let Some(counts) = self.counts(state, topic, 0) else { return Ok(()) };
+        let Some(counts) = self.count_if_limit_reachable(state, topic, 0) else { return Ok(()) };
         let relieves = |target: &NodeId| {
             next.removing.iter().any(|source| {
                 counts.get(source) > counts.get(target)
@@ -89,7 +90,7 @@ impl ReplicaCounts {
             })
         };
         let added = next.replicas.iter().filter(|node| !before.replicas.contains(node));
-        added.filter(|node| !relieves(node)).try_for_each(|node| check(counts, *node, 1))
+        added.filter(|node| !relieves(node)).try_for_each(|node| check_room_on_node(counts, *node, 1))
     }
 
     /// Counts a change of one partition's replicas.
@@ -105,7 +106,7 @@ impl ReplicaCounts {
 }
 
 /// The number of replicas that each node has of these partitions.
-fn count<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeMap<NodeId, usize> {
+fn count_replicas_by_node<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeMap<NodeId, usize> {
     let mut counts = BTreeMap::new();
     for node in partitions.flat_map(|partition| &partition.replicas) {
         *counts.entry(*node).or_default() += 1;
@@ -114,7 +115,7 @@ fn count<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeMap<NodeId
 }
 
 /// Refuses `more` replicas on `node` if they would take it above the limit.
-fn check(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<(), Refusal> {
+fn check_room_on_node(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<(), Refusal> {
     let held = counts.get(&node).copied().unwrap_or(0);
     if held + more <= NODE_PARTITIONS_MAX {
         return Ok(());
@@ -167,7 +168,7 @@ impl PartitionDemand {
     }
 
     /// The demand of one topic in a CreatePartitions request.
-    fn of_growth(state: &State, more: &MorePartitions) -> Option<Self> {
+    fn of_added_partitions(state: &State, more: &MorePartitions) -> Option<Self> {
         let topic = state.topic_by_name(&more.name)?;
         let count = usize::try_from(more.count).ok();
         let count = count.filter(|count| *count <= PARTITIONS_PER_TOPIC_MAX)?;
@@ -198,7 +199,7 @@ pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Respo
         }
         Command::CreatePartitions(command) => {
             let topics = &command.topics;
-            let demands = topics.iter().filter_map(|more| PartitionDemand::of_growth(state, more));
+            let demands = topics.iter().filter_map(|more| PartitionDemand::of_added_partitions(state, more));
             let refusal = check_total_demand(state, &Vec::from_iter(demands)).err()?;
             let results = topics.iter().map(|more| refused(&more.name, &refusal));
             Some(Response::CreatePartitions(results.collect()))
@@ -216,7 +217,7 @@ fn check_total_demand(state: &State, demands: &[PartitionDemand]) -> Result<(), 
     }
     topics::check_cluster_bound(state, partitions)?;
     let mut load = ReplicaCounts::default();
-    let Some(counts) = load.counts(state, "", partitions) else { return Ok(()) };
+    let Some(counts) = load.count_if_limit_reachable(state, "", partitions) else { return Ok(()) };
     let capacity_of =
         |node: NodeId| NODE_PARTITIONS_MAX.saturating_sub(counts.get(&node).copied().unwrap_or(0));
     let capacity: usize = state.brokers().map(|broker| capacity_of(broker.id)).sum();

@@ -2,9 +2,8 @@
 //!
 //! Commands are stored in the Raft log and travel between nodes, so the order of variants and of
 //! fields is part of the format (docs/contributing/FORMAT.md): new ones go to the end, behind a new
-//! version of the entry. The proposing node writes into the command every timestamp, random value
-//! and local setting that it depends on, so that every node that applies it comes to the same
-//! state.
+//! version of the entry. A command must give the same state on every node. The proposing node
+//! therefore writes into it every timestamp, random value and local setting that it depends on.
 
 use super::configs::ConfigResource;
 use purlin_base::types::{
@@ -292,11 +291,11 @@ pub struct IsrChange {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the leader last saw; anything may have changed in a later one.
     pub partition_epoch: PartitionEpoch,
-    /// The whole new ISR, the leader included, each member with the broker epoch that the leader
-    /// knows it under (KIP-903).
+    /// The whole new ISR, including the leader. Each member comes with its broker epoch, as the
+    /// leader knows it (KIP-903).
     pub isr: Vec<(NodeId, BrokerEpoch)>,
-    /// Replicas outside of the new ISR that the leader knows to lack what was committed: they may
-    /// not be elected, so they do not stay in the ELR either.
+    /// The replicas outside the new ISR that the leader knows to lack committed records. They may
+    /// not be elected, so they also leave the eligible leader replicas (ELR).
     pub lost: Vec<NodeId>,
     /// [`Recovered`](LeaderRecoveryState::Recovered), unless the leader is still recovering from
     /// an unclean election (KIP-704).

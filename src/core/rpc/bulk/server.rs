@@ -21,7 +21,7 @@ use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio::time::Instant;
 
 /// How many times the task polls the socket and the calls before it yields to other tasks.
-const ROUNDS_MAX: usize = 32;
+const POLL_ROUNDS_MAX: usize = 32;
 
 type Outcome = Result<ReplicaResponse, ServerError>;
 /// The handler that turns a request into the future of its response.
@@ -42,9 +42,9 @@ pub(crate) struct Connection {
     calls: Vec<Call>,
     /// The responses that were queued since the write queue last had capacity. They count as calls
     /// in flight.
-    unsent: usize,
+    unsent_responses: usize,
     /// The waker that all calls share. When it is woken, every call is polled again.
-    signal: Arc<RepollWaker>,
+    shared_waker: Arc<RepollWaker>,
     /// The one timer for all calls, which is set to the earliest deadline.
     alarm: Alarm,
 }
@@ -52,8 +52,8 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(socket: Socket, close_signal: CloseSignal, service: Service) -> Self {
         let transport = Transport::new(socket, frame_bytes_max(Class::Bulk), close_signal);
-        let (calls, unsent, signal, alarm) = Default::default();
-        Self { transport, service, calls, unsent, signal, alarm }
+        let (calls, unsent_responses, shared_waker, alarm) = Default::default();
+        Self { transport, service, calls, unsent_responses, shared_waker, alarm }
     }
 
     fn handle_message(&mut self, message: ClientMessage<ReplicaRequest>) {
@@ -80,14 +80,14 @@ impl Connection {
 
     fn respond(&mut self, request_id: u64, message: Outcome) {
         let Ok(()) = self.transport.start_send_unpin(Response { request_id, message });
-        self.unsent += 1;
+        self.unsent_responses += 1;
     }
 
     /// Polls the call at `index`, and removes it if it has ended. Returns whether it is still open.
     fn poll_call(&mut self, index: usize) -> bool {
         let Some(Call { id, future, .. }) = self.calls.get_mut(index) else { return false };
         let id = *id;
-        let waker = self.signal.waker();
+        let waker = self.shared_waker.waker();
         match catch_unwind(AssertUnwindSafe(|| {
             future.as_mut().poll(&mut Context::from_waker(&waker))
         })) {
@@ -104,8 +104,8 @@ impl Connection {
     /// Polls the calls, writes responses and reads requests. Is ready once the connection has
     /// ended.
     fn advance(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        for _ in 0..ROUNDS_MAX {
-            if self.signal.begin() {
+        for _ in 0..POLL_ROUNDS_MAX {
+            if self.shared_waker.begin() {
                 let mut index = 0;
                 while index < self.calls.len() {
                     index += usize::from(self.poll_call(index));
@@ -113,12 +113,12 @@ impl Connection {
             }
             let _ = self.transport.poll_flush_unpin(cx);
             if self.transport.poll_ready_unpin(cx).is_ready() {
-                self.unsent = 0;
+                self.unsent_responses = 0;
             }
             // Requests are read even while large responses are still being written, so that a
             // follower's acknowledgements are not delayed. Reading stops when too many calls are in
             // flight.
-            if (self.unsent == 0 || self.calls.len() + self.unsent < CALLS_MAX)
+            if (self.unsent_responses == 0 || self.calls.len() + self.unsent_responses < CALLS_MAX)
                 && let Poll::Ready(next) = self.transport.poll_next_unpin(cx)
             {
                 let Some(Ok(message)) = next else { return Poll::Ready(()) };
@@ -130,7 +130,7 @@ impl Connection {
             {
                 self.calls.retain(|call| call.deadline > first);
             }
-            if self.signal.can_sleep(cx) {
+            if self.shared_waker.can_sleep(cx) {
                 return Poll::Pending;
             }
         }
@@ -143,6 +143,6 @@ impl Future for Connection {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        Arc::clone(&self.signal).run_poll(|| self.get_mut().advance(cx))
+        Arc::clone(&self.shared_waker).run_poll(|| self.get_mut().advance(cx))
     }
 }

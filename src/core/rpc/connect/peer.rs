@@ -40,7 +40,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 #[derive(Debug)]
 pub(crate) enum Channel<Req, Resp> {
     /// tarpc's client, for Raft and control calls.
-    Dispatched(tarpc::client::Channel<Req, Resp>),
+    Tarpc(tarpc::client::Channel<Req, Resp>),
     Bulk(bulk::Client<Req, Resp>),
 }
 
@@ -50,7 +50,7 @@ struct Link<Req, Resp> {
     channel: Channel<Req, Resp>,
     close_signal: CloseSignal,
     /// When the connection was opened.
-    since: Instant,
+    opened_at: Instant,
 }
 
 type DialResult<Req, Resp> = Result<Arc<Link<Req, Resp>>, Error>;
@@ -160,7 +160,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     async fn link(self: &Arc<Self>) -> DialResult<Req, Resp> {
         loop {
             let backoff_reset = self.backoff_reset.notified();
-            match self.step() {
+            match self.next_connect_step() {
                 ConnectStep::Use(link) => return Ok(link),
                 ConnectStep::Await(mut outcome) => {
                     // All waiting calls share one attempt to connect.
@@ -170,7 +170,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                         .map(|result| result.clone())
                     {
                         Ok(Some(dialled)) => dialled,
-                        _ => Err(self.unreachable("the attempt to connect was given up")),
+                        _ => Err(self.unreachable_error("the attempt to connect was given up")),
                     };
                 }
                 ConnectStep::Pause(until) => tokio::select! {
@@ -182,7 +182,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     }
 
     /// Decides how a call gets its connection, and starts an attempt to connect if one is due.
-    fn step(self: &Arc<Self>) -> ConnectStep<Req, Resp> {
+    fn next_connect_step(self: &Arc<Self>) -> ConnectStep<Req, Resp> {
         let mut state = self.state.lock();
         match &state.phase {
             Phase::Open(link) if link.close_signal.reason().is_none() => {
@@ -192,13 +192,13 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                 // A connection that ended soon after it opened counts as a failed attempt.
                 // Otherwise a peer that closes each connection at once would be redialled without
                 // any backoff.
-                let lasted = link.since.elapsed() >= Duration::from_millis(RPC_BACKOFF_MS_MAX);
+                let lasted = link.opened_at.elapsed() >= Duration::from_millis(RPC_BACKOFF_MS_MAX);
                 state.phase = Phase::Idle;
                 if lasted {
                     state.backoff.reset();
                     state.not_before = Instant::now();
                 } else {
-                    state.fail();
+                    state.note_failed_attempt();
                 }
             }
             Phase::Dialling(outcome) => return ConnectStep::Await(outcome.clone()),
@@ -237,7 +237,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
             Err(error) => {
                 purlin_base::debug!(node = %self.node, class = ?self.class, %error, "cannot connect");
                 state.phase = Phase::Idle;
-                state.fail();
+                state.note_failed_attempt();
             }
         }
     }
@@ -266,10 +266,10 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
             reason: format!("two processes are node {}: {reason}", self.node),
         })?;
         let channel = start_client(socket, self.class, close_signal.clone(), Some(slot));
-        Ok(Arc::new(Link { channel, close_signal, since: Instant::now() }))
+        Ok(Arc::new(Link { channel, close_signal, opened_at: Instant::now() }))
     }
 
-    fn unreachable(&self, reason: &str) -> Error {
+    fn unreachable_error(&self, reason: &str) -> Error {
         Error::Unreachable { address: self.address.clone(), reason: reason.to_owned() }
     }
 
@@ -285,11 +285,11 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         let until = Instant::now() + deadline.min(Duration::from_millis(RPC_DEADLINE_MS_MAX));
         let mut retried = false;
         loop {
-            let link = match self.step() {
+            let link = match self.next_connect_step() {
                 ConnectStep::Use(link) => link,
                 _ => Box::pin(timeout_at(until, self.link()))
                     .await
-                    .map_err(|_| self.unreachable("no connection before the deadline"))??,
+                    .map_err(|_| self.unreachable_error("no connection before the deadline"))??,
             };
             let outcome =
                 call_over(&link.channel, &self.address, &payload, until, to_request, from_response)
@@ -309,7 +309,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
 
 impl<Req, Resp> State<Req, Resp> {
     /// Records a failed attempt to connect, which postpones the next one.
-    fn fail(&mut self) {
+    fn note_failed_attempt(&mut self) {
         let pause_ms = self.backoff.step().as_millis() as u64;
         // Jitter shortens the pause by up to a quarter, so that nodes do not all reconnect at once.
         let jitter_ms = rng::positive_i32().unsigned_abs() as u64 % (pause_ms / 4 + 1);
@@ -443,7 +443,7 @@ pub(crate) fn start_client<Req: WireRequest, Resp: WireResponse>(
         config.max_in_flight_requests = RPC_CALLS_PER_CONNECTION_MAX;
         config.pending_request_buffer = RPC_CALLS_PER_CONNECTION_MAX;
         let new = tarpc::client::new(config, transport);
-        (Channel::Dispatched(new.client), new.dispatch.map(drop).boxed())
+        (Channel::Tarpc(new.client), new.dispatch.map(drop).boxed())
     };
     spawn::spawn("rpc connection", async move {
         tokio::select! {
@@ -487,7 +487,7 @@ pub(crate) async fn call_over<Req: WireRequest, Resp: WireResponse>(
     };
     let outcome = match channel {
         // Boxed, so that the bulk calls' futures stay small.
-        Channel::Dispatched(channel) => {
+        Channel::Tarpc(channel) => {
             Box::pin(timeout_at(until, channel.call(context, call))).await
         }
         Channel::Bulk(client) => Ok(client.call(context, call).await),
@@ -582,7 +582,7 @@ impl ControlPeer {
     pub async fn connect(&self, deadline: Duration) -> Result<(), Error> {
         match timeout_at(Instant::now() + deadline, self.0.link()).await {
             Ok(link) => link.map(|_| ()),
-            Err(_) => Err(self.0.unreachable("no connection before the deadline")),
+            Err(_) => Err(self.0.unreachable_error("no connection before the deadline")),
         }
     }
 

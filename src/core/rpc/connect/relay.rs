@@ -41,7 +41,7 @@ use tokio::time::{Instant, timeout};
 /// The most tickets that may be issued and not yet used at one time.
 const TICKETS_MAX: usize = 1_024;
 /// Milliseconds for which a ticket is valid.
-const TICKET_MS: u64 = 3_000;
+const TICKET_LIFETIME_MS: u64 = 3_000;
 /// Bytes that a relayed connection buffers in each direction.
 const RELAY_BUFFER_BYTES: usize = 64 * 1024;
 /// Milliseconds without progress after which a relayed connection is closed. A healthy idle
@@ -138,7 +138,7 @@ impl Relay {
             return Err(Declined("too many relayed connections are being made".to_owned()));
         }
         let ticket = rng::id_bytes();
-        tickets.insert(ticket, (now + Duration::from_millis(TICKET_MS), relay_request));
+        tickets.insert(ticket, (now + Duration::from_millis(TICKET_LIFETIME_MS), relay_request));
         Ok(ticket)
     }
 
@@ -236,13 +236,13 @@ pub(crate) async fn splice(mut inbound: TcpStream, mut outbound: TcpStream) {
     let (mut from_inbound, mut to_inbound) = inbound.split();
     let (mut from_outbound, mut to_outbound) = outbound.split();
     let ended = tokio::select! {
-        ended = copy(&mut from_inbound, &mut to_outbound) => ended,
-        ended = copy(&mut from_outbound, &mut to_inbound) => ended,
+        ended = copy_until_silent(&mut from_inbound, &mut to_outbound) => ended,
+        ended = copy_until_silent(&mut from_outbound, &mut to_inbound) => ended,
     };
     purlin_base::debug!(?ended, "a relayed connection ended");
 }
 
-async fn copy(
+async fn copy_until_silent(
     from: &mut (dyn AsyncRead + Unpin + Send),
     to: &mut (dyn AsyncWrite + Unpin + Send),
 ) -> io::Result<()> {

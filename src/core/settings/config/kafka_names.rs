@@ -105,8 +105,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         if is_setting(key) {
             return true;
         }
-        // A misspelled key is an error even under a prefix of `INAPPLICABLE_KEY_PREFIXES`, because ignoring
-        // `ssl.client.auht`, for example, would let anyone in.
+        // A misspelled key is an error even under a prefix of `INAPPLICABLE_KEY_PREFIXES`, because
+        // ignoring `ssl.client.auht`, for example, would let anyone in.
         let listener_key = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         let is_misspelled = misspelled(key, names()).is_some()
             || listener_key

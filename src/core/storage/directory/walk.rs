@@ -113,13 +113,13 @@ pub(crate) struct Walker<'a> {
     extent: Extent,
     position: u64,
     /// The offset after the last item.
-    next: Offset,
+    next_offset: Offset,
     gaps: GapIndex,
     /// The start offset of each leader epoch, against which batches are checked. It is empty if
     /// epochs are not checked.
     epochs: &'a [(LeaderEpoch, Offset)],
     /// The position of the last batch that was rejected only because its gap has no row.
-    unindexed: Option<u64>,
+    missing_gap_row_at: Option<u64>,
 }
 
 impl<'a> Walker<'a> {
@@ -129,15 +129,15 @@ impl<'a> Walker<'a> {
 
     /// Continues from an earlier walk's [`Self::cursor`].
     pub(crate) fn resume(file: &'a dyn DiskFile, extent: Extent, cursor: (u64, Offset)) -> Self {
-        let (position, next) = cursor;
+        let (position, next_offset) = cursor;
         Self {
             source: Scanner::new(file, position, extent.size),
             extent,
             position,
-            next,
+            next_offset,
             gaps: GapIndex::default(),
             epochs: &[],
-            unindexed: None,
+            missing_gap_row_at: None,
         }
     }
 
@@ -159,14 +159,14 @@ impl<'a> Walker<'a> {
         if position > 0
             && let Some(header) = walker.header(position)?
         {
-            (walker.position, walker.next) = (position, header.base_offset);
+            (walker.position, walker.next_offset) = (position, header.base_offset);
         }
         Ok(walker)
     }
 
     /// The position and the offset after the last item.
     pub(crate) fn cursor(&self) -> (u64, Offset) {
-        (self.position, self.next)
+        (self.position, self.next_offset)
     }
 
     /// Returns the next batch or hole, or `None` at the end of the segment.
@@ -176,13 +176,13 @@ impl<'a> Walker<'a> {
         if position >= self.extent.size {
             match self.extent.end {
                 End::Sealed(end) if from < end && end <= self.extent.offset_limit() => {
-                    self.next = end
+                    self.next_offset = end
                 }
                 _ => return Ok(None),
             }
-        } else if let Some(header) = self.verified(position)? {
+        } else if let Some(header) = self.intact_header_at(position)? {
             self.position += header.total_bytes() as u64;
-            self.next = header.next_offset();
+            self.next_offset = header.next_offset();
             has_placeholder = is_placeholder(&header);
             if !has_placeholder {
                 return Ok(Some(Item::Batch { position, header }));
@@ -190,10 +190,10 @@ impl<'a> Walker<'a> {
         } else {
             let end =
                 self.extent.end.offset().unwrap_or(from).min(self.extent.offset_limit()).max(from);
-            (self.position, self.next) = self.resynchronise()?.unwrap_or((self.extent.size, end));
+            (self.position, self.next_offset) = self.resynchronise()?.unwrap_or((self.extent.size, end));
         }
         let bytes = position..self.position;
-        let offsets = from..self.next;
+        let offsets = from..self.next_offset;
         Ok(Some(Item::Hole(Hole { bytes, offsets, has_placeholder })))
     }
 
@@ -210,7 +210,7 @@ impl<'a> Walker<'a> {
     /// The first item that ends after `target`.
     pub(crate) fn seek(&mut self, target: Offset) -> io::Result<Option<Item>> {
         while let Some(item) = self.step()? {
-            if self.next > target {
+            if self.next_offset > target {
                 return Ok(Some(item));
             }
         }
@@ -225,9 +225,10 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// Whether the hole begins with a batch that lacks only its row in the gap index.
+    /// Whether the hole begins with a batch that was rejected only because the gap index has no row
+    /// for it.
     pub(crate) fn is_unindexed(&self, hole: &Hole) -> bool {
-        self.unindexed == Some(hole.bytes.start)
+        self.missing_gap_row_at == Some(hole.bytes.start)
     }
 
     /// Frees the memory that [`Self::bytes`] took.
@@ -240,12 +241,12 @@ impl<'a> Walker<'a> {
     }
 
     /// The header of the intact batch or placeholder at a position.
-    fn verified(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
+    fn intact_header_at(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
         let Some(header) = self.header(position)? else { return Ok(None) };
         let bytes = header.total_bytes();
         let after = position + bytes as u64;
         let in_bounds = after <= self.extent.size
-            && header.base_offset >= self.next
+            && header.base_offset >= self.next_offset
             && header.last_offset_delta >= 0
             && header.next_offset() <= self.extent.offset_limit();
         let is_intact = in_bounds
@@ -279,9 +280,9 @@ impl<'a> Walker<'a> {
         match self.gaps.confirms(position, header) {
             Some(is_right) => Ok(is_right
                 && self.extent.end.offset().is_none_or(|end| {
-                    header.base_offset == self.next || header.next_offset() <= end
+                    header.base_offset == self.next_offset || header.next_offset() <= end
                 })),
-            None => Ok(header.base_offset == self.next || self.is_gap_real(header, position)?),
+            None => Ok(header.base_offset == self.next_offset || self.is_gap_real(header, position)?),
         }
     }
 
@@ -291,7 +292,7 @@ impl<'a> Walker<'a> {
         if self.extent.end.offset().is_some_and(|bound| end > bound) {
             return Ok(false);
         }
-        let end_without_gap = self.next.plus(end.since(header.base_offset));
+        let end_without_gap = self.next_offset.plus(end.since(header.base_offset));
         // The next batch's base offset tells whether this batch ends at `end` or at
         // `end_without_gap`. If it lies below both, it is torn or corrupt itself, and is ignored.
         if let Some(successor) = self.header(position + header.total_bytes() as u64)?
@@ -306,9 +307,9 @@ impl<'a> Walker<'a> {
                     OffsetGaps::Impossible => false,
                     // Either the base offset is corrupt, or the batch was never flushed.
                     OffsetGaps::InGapIndex
-                        if flushed.is_none_or(|flushed| flushed <= self.next) =>
+                        if flushed.is_none_or(|flushed| flushed <= self.next_offset) =>
                     {
-                        self.unindexed = Some(position);
+                        self.missing_gap_row_at = Some(position);
                         false
                     }
                     OffsetGaps::InGapIndex | OffsetGaps::Possible => {
@@ -326,7 +327,7 @@ impl<'a> Walker<'a> {
     /// candidate inside it counts only if the checksum proves that its length field was wrong.
     fn resynchronise(&mut self) -> io::Result<Option<(u64, Offset)>> {
         let corrupt_header =
-            self.header(self.position)?.filter(|header| header.base_offset == self.next);
+            self.header(self.position)?.filter(|header| header.base_offset == self.next_offset);
         let corrupt_end =
             self.position + corrupt_header.as_ref().map_or(0, |header| header.total_bytes() as u64);
         let mut crc = 0;
@@ -334,8 +335,8 @@ impl<'a> Walker<'a> {
         let mut at = self.position + HEADER_BYTES;
         while let Some(candidate) = self.next_magic(at)? {
             at = candidate + 1;
-            let Some(header) = self.verified(candidate)? else { continue };
-            if header.base_offset == self.next {
+            let Some(header) = self.intact_header_at(candidate)? else { continue };
+            if header.base_offset == self.next_offset {
                 continue;
             }
             let is_real = match &corrupt_header {

@@ -29,8 +29,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// For each idempotency key of an HTTP write that the log remembers, this many bytes must be
-/// appended between two recovery checkpoints. It is about twice what a key adds to that file.
+/// The recovery checkpoint holds the idempotency keys of HTTP writes. For each key, this many bytes
+/// must be appended to the log between two checkpoints. It is about twice what a key adds to the
+/// file.
 const INTERVAL_BYTES_PER_KEY: usize = 112;
 
 /// A write of the leader epochs and the recovery checkpoint. It is made under the log's lock, run
@@ -43,7 +44,7 @@ pub struct CheckpointJob {
     /// The text of the leader epoch checkpoint, and the version of the epochs that it holds.
     epochs: Option<(String, u64)>,
     /// The content of the recovery checkpoint, if one is due.
-    resume: Option<Vec<u8>>,
+    recovery_checkpoint: Option<Vec<u8>>,
 }
 
 impl CheckpointJob {
@@ -52,7 +53,7 @@ impl CheckpointJob {
     /// # Errors
     /// I/O errors, which the caller must pass to `Checkpointer::finish_checkpoint`.
     pub fn run(&self) -> io::Result<()> {
-        if let Some(bytes) = &self.resume
+        if let Some(bytes) = &self.recovery_checkpoint
             && let Err(error) = resume::write(&*self.disk, &self.dir, bytes)
         {
             purlin_base::debug!(%error, dir = %self.dir.display(), "no recovery checkpoint was written");
@@ -147,14 +148,14 @@ impl Checkpointer<'_> {
             return Ok(None);
         }
         let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
-        let resume = self.next_recovery_checkpoint();
-        if epochs.is_none() && resume.is_none() {
+        let recovery_checkpoint = self.next_recovery_checkpoint();
+        if epochs.is_none() && recovery_checkpoint.is_none() {
             return Ok(None);
         }
         self.checkpoints.begin_writing();
         let disk = Arc::clone(&self.dir.disk);
         let dir = self.dir.to_path_buf();
-        Ok(Some(CheckpointJob { disk, dir, epochs, resume }))
+        Ok(Some(CheckpointJob { disk, dir, epochs, recovery_checkpoint }))
     }
 
     /// Records the outcome of a checkpoint job. The recovery point may have moved.

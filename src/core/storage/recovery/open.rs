@@ -36,13 +36,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The suffixes of temporary files that an earlier process may have left.
-const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
+const LEFTOVER_SUFFIXES: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
 
 impl Listing {
-    /// The base offset of the first segment, if it is gone and retention cannot have removed it.
-    /// `has_peers` says that the partition has other replicas. In that case, an uncertain case
-    /// counts as a loss, because this replica could otherwise become leader and make intact
-    /// replicas delete up to its log start.
+    /// Detects a lost first segment, and returns its base offset. A segment that retention may have
+    /// removed does not count as lost, unless the partition has other replicas (`has_peers`). Then
+    /// a doubtful case counts as a loss. This replica could otherwise become leader, and make
+    /// intact replicas delete up to its log start.
     pub(crate) fn missing_first(
         &self,
         hints: &OpenHints,
@@ -67,7 +67,8 @@ impl Listing {
     }
 }
 
-/// The log start offset that was recorded last, preferring the record with a checksum.
+/// The stored log start offset. It comes from `durable-offsets`, which has a checksum, or else from
+/// the log start checkpoint.
 pub(crate) fn recorded_start(hints: &OpenHints, durable: Option<DurableOffsets>) -> Offset {
     let start = durable.map(|durable| durable.start).or(hints.log_start_checkpoint);
     start.unwrap_or_default().max(Offset::ZERO)
@@ -146,10 +147,10 @@ impl Log {
 }
 
 fn log_name(base: Offset) -> String {
-    index_name(base, FileKind::Log)
+    segment_file_name(base, FileKind::Log)
 }
 
-fn index_name(base: Offset, kind: FileKind) -> String {
+fn segment_file_name(base: Offset, kind: FileKind) -> String {
     format!("{:020}{}", base.0, kind.suffix())
 }
 
@@ -172,8 +173,8 @@ impl Recovery {
         let unwritten_id = self.check_identity()?;
         let swap_markers = finish_interrupted_replacements(&*self.log.dir.disk, &self.log.dir)?;
         let listing = Listing::read(&*self.log.dir.disk, &self.log.dir)?;
-        let is_old = listing.names.contains(old_logs::MARK);
-        self.load_segments(listing, is_old)?;
+        let predates_durable_offsets = listing.names.contains(old_logs::MARK);
+        self.load_segments(listing, predates_durable_offsets)?;
         let has_txn_checksums = self.has_txn_checksums()?;
         let partition_id = self.log.dir.partition_id;
         let starts = self.log.dir.shared.epoch_starts.of(partition_id)?;
@@ -212,7 +213,7 @@ impl Recovery {
         ignore_disk_full(log.checkpointer().checkpoint())?;
         log.editor().prune_corruption_ledger()?;
         log.durability().record_flushed();
-        if is_old && log.dir.has_full_layout() {
+        if predates_durable_offsets && log.dir.has_full_layout() {
             ignore_disk_full(old_logs::remove_mark(&log.dir))?;
         }
         report.corrupt_from = log.corrupt_ranges().first_offset();
@@ -251,11 +252,11 @@ impl Recovery {
         }
     }
 
-    /// Removes leftover files, opens the listed segments and rebuilds missing indexes. `is_old`
-    /// says that the log is marked as older than `durable-offsets`.
-    fn load_segments(&mut self, listing: Listing, is_old: bool) -> Result<(), Error> {
+    /// Removes leftover files, opens the listed segments and rebuilds missing indexes.
+    /// `predates_durable_offsets` says that the log is marked as older than that file.
+    fn load_segments(&mut self, listing: Listing, predates_durable_offsets: bool) -> Result<(), Error> {
         // Only a log that records its start before each deletion can tell retention from a loss.
-        let records_start = self.log.dir.has_full_layout() && !is_old;
+        let records_start = self.log.dir.has_full_layout() && !predates_durable_offsets;
         let has_peers = self.evidence.redundancy == Redundancy::Replicated && records_start;
         let missing_first = listing.missing_first(&self.hints, self.durable, has_peers);
         let Listing { names, bases } = listing;
@@ -263,10 +264,10 @@ impl Recovery {
             match parse_name(name) {
                 Some((_, FileKind::Log | FileKind::Snapshot)) => {}
                 Some((base, _)) if Some(base) == missing_first => {}
-                Some((base, _)) if !names.contains(&log_name(base)) => self.remove_name(name)?,
+                Some((base, _)) if !names.contains(&log_name(base)) => self.remove_file_named(name)?,
                 Some(_) => {}
-                None if LEFTOVERS.iter().any(|end| name.ends_with(end)) => {
-                    self.remove_name(name)?
+                None if LEFTOVER_SUFFIXES.iter().any(|end| name.ends_with(end)) => {
+                    self.remove_file_named(name)?
                 }
                 None => {}
             }
@@ -278,7 +279,7 @@ impl Recovery {
             self.log.dir.require_order(self.log.segments.insert(segment_index, segment))?;
         }
         for segment in self.log.segments.iter_mut() {
-            let has = |kind| names.contains(&index_name(segment.base(), kind));
+            let has = |kind| names.contains(&segment_file_name(segment.base(), kind));
             segment.files.set_has_gap_index(has(FileKind::GapIndex));
             if !has(FileKind::Index) || !has(FileKind::TimeIndex) {
                 self.report.rebuilt_files += 2;
@@ -305,7 +306,7 @@ impl Recovery {
         Ok(())
     }
 
-    fn remove_name(&mut self, name: &str) -> Result<(), Error> {
+    fn remove_file_named(&mut self, name: &str) -> Result<(), Error> {
         let path = self.log.dir.join(name);
         self.log.unsynced.note_dir_change();
         self.log.dir.disk.remove_file(&path).map_err(Error::io(&path))

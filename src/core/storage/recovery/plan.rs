@@ -26,7 +26,7 @@ pub(crate) struct Evidence {
     /// The offset below which everything was durable.
     pub(crate) flushed: Option<Offset>,
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
-    is_current: bool,
+    is_flushed_exact: bool,
     /// Whether other replicas can supply records that this log loses.
     pub(crate) redundancy: Redundancy,
     /// Whether compaction may have left gaps between the batches' offsets.
@@ -40,10 +40,11 @@ impl Evidence {
         offset_gaps: OffsetGaps,
     ) -> Self {
         let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
-        Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, offset_gaps }
+        Self { flushed, is_flushed_exact: durable.is_some(), redundancy: hints.redundancy, offset_gaps }
     }
 
-    /// How a segment ends, given the base offset of the next one.
+    /// What is known about a segment's end offset. `next` is the base offset of the next segment,
+    /// if there is one.
     pub(crate) fn end(&self, next: Option<Offset>) -> End {
         next.map_or(
             End::Unknown { flushed: self.flushed, offset_gaps: self.offset_gaps },
@@ -67,7 +68,7 @@ enum HoleKind {
     Torn,
     /// A batch was written completely, and was corrupted later. The value estimates how many
     /// offsets it spanned.
-    Altered(i64),
+    Corrupted(i64),
     /// The bytes look neither like a batch nor like an interrupted write.
     Garbage,
 }
@@ -93,7 +94,7 @@ pub(crate) struct Plan {
     pub(crate) actions: Vec<(SegmentHole, Action)>,
     /// The log's end offset after the actions.
     pub(crate) end: Offset,
-    /// Offsets from `end` on that the log once had.
+    /// The offsets from `end` on that the log once had, and has lost.
     pub(crate) missing: Option<CorruptRange>,
 }
 
@@ -155,7 +156,7 @@ impl RecoveryScan {
                 self.intact_end = hole.offsets.start;
             }
             let count = hole.offsets.end.since(hole.offsets.start);
-            let hole_kind = if is_torn { HoleKind::Torn } else { HoleKind::Altered(count) };
+            let hole_kind = if is_torn { HoleKind::Torn } else { HoleKind::Corrupted(count) };
             self.segment_holes.push(SegmentHole { base: segment, hole, hole_kind });
         }
         self.segment_holes
@@ -175,7 +176,7 @@ impl RecoveryScan {
             if action == Action::Truncate {
                 end = segment_hole.hole.offsets.start;
                 is_corrupt = segment_hole.hole_kind != HoleKind::Torn;
-                if let HoleKind::Altered(count) = segment_hole.hole_kind
+                if let HoleKind::Corrupted(count) = segment_hole.hole_kind
                     && highest_offset <= end
                 {
                     highest_offset = end.plus(count);
@@ -213,7 +214,7 @@ impl RecoveryScan {
             Action::Truncate
         } else if segment_hole.hole_kind != HoleKind::Torn {
             Action::Skip(CorruptionKind::Corrupt)
-        } else if evidence.is_current {
+        } else if evidence.is_flushed_exact {
             // The hole lies beyond the exact flushed offset, so its records were never
             // acknowledged. Keeping later batches would break their producers' order.
             Action::Truncate
@@ -226,7 +227,7 @@ impl RecoveryScan {
 /// Classifies a hole by the first batch in it.
 fn classify_hole(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Result<HoleKind> {
     if hole.has_placeholder {
-        return Ok(HoleKind::Altered(hole.offsets.end.since(hole.offsets.start)));
+        return Ok(HoleKind::Corrupted(hole.offsets.end.since(hole.offsets.start)));
     }
     if walker.is_unindexed(hole) {
         // The batch follows an offset gap, but the gap index, which confirms such base offsets, has
@@ -273,5 +274,5 @@ fn classify_hole(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Re
         return Ok(HoleKind::Garbage);
     }
     let plausible = counts.into_iter().filter(|count| *count <= CORRUPT_BATCH_OFFSETS_MAX);
-    Ok(HoleKind::Altered(plausible.fold(1, i64::max)))
+    Ok(HoleKind::Corrupted(plausible.fold(1, i64::max)))
 }

@@ -36,11 +36,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The reported cause for missing records that the bucket should once have had.
-const GONE: &str = "their grace period is over, or they were deleted before an upload, or are lost";
+const CAUSE_GONE: &str = "their grace period is over, or they were deleted before an upload, or are lost";
 /// The reported cause for records that compaction removed before they reached the bucket.
-const COMPACTED: &str = "some were compacted before an upload";
+const CAUSE_COMPACTED: &str = "some were compacted before an upload";
 /// The reported cause for records that have not reached the bucket.
-const NOT_UPLOADED: &str = "they are not uploaded";
+const CAUSE_NOT_UPLOADED: &str = "they are not uploaded";
 
 /// One restore with `--at`: a request for the topics as they were at an earlier time.
 pub(super) struct TimeRestore<'a> {
@@ -124,12 +124,13 @@ fn is_compacted(facts: &TopicFacts) -> bool {
     topic::CLEANUP_POLICY.has(&SingleLayer(Some(&facts.configs)), "compact")
 }
 
-fn saved(state: &TopicAtPoint, index: PartitionIndex) -> Saved {
+fn saved_partition(state: &TopicAtPoint, index: PartitionIndex) -> Saved {
     state.topic.partitions.get(index.0 as usize).copied().unwrap_or_default()
 }
 
-/// Picks the last of each run of entries that name the same snapshot. A snapshot grows with each
-/// point, so that entry has the most of it. The pointer's `cluster` is the snapshot's id.
+/// Consecutive points may name the same snapshot, which grows with each of them. This picks the
+/// last such entry, which has the most of that snapshot. The pointer's `cluster` is the snapshot's
+/// id.
 fn last_of_each_snapshot(saved_states: &[Saved]) -> impl Iterator<Item = &Saved> {
     let id = |saved: &Saved| saved.snapshot.map(|snapshot| snapshot.pointer.cluster);
     saved_states.chunk_by(move |earlier, next| id(earlier) == id(next)).filter_map(<[_]>::last)
@@ -158,7 +159,7 @@ impl<'a> Timeline<'a> {
     fn new(restore: &'a TimeRestore<'a>, partition_id: PartitionId, facts: &'a TopicFacts) -> Self {
         let all_states = restore.past.states_from(partition_id.topic_id, restore.at);
         let continues = |earlier: &TopicAtPoint, next: &TopicAtPoint| {
-            !earlier.ends_history && !saved(next, partition_id.partition).follows_loss
+            !earlier.ends_history && !saved_partition(next, partition_id.partition).follows_loss
         };
         let states = all_states.chunk_by(continues).next().unwrap_or_default();
         let before = states.first().filter(|state| state.precedes(restore.at));
@@ -177,13 +178,14 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    fn saved(&self, state: Option<&TopicAtPoint>) -> Saved {
-        state.map(|state| saved(state, self.source.partition_id.partition)).unwrap_or_default()
+    /// What the point `state` has saved of this partition, or the default without a point.
+    fn saved_at(&self, state: Option<&TopicAtPoint>) -> Saved {
+        state.map(|state| saved_partition(state, self.source.partition_id.partition)).unwrap_or_default()
     }
 
     /// The index in `later` of the first point that has all that was written until the requested
     /// time.
-    fn first_after(&self) -> Option<usize> {
+    fn first_point_covering_time(&self) -> Option<usize> {
         self.later.iter().position(|state| state.moment.taken_ms >= self.restore.at)
     }
 
@@ -209,20 +211,20 @@ impl<'a> Timeline<'a> {
             .iter()
             .flat_map(|state| &state.topic.facts);
         Ok(self.facts_at_time().is_some()
-            && (facts.any(is_compacted) || self.later_gaps().await?.is_some()))
+            && (facts.any(is_compacted) || self.later_compacted_range().await?.is_some()))
     }
 
     /// The range in which records were compacted before their upload, after the point `before`. The
     /// records are downloaded only if a later point has seen gaps, or is too old to tell.
-    async fn later_gaps(&self) -> Result<Option<Range<Offset>>, purlin_remote::Error> {
+    async fn later_compacted_range(&self) -> Result<Option<Range<Offset>>, purlin_remote::Error> {
         let last_gaps_ms = self.before.and_then(|state| state.topic.gaps_ms);
         if self.later.iter().all(|state| !state.is_legacy && state.topic.gaps_ms == last_gaps_ms) {
             return Ok(None);
         }
-        let from = self.saved(self.before).cut.end;
-        let end = self.saved(self.later.last()).cut.end.max(from);
+        let from = self.saved_at(self.before).cut.end;
+        let end = self.saved_at(self.later.last()).cut.end.max(from);
         let mut assembler = RangeAssembler::new(self.source, self.restore.meter, from..end);
-        let saved_states = Vec::from_iter(self.later.iter().map(|state| self.saved(Some(state))));
+        let saved_states = Vec::from_iter(self.later.iter().map(|state| self.saved_at(Some(state))));
         for saved in last_of_each_snapshot(&saved_states) {
             assembler.add_snapshot(saved, from).await?;
         }
@@ -243,7 +245,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// Reports the topic as incomplete if it was deleted and its last records may not be uploaded.
-    fn check_deletion(&mut self) {
+    fn report_if_deleted(&mut self) {
         let cause = missing_topics::unsaved_tail_cause(
             self.restore,
             self.source.partition_id.topic_id,
@@ -252,8 +254,8 @@ impl<'a> Timeline<'a> {
         self.missing.extend(cause.map(|cause| Missing::of_topic(&self.facts.name, cause)));
     }
 
-    /// Gives the warnings for a compacted partition that ends at `end`. `points` are the flags for
-    /// the nearest restore points.
+    /// Adds the warnings for a compacted partition that ends at `end`. `points` is the text of the
+    /// `--at` options that select the nearest restore points.
     fn warn_of_compacted(&mut self, end: Offset, scan: &TimestampScan, points: &str) {
         let name = &self.facts.name;
         if scan.trusts_producers() {
@@ -261,7 +263,7 @@ impl<'a> Timeline<'a> {
                 "'{name}' ends by its producers' timestamps; if those are not the times of writing, \
                  {points} gives a restore point"));
         }
-        let last = self.saved(self.later.last()).cut;
+        let last = self.saved_at(self.later.last()).cut;
         let Range { start, end: last_end } = self.live().unwrap_or(last.start..last.end);
         if self.was_uncompacted() && last_end > end {
             self.warnings.push(format!("'{name}' has been compacted, so it ends at that time; --later all adds its later records"));
@@ -284,14 +286,14 @@ impl<'a> Timeline<'a> {
     /// Reports the gaps within `needed` as missing, and returns the assembled extent.
     fn finish(&mut self, assembler: RangeAssembler<'_>, needed: Range<Offset>) -> Extent {
         for gap in assembler.gaps_in(&needed) {
-            self.record_missing(gap.start, Some(gap.end), GONE);
+            self.record_missing(gap.start, Some(gap.end), CAUSE_GONE);
         }
         assembler.finish(needed.end)
     }
 
     /// Reports the records from `end` on that may be missing. It is used when no restore point
     /// shows where the partition ended at the requested time.
-    fn check_tail(&mut self, end: Offset) {
+    fn report_missing_tail(&mut self, end: Offset) {
         let TimeRestore { live, contents, .. } = self.restore;
         let partition_id = self.source.partition_id;
         let lag = contents
@@ -305,8 +307,8 @@ impl<'a> Timeline<'a> {
                 self.facts.name, partition_id.partition
             )),
             (Some(Some(offsets)), _) => {
-                self.record_missing(end, Some(offsets.start), GONE);
-                self.record_missing(end.max(offsets.start), Some(offsets.end), NOT_UPLOADED);
+                self.record_missing(end, Some(offsets.start), CAUSE_GONE);
+                self.record_missing(end.max(offsets.start), Some(offsets.end), CAUSE_NOT_UPLOADED);
             }
             (Some(None), _) => self.record_missing(end, None, "it has no leader to upload them"),
             (None, Some(lag)) => self.record_missing(end, None, &lag.describe()),
@@ -323,16 +325,16 @@ impl<'a> Timeline<'a> {
 
     /// The extent of a compacted partition, as it was at the requested time.
     async fn compacted_extent(&mut self) -> Result<Extent, purlin_remote::Error> {
-        let base = self.saved(self.before);
+        let base = self.saved_at(self.before);
         let meter = self.restore.meter;
         let is_exact = self.before.is_some_and(|state| state.moment.cut_ms == self.restore.at);
-        let count = self.first_after().map_or(self.later.len(), |index| index + 1);
+        let count = self.first_point_covering_time().map_or(self.later.len(), |index| index + 1);
         let window = &self.later[..if is_exact { 0 } else { count }];
         let saved_states = Vec::from_iter(
-            self.before.into_iter().chain(window).map(|state| self.saved(Some(state))),
+            self.before.into_iter().chain(window).map(|state| self.saved_at(Some(state))),
         );
         let Range { start, mut end } =
-            base.cut.start..self.saved(window.last()).cut.end.max(base.cut.end);
+            base.cut.start..self.saved_at(window.last()).cut.end.max(base.cut.end);
 
         // Each snapshot supplies only the offsets after the previous point. It must not stand in
         // for a lost earlier snapshot, because compaction may have removed some of those records.
@@ -362,7 +364,7 @@ impl<'a> Timeline<'a> {
             end = offset;
         }
         if let Some(gap) = scan.compacted().filter(|_| stop.is_some() || self.was_uncompacted()) {
-            self.record_missing(gap.start, Some(gap.end), &cause(COMPACTED));
+            self.record_missing(gap.start, Some(gap.end), &cause(CAUSE_COMPACTED));
         } else if scan.compacted().is_some() {
             // Records were compacted before their upload, but the scan found none from after the
             // requested time. So the range is assembled again, newest snapshot first: that one has
@@ -376,9 +378,9 @@ impl<'a> Timeline<'a> {
                 assembler.add_snapshot(&clipped, saved.cut.start).await?;
             }
         }
-        if stop.is_none() && !is_exact && self.first_after().is_none() {
-            self.check_tail(end);
-            self.check_deletion();
+        if stop.is_none() && !is_exact && self.first_point_covering_time().is_none() {
+            self.report_missing_tail(end);
+            self.report_if_deleted();
         }
         self.warn_of_compacted(end, &scan, &nearest.join(" or "));
         Ok(self.finish(assembler, start..end))
@@ -408,9 +410,9 @@ impl<'a> Timeline<'a> {
         let heads = self.heads().await?;
         let at = self.restore.at;
         let states = self.before.into_iter().chain(self.later);
-        let saved_states = Vec::from_iter(states.map(|state| self.saved(Some(state))));
+        let saved_states = Vec::from_iter(states.map(|state| self.saved_at(Some(state))));
         let earlier = heads.iter().filter(|head| head.written <= at).map(|head| head.start);
-        let start = earlier.fold(self.saved(self.before).cut.start, Offset::max);
+        let start = earlier.fold(self.saved_at(self.before).cut.start, Offset::max);
         // The oldest head was retired just before a deletion that preceded the requested time. Its
         // deleted records are copied if they exist, but are not reported as missing.
         let needed_from = match &heads[..] {
@@ -438,12 +440,12 @@ impl<'a> Timeline<'a> {
         }
         // If the topic still exists in the running source, records that are not uploaded count as
         // missing only up to the first point after the requested time.
-        let after = self.first_after().map(|later_index| &self.later[later_index]);
+        let after = self.first_point_covering_time().map(|later_index| &self.later[later_index]);
         let required = after.filter(|_| live.is_some()).or(self.later.last()).or(self.before);
-        let required = self.saved(required).cut.end;
-        self.record_missing(end, Some(required), NOT_UPLOADED);
+        let required = self.saved_at(required).cut.end;
+        self.record_missing(end, Some(required), CAUSE_NOT_UPLOADED);
         if after.is_none() || self.is_forked {
-            self.check_tail(end.max(required));
+            self.report_missing_tail(end.max(required));
         } else if let Some(live) = live.filter(|offsets| offsets.end > end.max(required)) {
             let name = &self.facts.name;
             let index = self.source.partition_id.partition;
@@ -453,11 +455,11 @@ impl<'a> Timeline<'a> {
         // such gaps is restored by `compacted_extent`.
         if self.restore.later == Later::All
             && self.was_uncompacted()
-            && let Some(gap) = self.later_gaps().await?
+            && let Some(gap) = self.later_compacted_range().await?
         {
-            self.record_missing(gap.start, Some(gap.end), COMPACTED);
+            self.record_missing(gap.start, Some(gap.end), CAUSE_COMPACTED);
         }
-        self.check_deletion();
+        self.report_if_deleted();
         Ok(Extent { may_grow: true, ..self.finish(assembler, needed_from..end) })
     }
 

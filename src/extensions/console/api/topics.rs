@@ -96,7 +96,7 @@ impl<'a> Summary<'a> {
 
     /// Sums up the records and end offsets. Totals stay unknown unless every partition has
     /// responded.
-    fn count(&mut self, bounds: &ByPartition<Bounds>) {
+    fn set_totals(&mut self, bounds: &ByPartition<Bounds>) {
         let all =
             || self.topic_partitions().map(|(topic, number)| bounds.get(topic, number).copied());
         let records = all().map(|partition_bounds| partition_bounds?.len()).sum();
@@ -111,7 +111,7 @@ fn may_see_replicas(call: &Call<'_>) -> bool {
 }
 
 /// The replicas' disk usage, which is empty if the caller may not see it.
-async fn disks(call: &Call<'_>, session: &Session) -> Arc<DiskUsage> {
+async fn visible_disk_usage(call: &Call<'_>, session: &Session) -> Arc<DiskUsage> {
     if may_see_replicas(call) { session.disks().await } else { Arc::default() }
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         false => Arc::new((Arc::unwrap_or_clone(session.topics().await?), Moves::default())),
     };
     let (snapshot, moves) = &*listed;
-    let disks = disks(call, &session).await;
+    let disks = visible_disk_usage(call, &session).await;
     let mut all = Vec::new();
     for topic in snapshot.topics.values() {
         if (internal || !topic.internal)
@@ -147,7 +147,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let mut page = params.page(all)?;
     let topic_partitions = page.items.iter().flat_map(Summary::topic_partitions).collect();
     let bounds = fan_out::bounds(&session.cluster, snapshot, topic_partitions).await;
-    page.items.iter_mut().for_each(|topic| topic.count(&bounds));
+    page.items.iter_mut().for_each(|topic| topic.set_totals(&bounds));
     to_json(&json!({ "topics": page }))
 }
 
@@ -169,7 +169,7 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let params = call.params(&["unhealthy", "skip", "limit"])?;
     let only_unhealthy = params.flag("unhealthy")?;
     let (session, snapshot, topic) = find(call, name).await?;
-    let disks = disks(call, &session).await;
+    let disks = visible_disk_usage(call, &session).await;
     let moves = match may_see_replicas(call) {
         true => session.admin.replicas().moves_for(&topic).await,
         false => Moves::default(),
@@ -178,7 +178,7 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let mut summary = Summary::of(&topic, &replication, &disks);
     let bounds =
         fan_out::bounds(&session.cluster, &snapshot, summary.topic_partitions().collect()).await;
-    summary.count(&bounds);
+    summary.set_totals(&bounds);
     let mut all: Vec<(i32, &PartitionInfo)> = (0..).zip(&topic.partitions).collect();
     let state = |number: i32, partition: &PartitionInfo| {
         State::of(partition, &replication[number as usize])

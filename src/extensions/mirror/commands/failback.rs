@@ -28,8 +28,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The most attempts to truncate. Uploads and retention keep changing the tiers, which can outdate
-/// the truncated manifests that an attempt has written before it commits them.
+/// The most attempts to truncate. An attempt writes truncated manifests and then commits them. An
+/// upload or retention in between can outdate them.
 const ATTEMPTS_MAX: usize = 10;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 
@@ -50,7 +50,7 @@ struct OldLog {
 impl OldLog {
     /// The offset at which to truncate the log, so that it keeps only records that the other
     /// cluster has too.
-    fn kept_below(self) -> Offset {
+    fn truncation_offset(self) -> Offset {
         // A tiered log is also cut below the transactions that the failover aborted. An uploaded
         // segment records how its transactions ended, and the abort markers that are copied back
         // could not change that record.
@@ -90,7 +90,7 @@ fn plan(image: &Image, split: &Split, log_ends: &TopicOffsets) -> Vec<Truncation
                 uploaded: uploaded.or(image.is_tiered(topic).then_some(Offset::ZERO)),
                 is_compacted,
             };
-            let end = log.kept_below();
+            let end = log.truncation_offset();
             afresh.extend((end < log.fork && end <= log.start).then_some(index.0));
             ends.push(end);
         }
@@ -120,7 +120,7 @@ pub(crate) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
 
 /// Fails if the topic belongs to another mirror, or if the other cluster (`source`) hides it or has
 /// fewer partitions of it.
-fn check(
+fn check_can_mirror_back(
     image: &Image,
     source: &Source,
     listed: &Topics,
@@ -176,7 +176,7 @@ pub(crate) async fn run(
     let mut returns = Vec::new();
     let mut afresh = Vec::new();
     for truncation in truncations {
-        check(&image, source, &listed, &truncation, dry_run)?;
+        check_can_mirror_back(&image, source, &listed, &truncation, dry_run)?;
         if let Some(source_topic) = listed.get(&truncation.topic) {
             afresh.extend(
                 truncation.afresh.iter().map(|index| format!("{}-{index}", truncation.topic)),
@@ -188,7 +188,7 @@ pub(crate) async fn run(
         }
     }
     if dry_run {
-        if !split_tiers(&image, &returns).is_empty() {
+        if !tiers_to_truncate(&image, &returns).is_empty() {
             let probed = with_tiering(task, |tiering| async move { tiering.probe().await }).await;
             probed
                 .map_err(|Error(cause)| Error(format!("it cannot write to its bucket: {cause}")))?;
@@ -212,7 +212,7 @@ async fn truncate(
     let mut tiers = BTreeMap::new();
     let mut cause = None;
     for _ in 0..ATTEMPTS_MAX {
-        cause = shorten_tiers(task, returns, &mut tiers).await.err();
+        cause = write_truncated_manifests(task, returns, &mut tiers).await.err();
         if cause.is_none() {
             let step = |mirror| Step::FailBack(mirror, returns.to_vec(), tiers.clone());
             let added = add(task, source, inherited.clone(), step).await;
@@ -231,7 +231,7 @@ async fn truncate(
 
 /// The partitions whose new end falls inside their tier, each with that end and the generation of
 /// its current manifest.
-fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(PartitionId, Offset, u64)> {
+fn tiers_to_truncate(image: &Image, returns: &[Return]) -> Vec<(PartitionId, Offset, u64)> {
     let mut all = Vec::new();
     for Return { origin, ends } in returns {
         let Some(topic) = image.topic_by_id(origin.local_id) else { continue };
@@ -249,13 +249,13 @@ fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(PartitionId, Offset, u
 
 /// Writes a truncated manifest for each partition whose new end falls inside its tier, and records
 /// it in `tiers`. Entries from an earlier attempt are reused unless the tier has changed since.
-async fn shorten_tiers(
+async fn write_truncated_manifests(
     task: &Task,
     returns: &[Return],
     tiers: &mut BTreeMap<PartitionId, Pointer>,
 ) -> Result<()> {
     let image = task.node.image();
-    let mut wanted = split_tiers(&image, returns);
+    let mut wanted = tiers_to_truncate(&image, returns);
     wanted.retain(|(partition_id, _, generation)| {
         tiers.get(partition_id).is_none_or(|pointer| pointer.manifest.generation <= *generation)
     });
@@ -310,7 +310,7 @@ mod tests {
             (OldLog { differs_from: None, ..tiered }, Offset::ZERO),
             (OldLog { differs_from: None, uploaded: Some(fork), ..plain }, fork),
         ] {
-            assert_eq!(log.kept_below(), expected, "{log:?}");
+            assert_eq!(log.truncation_offset(), expected, "{log:?}");
         }
     }
 }

@@ -7,9 +7,9 @@
 //!
 //! `read` offers batches to the state, and `store` keeps the coordinator's copy current.
 //! `dead_letters` builds the *letters* that go to a dead-letter topic for records that are given
-//! up, and `append_letters` appends them on the dead-letter partition's leader. `holds` keeps a
-//! letter from deletion while its writer may still search for it to avoid a duplicate. `sessions`
-//! tracks the members, and `inspection` reads the log without a fetch.
+//! up, and `append_letters` appends them on the dead-letter partition's leader. A writer searches
+//! for earlier copies of a letter to avoid duplicates, and `holds` keeps those copies from deletion
+//! meanwhile. `sessions` tracks the members, and `inspection` reads the log without a fetch.
 //!
 //! Invariants:
 //! - A queue lasts for one unbroken leadership and one token of the store.
@@ -73,7 +73,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 
-/// The memory budget for each share-partition that stays loaded although nobody reads it.
+/// The node's memory budget, divided by this, is the number of queues that may be loaded before
+/// idle ones are unloaded.
 const BUDGET_BYTES_PER_IDLE_QUEUE: u64 = 128 * 1024;
 
 /// Batches that a node decompresses at once, for their keys or for dead letters.
@@ -98,9 +99,9 @@ pub struct Delivery {
     /// connections.
     peer_slots: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
-    /// Shares the last quarter of the queue slots among users, each of whom gets at most a fifth of
-    /// that quarter. It is `None` without ACLs.
-    per_user_slots: Option<FairSemaphore>,
+    /// A node has at most `SHARE_PARTITIONS_MAX` queues. This shares the last quarter of them among
+    /// users, and each user gets at most a fifth of that quarter. It is `None` without ACLs.
+    per_user_queue_permits: Option<FairSemaphore>,
     sessions: Mutex<sessions::Sessions>,
     /// The signal at which the node closes its clients' connections.
     client_shutdown: OnceLock<Shutdown>,
@@ -145,7 +146,7 @@ impl Delivery {
         Arc::new(Self {
             handles,
             peer_slots: Semaphore::new(PEER_CALLS_MAX),
-            per_user_slots: has_tenants
+            per_user_queue_permits: has_tenants
                 .then(|| FairSemaphore::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
             sessions: Mutex::default(),
@@ -175,7 +176,7 @@ impl Delivery {
         let roles = Roles::new(self.handles.node, &self.handles.metadata, &self.handles.table);
         // This waits if the node is about to become the partition's leader.
         roles.hold([Role::by_id(key.topic, key.partition)]).await;
-        let mut slot = self.slot(key, self.led_partition(key)?, user)?;
+        let mut slot = self.get_or_start_load(key, self.led_partition(key)?, user)?;
         let result = slot.wait_for(Option::is_some).await.map(|result| result.clone());
         result.ok().flatten().unwrap_or(Err(Error::Unavailable))
     }
@@ -186,7 +187,7 @@ impl Delivery {
     }
 
     /// Returns the queue's slot, and starts to load the queue unless it is open or loading.
-    fn slot(
+    fn get_or_start_load(
         self: &Arc<Self>,
         key: &Key,
         partition: Arc<Partition>,
@@ -200,7 +201,7 @@ impl Delivery {
         }
         // The per-user limit applies only to new queues, so that a reloaded queue keeps its slot.
         let is_new = !queues.contains_key(key);
-        let user_limit = self.per_user_slot_limit(queues.len()).filter(|_| is_new);
+        let user_limit = self.per_user_queue_limit(queues.len()).filter(|_| is_new);
         let permit = user_limit
             .map(|turns| {
                 tokio::task::unconstrained(turns.take(user))
@@ -228,13 +229,13 @@ impl Delivery {
     }
 
     /// The per-user limit on queue slots, once three quarters of the slots are taken.
-    fn per_user_slot_limit(&self, queues: usize) -> Option<&FairSemaphore> {
-        self.per_user_slots.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
+    fn per_user_queue_limit(&self, queues: usize) -> Option<&FairSemaphore> {
+        self.per_user_queue_permits.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
     }
 
     /// Whether users with many queues may open no more.
     pub fn is_near_queue_limit(&self) -> bool {
-        self.per_user_slot_limit(self.queues.lock().len()).is_some()
+        self.per_user_queue_limit(self.queues.lock().len()).is_some()
     }
 
     /// The bytes that delivery uses of each of its memory pools.

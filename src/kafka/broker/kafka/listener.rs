@@ -31,7 +31,7 @@ const KEEPALIVE_IDLE_S: u64 = 60;
 const KEEPALIVE_INTERVAL_S: u64 = 10;
 
 /// Pause after an accept that failed, usually for want of descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How many connections there may be.
 #[derive(Debug, Clone, Copy)]
@@ -62,7 +62,7 @@ impl AcceptRate {
     }
 
     /// Waits for the turn of one connection, which takes at most a second.
-    async fn take(&mut self, per_second: u64) {
+    async fn wait_for_turn(&mut self, per_second: u64) {
         let now_ms = self.now_ms();
         self.bucket.set_rate(per_second, now_ms);
         if !self.bucket.is_open(now_ms) {
@@ -130,8 +130,9 @@ impl Drop for CountedConnection {
     }
 }
 
-/// Accepts connections and runs `serve` on each, with its listener's index, as a task of its own,
-/// until the shutdown. Returns once the last of them ended. The caps cover all listeners together.
+/// Accepts connections until the shutdown, and returns once the last of them has ended. Each runs
+/// `serve` in a task of its own, and `serve` gets the index of the listener. The caps cover all
+/// listeners together.
 pub(super) async fn accept_all<F, S>(
     listeners: Vec<TcpListener>,
     caps: impl Fn(IpAddr) -> ConnectionCaps,
@@ -157,7 +158,7 @@ pub(super) async fn accept_all<F, S>(
         let (socket, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                pause_after(&error).await;
+                pause_after_accept_error(&error).await;
                 continue;
             }
         };
@@ -174,7 +175,7 @@ pub(super) async fn accept_all<F, S>(
         refusal_reported.store(false, Ordering::Relaxed);
         tokio::select! {
             biased;
-            () = rate.take(caps.per_second) => {}
+            () = rate.wait_for_turn(caps.per_second) => {}
             () = shutdown.wait() => break,
         }
         if let Err(error) = configure(&socket) {
@@ -220,11 +221,11 @@ fn configure(socket: &TcpStream) -> io::Result<()> {
     SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }
 
-async fn pause_after(error: &io::Error) {
+async fn pause_after_accept_error(error: &io::Error) {
     // A connection that was reset before it was accepted costs nothing and needs no pause.
     if error.kind() != io::ErrorKind::ConnectionAborted {
         purlin_base::warn!(%error, "cannot accept a connection; the limit of open files may be too low");
-        tokio::time::sleep(ACCEPT_RETRY).await;
+        tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
     }
 }
 
@@ -252,7 +253,7 @@ mod tests {
         for (connections, per_second, ends_ms) in [(10, 10, 0), (20, 10, 2_000), (1, 1_000, 2_001)]
         {
             for _ in 0..connections {
-                rate.take(per_second).await;
+                rate.wait_for_turn(per_second).await;
             }
             assert_eq!(rate.now_ms(), ends_ms);
         }

@@ -148,8 +148,8 @@ impl Admin {
             leader: (quorum.leader_id != NodeId::NONE).then_some(quorum.leader_id),
             term: quorum.leader_epoch,
             high_watermark: quorum.high_watermark.0,
-            voters: quorum.current_voters.iter().map(member).collect(),
-            learners: quorum.observers.iter().map(member).collect(),
+            voters: quorum.current_voters.iter().map(quorum_member).collect(),
+            learners: quorum.observers.iter().map(quorum_member).collect(),
         })
     }
 
@@ -290,7 +290,7 @@ impl Admin {
         Ok(moves)
     }
 
-    /// Lets the preferred replicas lead again: of these partitions, or of all.
+    /// Elects the preferred leaders of the `selected` partitions, or of all partitions with `None`.
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, or an error in reaching it. It is not an error
@@ -354,9 +354,9 @@ impl<'a> Replicas<'a> {
         Self { admin }
     }
 
-    /// All topics, and the running moves, whose new replicas are expected to be out of sync. If the
-    /// broker does not list its moves in time, none are returned, so every such replica looks as if
-    /// it fell behind.
+    /// Returns all topics and the running moves. The moves tell which replicas are out of sync only
+    /// because they are new. If the broker does not list them in time, no moves are returned, so
+    /// such replicas look as if they fell behind.
     pub async fn topics_and_moves(self) -> Result<(Snapshot, Moves), Error> {
         let mut topics = self.admin.all_topics().await?;
         let mut moves = Moves::default();
@@ -459,7 +459,7 @@ fn is_in_sync(topic: &TopicInfo) -> bool {
     topic.partitions.iter().all(|partition| partition.isr.len() == partition.replicas.len())
 }
 
-fn member(state: &ReplicaState) -> QuorumMember {
+fn quorum_member(state: &ReplicaState) -> QuorumMember {
     let known = |number: i64| (number >= 0).then_some(number);
     QuorumMember {
         id: state.replica_id,

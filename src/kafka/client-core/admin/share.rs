@@ -33,9 +33,9 @@ use std::sync::Arc;
 pub const SHARE: &str = "share";
 
 /// The most finished ranges in one request. Further requests carry [`KEEPS_FINISHED_TAG`], so that
-/// they add to the earlier ranges. An older cluster that ignores the tag would replace those
-/// ranges, but no further request reaches it, because it refuses a first request with this many
-/// ranges.
+/// they add to the earlier ranges. An older cluster would ignore the tag and replace those ranges.
+/// That cannot happen, because such a cluster already refuses the first request for having this
+/// many ranges.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
 /// A share group's start offset and lag in one partition.
@@ -84,7 +84,7 @@ impl Admin {
             state: described.group_state.to_string(),
             assignor: described.assignor_name.to_string(),
             coordinator: coordinator.node().await?,
-            members: described.members.iter().map(member).collect(),
+            members: described.members.iter().map(group_member).collect(),
         })
     }
 
@@ -279,7 +279,7 @@ fn seek_error_code(response: &AlterShareGroupOffsetsResponse) -> ErrorCode {
     transient.filter(|_| response.error_code.is_ok()).unwrap_or(response.error_code)
 }
 
-fn member(member: &DescribedShareMember) -> GroupMember {
+fn group_member(member: &DescribedShareMember) -> GroupMember {
     let mut partitions: Vec<TopicPartition> = Vec::new();
     for topic in &member.assignment.topic_partitions {
         partitions.extend(

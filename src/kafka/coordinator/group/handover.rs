@@ -1,11 +1,10 @@
-//! Hands a group over to this cluster when its clients are switched here from the cluster that this
-//! one mirrors (the source), where they joined the group.
+//! Hands a group over from the source, which is the cluster that this one mirrors. The group's
+//! members joined it there, and have since been switched to this cluster.
 //!
 //! Those members fetch here before they learn that they are unknown. If they were fenced, their
 //! last commit would fail, and records would be handled twice. So they are asked to revoke their
 //! partitions, and nobody joins until they have. The handover waits for up to a session timeout
-//! while a known member has yet to revoke, or while a partition has an unknown owner because no
-//! member has reported it as its own.
+//! while a known member has yet to revoke, or while a partition is unclaimed.
 //!
 //! A partition is *unclaimed* until a member from the source reports it as its own. A `Step` is the
 //! context in which the coordinator handles one request, with the time and the topics.
@@ -31,26 +30,26 @@ use std::collections::{BTreeMap, BTreeSet};
 /// default heartbeat interval.
 const IDLE_TIMEOUT_MS: i64 = 5_000;
 /// Requests of the source's members prolong a handover up to this age.
-const PROLONGED_MS_MAX: i64 = 30_000;
+const PROLONGED_AGE_MS_MAX: i64 = 30_000;
 /// A new coordinator resumes a handover whose last commit is younger than this.
 pub(super) const RECENT_MS: i64 = 60_000;
 /// How long after its start a handover is remembered. The group gets no second handover in that
 /// time, so that a stuck member of the source cannot keep new members from joining.
-const RETENTION_MS: i64 = 300_000;
+const REMEMBERED_MS: i64 = 300_000;
 /// The most members that a handover tracks. Others are awaited only while they send requests.
 const MEMBERS_MAX: usize = 1_000;
 /// The heartbeat interval that members of the source are given during a handover.
 const HEARTBEAT_MS: i32 = 500;
 /// The name of the assignor whose members keep their partitions while they rejoin.
-const COOPERATIVE: &str = "cooperative-sticky";
+const COOPERATIVE_ASSIGNOR: &str = "cooperative-sticky";
 
 /// Where an offset came from. A group's origin is the greatest among its offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
     /// Committed in this cluster, or copied for a topic that is still mirrored.
     Local,
-    /// Copied from the source or committed in a handover, for a topic that is no longer mirrored
-    /// because it was switched to this cluster, as planned or after the source failed.
+    /// Copied from the source or committed in a handover, for a topic that is no longer mirrored.
+    /// The topic was switched to this cluster, either as planned or after the source failed.
     CutOver,
     /// Committed recently in a handover, which a change of coordinator may have interrupted.
     Handover,
@@ -62,7 +61,7 @@ struct Handover {
     started_ms: i64,
     /// The handover stays open at least until this time, which the source's members push back with
     /// their requests.
-    idle_at_ms: i64,
+    open_until_at_least_ms: i64,
     /// When the handover stops waiting for silent members and unclaimed partitions.
     expires_at_ms: i64,
     /// The partitions that no member from the source has reported as its own yet.
@@ -76,7 +75,7 @@ impl Handover {
         let has_pending_members = || {
             !self.unclaimed.is_empty() || self.has_revoked.values().any(|has_revoked| !has_revoked)
         };
-        now_ms < self.idle_at_ms || (now_ms < self.expires_at_ms && has_pending_members())
+        now_ms < self.open_until_at_least_ms || (now_ms < self.expires_at_ms && has_pending_members())
     }
 
     fn record_member(&mut self, id: &str, has_revoked: bool) {
@@ -92,8 +91,8 @@ impl Handover {
     /// that the request names from `unclaimed`.
     fn record_source_request(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
         let latest_ms =
-            (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + IDLE_TIMEOUT_MS);
-        self.idle_at_ms = (now_ms + IDLE_TIMEOUT_MS).min(latest_ms);
+            (self.started_ms + PROLONGED_AGE_MS_MAX).max(self.expires_at_ms + IDLE_TIMEOUT_MS);
+        self.open_until_at_least_ms = (now_ms + IDLE_TIMEOUT_MS).min(latest_ms);
         let id_of = |name: &str| topics.by_name(name).map(|topic| topic.id);
         let mut claim = |id, index| {
             self.unclaimed.remove(&PartitionId::new(id, index));
@@ -128,7 +127,7 @@ pub(super) struct Handovers(BTreeMap<Str, Handover>);
 /// The partitions that a cooperative member still owns as it rejoins. It revokes them only when it
 /// gets an empty assignment.
 fn still_owned_partitions(request: &JoinGroupRequest) -> Vec<Partitions> {
-    let protocol = request.protocols.iter().find(|protocol| protocol.name.as_str() == COOPERATIVE);
+    let protocol = request.protocols.iter().find(|protocol| protocol.name.as_str() == COOPERATIVE_ASSIGNOR);
     protocol
         .and_then(|protocol| Subscription::parse(&protocol.metadata))
         .map_or_else(Vec::new, |(_, subscription)| subscription.owned)
@@ -205,17 +204,17 @@ impl Handovers {
         if !is_empty(group) {
             return None;
         }
-        if self.0.get(group).is_none_or(|handover| now_ms >= handover.started_ms + RETENTION_MS) {
+        if self.0.get(group).is_none_or(|handover| now_ms >= handover.started_ms + REMEMBERED_MS) {
             match (offsets.origin(step, group), is_from_source_member) {
                 (Origin::Handover, _) | (Origin::CutOver, true) => {}
                 _ => return None,
             }
-            self.0.retain(|_, handover| now_ms < handover.started_ms + RETENTION_MS);
+            self.0.retain(|_, handover| now_ms < handover.started_ms + REMEMBERED_MS);
             let session_ms = i64::from(config.consumer_session_ms(step.topics, group));
             let handover = Handover {
                 started_ms: now_ms,
-                idle_at_ms: now_ms + IDLE_TIMEOUT_MS,
-                expires_at_ms: now_ms + session_ms.min(RETENTION_MS / 2),
+                open_until_at_least_ms: now_ms + IDLE_TIMEOUT_MS,
+                expires_at_ms: now_ms + session_ms.min(REMEMBERED_MS / 2),
                 unclaimed: offsets.unclaimed(step.topics, group),
                 has_revoked: BTreeMap::new(),
             };
@@ -260,14 +259,14 @@ impl Handovers {
                 Response::JoinGroup(JoinGroupResponse {
                     generation_id: 1,
                     protocol_type: Some(join.protocol_type.clone()),
-                    protocol_name: Some(COOPERATIVE.into()),
+                    protocol_name: Some(COOPERATIVE_ASSIGNOR.into()),
                     leader: "handover".into(),
                     member_id: join.member_id.clone(),
                     ..Default::default()
                 })
             }
             Request::SyncGroup(sync)
-                if sync.protocol_name.as_deref().is_none_or(|name| name == COOPERATIVE) =>
+                if sync.protocol_name.as_deref().is_none_or(|name| name == COOPERATIVE_ASSIGNOR) =>
             {
                 Response::SyncGroup(SyncGroupResponse {
                     protocol_type: sync.protocol_type.clone(),

@@ -83,11 +83,11 @@ impl Findings {
     }
 }
 
-fn pages_below(folder: &Path, pages: &mut Vec<PathBuf>) {
+fn collect_markdown_pages(folder: &Path, pages: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder of the manual") {
         let path = entry.expect("a directory entry").path();
         if path.is_dir() {
-            pages_below(&path, pages);
+            collect_markdown_pages(&path, pages);
         } else if path.extension().is_some_and(|extension| extension == "md") {
             pages.push(path);
         }
@@ -118,7 +118,7 @@ fn examples(command: &Command) -> String {
 fn every_command_in_the_manual_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let mut pages = vec![root.join("README.md")];
-    pages_below(&root.join("docs"), &mut pages);
+    collect_markdown_pages(&root.join("docs"), &mut pages);
     pages.sort();
     let mut findings = Findings::default();
     for page in pages {

@@ -23,8 +23,8 @@ use std::path::PathBuf;
 /// The command that shows the current state, which error messages suggest.
 const SHOW_COMMAND: &str = "purlin partition reassignments";
 
-/// How many times the replicas of a finished move are compared with the plan, before the move
-/// counts as superseded, which means that someone else cancelled or replaced it.
+/// How many times the replicas of a finished move are compared with the plan. If they still differ,
+/// the move counts as superseded: someone else has cancelled or replaced it.
 const COMPARISON_ROUNDS_MAX: usize = 25;
 
 /// Flags of `partition reassign`.
@@ -42,7 +42,7 @@ pub(crate) struct ReassignArgs {
         required_unless_present = "file", conflicts_with = "file")]
     topics: Vec<Selection>,
     /// The new replicas, the preferred leader first
-    #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = node)]
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = parse_node_id)]
     to: Vec<NodeId>,
     /// A plan in the JSON format of kafka-reassign-partitions.sh; - is stdin
     #[arg(short = 'f', long, value_name = "FILE", alias = "reassignment-json-file")]
@@ -67,7 +67,7 @@ pub(crate) struct ReassignArgs {
 }
 
 /// Parses a node id from the command line.
-fn node(text: &str) -> Result<NodeId, &'static str> {
+fn parse_node_id(text: &str) -> Result<NodeId, &'static str> {
     text.trim().parse().map(NodeId).map_err(|_| "write node ids, such as 1,2,3")
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
         Some(moves) => moves,
         None => selected_moves(&admin, &args).await?,
     };
-    let mut rows = check(&admin, &moves).await?;
+    let mut rows = check_plan(&admin, &moves).await?;
     if let Some(bytes_per_second) = args.throttle {
         throttle_of(rows.iter(), bytes_per_second).check(&admin).await?;
     }
@@ -110,10 +110,10 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
             Some(bytes_per_second) => {
                 Box::pin(start_throttled(&admin, &moves, &mut rows, bytes_per_second)).await?
             }
-            None => start(&admin, &moves, &mut rows).await,
+            None => start_moves(&admin, &moves, &mut rows).await,
         };
         if !args.no_wait {
-            finish(&admin, &mut rows).await?;
+            wait_and_mark_outcomes(&admin, &mut rows).await?;
         }
     }
     args.cluster.output.list(&rows, || match rows.as_slice() {
@@ -173,7 +173,7 @@ async fn selected_moves(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>,
 }
 
 /// Checks the whole plan before any of it starts.
-async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
+async fn check_plan(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
     let nodes: BTreeSet<NodeId> =
         admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect_tree();
     let topics = admin.all_topics().await?.topics;
@@ -221,7 +221,7 @@ async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
 }
 
 /// Starts the moves, records each outcome in `rows`, and returns the first failure.
-async fn start(admin: &Admin, moves: &[Move], rows: &mut [Row]) -> Option<Failure> {
+async fn start_moves(admin: &Admin, moves: &[Move], rows: &mut [Row]) -> Option<Failure> {
     let mut failure = None;
     let size = REASSIGNMENTS_PER_REQUEST_MAX;
     for (moves, rows) in moves.chunks(size).zip(rows.chunks_mut(size)) {
@@ -249,7 +249,7 @@ async fn start_throttled(
 ) -> Result<Option<Failure>, Failure> {
     let throttle = throttle_of(rows.iter(), bytes_per_second);
     let outcome = match throttle.apply(admin).await {
-        Ok(()) => Ok(start(admin, moves, rows).await),
+        Ok(()) => Ok(start_moves(admin, moves, rows).await),
         Err(failure) => Err(failure),
     };
     // Withdraw the throttle of moves that did not start. A partition that was already moving keeps
@@ -262,7 +262,7 @@ async fn start_throttled(
 
 /// Waits for the started moves, and marks each as done if the partition has the planned replicas,
 /// and otherwise as superseded.
-async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
+async fn wait_and_mark_outcomes(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
     let topic_partition = |row: &Row| -> TopicPartition { (row.topic.clone(), row.partition) };
     let started =
         rows.iter().filter(|row| row.state == "started").map(topic_partition).collect_tree();

@@ -60,8 +60,8 @@ enum Who {
 enum StepRow {
     /// A send without an offset: its key and value.
     Send(SendTag, u32, Value),
-    /// A send with the offset at which it was stored. Jepsen has nil for an offset that the client
-    /// was not told.
+    /// A send with the offset at which it was stored. The offset is null if the client was not told
+    /// it.
     Stored(SendTag, u32, (Option<LogOffset>, Value)),
     /// A poll with the offsets and values that it returned, by key.
     Polled(PollTag, Option<BTreeMap<String, Vec<(LogOffset, Value)>>>),

@@ -1,8 +1,9 @@
 //! A routine torture run: instead of injecting faults, a simulated operator performs maintenance
 //! tasks (chores), while client applications run and are redeployed. `check::routine` checks the
-//! resulting history. A key is the number of a partition in that history. A *pair* is a replication
-//! factor with a minimum ISR, and each pair has a topic that tests it. An application is *served*
-//! when it makes progress. *Advice* is the commands that a refusal of the CLI suggests.
+//! resulting history. A key is the number of a partition in that history. Extra topics test other
+//! settings, each with its own *pair* of a replication factor and a minimum ISR. An application is
+//! *served* when it makes progress. When the CLI refuses a command, it may suggest other commands,
+//! its *advice*.
 //!
 //! Invariants:
 //! - Each chore begins on a healthy cluster of the original size, with all applications served.
@@ -144,7 +145,7 @@ impl<'a> Operator<'a> {
         let mut applications = Applications::new(self.world.clone());
         let monitor = Health::new(self.world.clone(), self.tools.clone(), "monitor");
         let result = tokio::select! {
-            result = self.work(&mut applications, until, stop) => result,
+            result = self.perform_chores(&mut applications, until, stop) => result,
             never = monitor.sample() => match never {},
         };
         self.expect_service(Service::None);
@@ -161,7 +162,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Performs chores in random order until the run ends.
-    async fn work(
+    async fn perform_chores(
         &mut self,
         applications: &mut Applications,
         until: Instant,
@@ -207,7 +208,7 @@ impl<'a> Operator<'a> {
     fn expect_service(&mut self, service: Service) {
         self.service = service;
         self.world.observe(&match service {
-            Service::Full => Event::Open { keys: self.keys(), stall_ms_max: self.stall_ms_max() },
+            Service::Full => Event::Open { keys: self.application_key_count(), stall_ms_max: self.stall_ms_max() },
             Service::None | Service::Appends => Event::Closed,
         });
         self.record_required_keys();
@@ -240,7 +241,7 @@ impl<'a> Operator<'a> {
     }
 
     /// The number of partitions in the applications' topics.
-    fn keys(&self) -> u32 {
+    fn application_key_count(&self) -> u32 {
         self.world.load.topics * self.world.load.partitions
     }
 
@@ -251,7 +252,7 @@ impl<'a> Operator<'a> {
         let from = recorder.with_ops(<[Op]>::len);
         let required_keys = self.required_keys();
         let is_served = |ops: &[Op]| {
-            are_all_flows_served(ops, self.keys()) && are_all_keys_written(ops, &required_keys)
+            are_all_flows_served(ops, self.application_key_count()) && are_all_keys_written(ops, &required_keys)
         };
         while begun.elapsed() <= self.routine.stall_max + REBALANCE_MAX
             && !recorder.with_ops(|ops| is_served(&ops[from..]))

@@ -40,7 +40,8 @@ pub(super) struct Plan<'a> {
     pub(super) accepted: &'a [StoredEntry],
     /// The entries after those, which replay quarantines.
     rejected: &'a [StoredEntry],
-    /// How far the entries prove that the log was flushed, and the leader epoch there.
+    /// The entries prove that the log was flushed up to this offset. The epoch is that of the last
+    /// such entry.
     flushed: Option<(Offset, LeaderEpoch)>,
 }
 
@@ -88,7 +89,7 @@ impl LogEntries {
                 }
                 _ => false,
             };
-            if was_renamed || !self.is_lost(disk, dir, &bases, durable)? {
+            if was_renamed || !self.is_segment_lost(disk, dir, &bases, durable)? {
                 return Ok(None);
             }
             (self.entries.len(), 0)
@@ -96,7 +97,7 @@ impl LogEntries {
             let fit = |target: &ReplayTarget<'_>| {
                 Ok((target.replayable_count(&self.entries, next, durable)?, target.length))
             };
-            inspect(disk, dir, base, fit)?
+            with_segment(disk, dir, base, fit)?
         };
         // Nothing is replayed into a non-empty segment that ends before the first entry begins,
         // because it may be an older, divergent version of the file.
@@ -109,12 +110,13 @@ impl LogEntries {
         Ok(Some(Plan { segment, is_missing, accepted, rejected, flushed }))
     }
 
-    /// Whether the entries' segment, which is not among `bases`, should still exist.
+    /// Whether the entries' segment was lost, and not removed on purpose. `bases` has the base
+    /// offsets of the segments that exist, and lacks this one.
     ///
     /// A deliberate removal can be recognised. `durable-offsets` is synced before retention, a
     /// truncation or the replica's deletion removes a file, and compaction leaves a segment that
     /// covers the entries.
-    fn is_lost(
+    fn is_segment_lost(
         &self,
         disk: &dyn Disk,
         dir: &Path,
@@ -129,13 +131,13 @@ impl LogEntries {
         let Some(before) = bases.iter().copied().rfind(|other| *other < base) else {
             return Ok(true);
         };
-        let end = inspect(disk, dir, before, |target| target.end_offset())?;
+        let end = with_segment(disk, dir, before, |target| target.end_offset())?;
         Ok(end == base || (end < base && durable.flushed > base))
     }
 }
 
 /// Opens the segment at `base` for `visit`.
-fn inspect<T>(
+fn with_segment<T>(
     disk: &dyn Disk,
     dir: &Path,
     base: Offset,
@@ -155,7 +157,7 @@ type EntriesByLog = BTreeMap<String, LogEntries>;
 impl Wal {
     /// Replays the entries of the log `name`, if that has not succeeded yet.
     pub(super) fn replay_log(&self, name: &str) -> Result<(), Error> {
-        let mut unreplayed = self.unreplayed()?;
+        let mut unreplayed = self.load_unreplayed()?;
         let entries_by_log = unreplayed.get_or_insert_default();
         if let Some(log_entries) = entries_by_log.get(name) {
             self.replay(name, log_entries)?;
@@ -165,9 +167,10 @@ impl Wal {
         Ok(())
     }
 
-    /// Replays all entries that have not been yet. A log that fails does not stop the others.
+    /// Replays the entries of every log that still needs it. A log that fails does not stop the
+    /// others.
     pub(super) fn replay_all(&self) -> Result<(), Error> {
-        let mut unreplayed = self.unreplayed()?;
+        let mut unreplayed = self.load_unreplayed()?;
         let entries_by_log = unreplayed.get_or_insert_default();
         if entries_by_log.is_empty() {
             return Ok(());
@@ -204,7 +207,7 @@ impl Wal {
 
     /// Locks and returns the entries that still need replay. The first call reads them from the
     /// files.
-    fn unreplayed(&self) -> Result<MutexGuard<'_, Option<EntriesByLog>>, Error> {
+    fn load_unreplayed(&self) -> Result<MutexGuard<'_, Option<EntriesByLog>>, Error> {
         let mut unreplayed = self.unreplayed.lock();
         if unreplayed.is_some() {
             return Ok(unreplayed);

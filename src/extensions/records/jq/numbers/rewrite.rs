@@ -81,8 +81,8 @@ def index($x): indices($x)[0]; def rindex($x): indices($x)[-1];
 def _sliced: if isstring and (_unquoted | isnumber) then _shown end;
 "#;
 
-/// Returns the replacement definitions, followed by the rewritten program as `_main` with these
-/// parameters, and the names that the program uses.
+/// Returns jq definitions, and the field names that the program uses. The last definition is
+/// `_main`, the rewritten program with these `parameters`. The others replace functions of jq.
 pub(in crate::jq) fn definitions<'s>(
     code: &'s str,
     parameters: &[&'s str],
@@ -108,7 +108,7 @@ pub(in crate::jq) fn definitions<'s>(
 fn wrap_with_conversion<'s>(name: &'s str, arity: usize, conversion: &'s str) -> [Def<&'s str>; 2] {
     let parameters = &["a", "b", "c"][..arity];
     let arguments = || parameters.iter().map(|parameter| Term::Call(*parameter, Vec::new()));
-    let call = Term::Call("saved ", arguments().map(|term| then(term, conversion)).collect());
+    let call = Term::Call("saved ", arguments().map(|term| pipe_into(term, conversion)).collect());
     // A function such as `pow(.a; 2)` takes its numbers from the arguments alone.
     let body = if conversion == "_number" && arity > 0 {
         call
@@ -134,12 +134,12 @@ fn binary<'s>(
 }
 
 /// Builds the term `term | function`.
-fn then<'s>(term: Term<&'s str>, function: &'s str) -> Term<&'s str> {
+fn pipe_into<'s>(term: Term<&'s str>, function: &'s str) -> Term<&'s str> {
     binary(term, BinaryOp::Pipe(None), Term::Call(function, Vec::new()))
 }
 
-/// Whether the form of a rewritten term shows that the program means a string, whatever the record
-/// holds.
+/// Whether a rewritten term is meant as a string, whatever the record holds. Examples are a string
+/// literal, a slice and a call of `tostring`.
 fn is_text(term: &Term<&str>) -> bool {
     const FUNCTIONS: &str = "tostring tojson join ascii_downcase ascii_upcase";
     match term {
@@ -156,7 +156,7 @@ fn is_text(term: &Term<&str>) -> bool {
 }
 
 /// The function for an operator with these operands, which are rewritten already.
-fn function(operator: Math, operands: &[&Term<&str>]) -> &'static str {
+fn math_function_name(operator: Math, operands: &[&Term<&str>]) -> &'static str {
     match operator {
         Math::Add if operands.iter().any(|operand| is_text(operand)) => "text +",
         Math::Div if operands.iter().any(|operand| is_text(operand)) => "text /",
@@ -166,7 +166,7 @@ fn function(operator: Math, operands: &[&Term<&str>]) -> &'static str {
 }
 
 /// The function for a comparison. `has_text` says that an operand is meant as a string.
-fn comparison(test: Cmp, has_text: bool) -> &'static str {
+fn comparison_function_name(test: Cmp, has_text: bool) -> &'static str {
     match test {
         Cmp::Lt if has_text => "text <",
         Cmp::Le if has_text => "text <=",
@@ -182,20 +182,20 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
     children(term).into_iter().for_each(|child| rewrite(child, names));
     *term = match std::mem::take(term) {
         Term::BinOp(left, BinaryOp::Cmp(test), right) => {
-            Term::Call(comparison(test, is_text(&left) || is_text(&right)), vec![*left, *right])
+            Term::Call(comparison_function_name(test, is_text(&left) || is_text(&right)), vec![*left, *right])
         }
         Term::BinOp(left, BinaryOp::Math(operator), right) => {
-            Term::Call(function(operator, &[&left, &right]), vec![*left, *right])
+            Term::Call(math_function_name(operator, &[&left, &right]), vec![*left, *right])
         }
         Term::BinOp(path, BinaryOp::UpdateMath(operator), right) => {
-            let call = Term::Call(function(operator, &[&right]), vec![Term::Id, Term::Var("$!")]);
+            let call = Term::Call(math_function_name(operator, &[&right]), vec![Term::Id, Term::Var("$!")]);
             let update = binary(*path, BinaryOp::Update, call);
             binary(*right, BinaryOp::Pipe(Some(Pattern::Var("$!"))), update)
         }
-        Term::Neg(operand) if !matches!(*operand, Term::Num(_)) => then(*operand, "_negated"),
+        Term::Neg(operand) if !matches!(*operand, Term::Num(_)) => pipe_into(*operand, "_negated"),
         Term::Str(format, parts) => {
             let shown = |part| match part {
-                StrPart::Term(term) => StrPart::Term(then(term, "_all_shown")),
+                StrPart::Term(term) => StrPart::Term(pipe_into(term, "_all_shown")),
                 other => other,
             };
             Term::Str(format, parts.into_iter().map(shown).collect())
@@ -206,7 +206,7 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
             for (part, _) in &mut parts {
                 if let Part::Range(from, to) = part {
                     for bound in [from, to] {
-                        *bound = bound.take().map(|term| then(term, "_unquoted"));
+                        *bound = bound.take().map(|term| pipe_into(term, "_unquoted"));
                     }
                 }
             }
@@ -215,10 +215,10 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
             );
             match slice.map(|at| parts.split_off(at)) {
                 Some(rest) => {
-                    let whole = then(path(*start, parts), "_sliced");
-                    path(whole, rest)
+                    let whole = pipe_into(build_path(*start, parts), "_sliced");
+                    build_path(whole, rest)
                 }
-                None => path(*start, parts),
+                None => build_path(*start, parts),
             }
         }
         other => other,
@@ -228,11 +228,11 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
 /// Builds a path in which a declared number can index an array, by passing each computed index
 /// through `_key`. The computed indexes and bounds are first bound to variables, in jq's order,
 /// because they read the path's input, while `_key` needs the container.
-fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) -> Term<&'s str> {
+fn build_path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) -> Term<&'s str> {
     const VARIABLES: [&str; 8] = ["$!0", "$!1", "$!2", "$!3", "$!4", "$!5", "$!6", "$!7"];
     let pipe = |left, right| binary(left, BinaryOp::Pipe(None), right);
     let bind = |value, name, body| binary(value, BinaryOp::Pipe(Some(Pattern::Var(name))), body);
-    let computed: Vec<_> = terms(&mut parts).filter(|term| !is_constant(term)).collect();
+    let computed: Vec<_> = index_terms(&mut parts).filter(|term| !is_constant(term)).collect();
     if computed.is_empty() || computed.len() > VARIABLES.len() {
         return if parts.is_empty() { start } else { Term::Path(start.into(), Path(parts)) };
     }
@@ -268,7 +268,7 @@ fn is_constant(term: &Term<&str>) -> bool {
 }
 
 /// The indexes and bounds of a path.
-fn terms<'a, 's>(
+fn index_terms<'a, 's>(
     parts: &'a mut [(Part<Term<&'s str>>, Opt)],
 ) -> impl Iterator<Item = &'a mut Term<&'s str>> {
     let of_each = parts.iter_mut().flat_map(|(part, _)| match part {
@@ -310,13 +310,13 @@ fn collect_names(term: &Term<&str>, names: &mut FieldNames) {
 }
 
 /// The terms that give the keys of a pattern.
-fn keys<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut Term<&'s str>> {
+fn pattern_keys<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut Term<&'s str>> {
     match pattern {
         Pattern::Var(_) => Vec::new(),
-        Pattern::Arr(items) => items.iter_mut().flat_map(keys).collect(),
+        Pattern::Arr(items) => items.iter_mut().flat_map(pattern_keys).collect(),
         Pattern::Obj(members) => members
             .iter_mut()
-            .flat_map(|(key, inner)| keys(inner).into_iter().chain([key]))
+            .flat_map(|(key, inner)| pattern_keys(inner).into_iter().chain([key]))
             .collect(),
     }
 }
@@ -336,7 +336,7 @@ pub(in crate::jq) fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mu
             vec![child]
         }
         Term::BinOp(child, BinaryOp::Pipe(Some(pattern)), other) => {
-            keys(pattern).into_iter().chain([&mut **child, &mut **other]).collect()
+            pattern_keys(pattern).into_iter().chain([&mut **child, &mut **other]).collect()
         }
         Term::BinOp(child, _, other) | Term::TryCatch(child, Some(other)) => vec![child, other],
         Term::Str(_, parts) => parts
@@ -347,7 +347,7 @@ pub(in crate::jq) fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mu
             members.iter_mut().flat_map(|(name, value)| value.iter_mut().chain([name])).collect()
         }
         Term::Fold(_, items, pattern, steps) => {
-            steps.iter_mut().chain([&mut **items]).chain(keys(pattern)).collect()
+            steps.iter_mut().chain([&mut **items]).chain(pattern_keys(pattern)).collect()
         }
         Term::IfThenElse(branches, rest) => branches
             .iter_mut()
@@ -360,6 +360,6 @@ pub(in crate::jq) fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mu
             .chain([&mut **body])
             .collect(),
         Term::Call(_, arguments) => arguments.iter_mut().collect(),
-        Term::Path(start, path) => terms(&mut path.0).chain([&mut **start]).collect(),
+        Term::Path(start, path) => index_terms(&mut path.0).chain([&mut **start]).collect(),
     }
 }

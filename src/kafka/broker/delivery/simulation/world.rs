@@ -36,7 +36,7 @@ use std::ops::Range;
 const TOPIC: TopicId = TopicId([1; 16]);
 const DEAD_LETTERS: [TopicId; 2] = [TopicId([2; 16]), TopicId([3; 16])];
 /// The metadata that every page of the job index gets.
-const STAMP: pages::PageMetadata =
+const PAGE_METADATA: pages::PageMetadata =
     pages::PageMetadata { leader_epoch: LeaderEpoch(0), seed: [0; 16], longest_delay: None };
 const MEMBERS: usize = 3;
 /// The number of steps at the start of a run in which records are produced and faults occur.
@@ -44,7 +44,7 @@ const STEPS_WITH_FAULTS: u64 = 1_500;
 /// The number of steps after which a run fails if records are still unfinished.
 const STEPS_MAX: u64 = 100_000;
 
-/// States that the runs must reach.
+/// The rare situations that the runs must reach, to show that they test them.
 pub(super) const RARE: [&str; 24] = [
     "a receipt outlives its leader",
     "a receipt is lost",
@@ -82,8 +82,8 @@ pub(super) enum Safeguard {
     /// Before a leader searches a former dead-letter topic for the last time, it stores the mark as
     /// sealed, which refuses further letters there.
     Seal,
-    /// A redrive's intent remembers the letters that earlier attempts at its batch included, and
-    /// that were then left out as invalid.
+    /// A redrive's intent remembers the letters that were left out of its batch as invalid, because
+    /// earlier attempts included them.
     OmittedLetters,
     /// Only the latest redrive can clear the intent.
     FencedClose,
@@ -100,15 +100,15 @@ struct DeadLetterLog {
     /// a record of another source.
     letters: Vec<Option<Offset>>,
     /// The letters below this position may be deleted.
-    settled: usize,
+    deletable_below: usize,
     /// The simulated redrives of this topic's letters.
     redrives: Redrives,
 }
 
 /// Stands in for the metadata, in which every topic id exists and has one partition.
-struct OneTopic;
+struct FakeTopics;
 
-impl Topics for OneTopic {
+impl Topics for FakeTopics {
     fn by_name(&self, _: &str) -> Option<Topic> {
         None
     }
@@ -165,8 +165,9 @@ struct Leader {
     destination: TopicId,
     /// The id of its call with dead letters.
     deposit: Option<u64>,
-    /// Fetches that may take records: the member, and the step that it asked in.
-    confirmed: Vec<(usize, u64)>,
+    /// The fetches that may acquire records, because the store has confirmed this leader. Each is a
+    /// member and the step in which it asked.
+    confirmed_fetches: Vec<(usize, u64)>,
     /// Records that reach their members at the end of this step.
     sent: Vec<Delivery>,
     /// The offsets that each member has yet to acknowledge.
@@ -191,7 +192,7 @@ enum Message {
         /// The position in the dead-letter topic up to which the deposit has searched.
         searched_to: Offset,
         /// Whether this was the last search of a former topic, after which the mark is cleared.
-        has_left: bool,
+        was_last_search: bool,
     },
 }
 
@@ -220,7 +221,7 @@ pub(super) struct World {
     /// The messages in flight, each with the id of its leader and the id of its call.
     network: Vec<(usize, u64, Message)>,
     /// Deposits that arrive long after their calls have timed out.
-    delayed: Vec<(usize, u64, Message)>,
+    late_deposits: Vec<(usize, u64, Message)>,
     /// The safeguard that this run leaves out.
     pub(super) omitted: Option<Safeguard>,
     /// Whether member 0 stands for workers with receipts.
@@ -265,7 +266,7 @@ impl World {
             leaders: BTreeMap::new(),
             current: 0,
             network: Vec::new(),
-            delayed: Vec::new(),
+            late_deposits: Vec::new(),
             omitted: None,
             has_receipts: seed.is_multiple_of(2),
             receipts: Vec::new(),
@@ -291,7 +292,7 @@ impl World {
                 .map_err(|violation| format!("step {}: {violation}", self.step))?;
         }
         // Calls that arrive even now must change nothing.
-        self.network.append(&mut self.delayed);
+        self.network.append(&mut self.late_deposits);
         while !self.network.is_empty() {
             self.receive(0)?;
         }
@@ -315,7 +316,7 @@ impl World {
 
     fn apply(&mut self, operation: Operation) -> Result<Outcome, StateError> {
         let mut batch = pure::Batch::default();
-        let outcome = self.store.apply(&OneTopic, operation, &mut batch);
+        let outcome = self.store.apply(&FakeTopics, operation, &mut batch);
         self.store_log.extend(batch.records.into_iter().map(|record| (record.key, record.value)));
         outcome
     }
@@ -338,7 +339,7 @@ impl World {
                 let member = if has_receipts { MEMBERS + requested_in as usize } else { member };
                 self.leader(id).tickets.push(Ticket::Fetch { member, requested_in });
             }
-            10..22 => self.take(id)?,
+            10..22 => self.acquire_for_fetch(id)?,
             22..40 if has_receipts => self.use_receipts(id),
             22..40 => self.acknowledge(id, member),
             40..52 => self.call_store(id),
@@ -350,7 +351,7 @@ impl World {
             }
             87..92 => self.now_ms += self.below(20) as i64,
             92..95 if self.has_faults => self.produce(),
-            95.. if self.has_faults => self.fault(id, member),
+            95.. if self.has_faults => self.inject_fault(id, member),
             _ => {}
         }
         self.outcomes.drain(..).collect::<CheckResult>()?;
@@ -396,7 +397,7 @@ impl World {
         let read = Operation::ReadIndex { key: key(), token: claimed.token, from: Offset::ZERO };
         let Ok(Outcome::Index { pages, .. }) = self.apply(read) else { panic!("no index") };
         let end = Offset(self.log_end);
-        let pages = pages.iter().map(|page| pages::decode(page, STAMP.seed, |_| end));
+        let pages = pages.iter().map(|page| pages::decode(page, PAGE_METADATA.seed, |_| end));
         let state = SharePartition::load(stored, pages, self.policy, end, self.now_ms);
         if state.counts(end).delayed > 0 {
             self.reach("a new leader finds delayed jobs in the index");
@@ -413,7 +414,7 @@ impl World {
             call: None,
             destination: self.destination,
             deposit: None,
-            confirmed: Vec::new(),
+            confirmed_fetches: Vec::new(),
             sent: Vec::new(),
             held: Default::default(),
         };
@@ -467,7 +468,7 @@ impl World {
     }
 
     /// Injects one random fault, which may concern leader `id` or `member`.
-    fn fault(&mut self, id: usize, member: usize) {
+    fn inject_fault(&mut self, id: usize, member: usize) {
         match self.below(100) {
             0..6 => drop(self.leaders.remove(&id)),
             6..14 if self.current != self.step as usize => self.elect(),
@@ -507,7 +508,7 @@ impl World {
                 self.checker.disconnect(id, member);
             }
             86..90 => self.now_ms += self.policy.lock_ms,
-            90..95 => self.dead_log(self.destination).letters.push(None),
+            90..95 => self.dead_letter_log(self.destination).letters.push(None),
             95 => {
                 let end = (self.log_start + self.below(20) as i64).min(self.log_end);
                 self.checker.removed.extend(self.log_start..end);
@@ -560,8 +561,8 @@ impl World {
     }
 
     /// Lets leader `id` acquire records for one fetch whose call to the store has succeeded.
-    fn take(&mut self, id: usize) -> CheckResult {
-        let Some((member, requested_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
+    fn acquire_for_fetch(&mut self, id: usize) -> CheckResult {
+        let Some((member, requested_in)) = self.leader(id).confirmed_fetches.pop() else { return Ok(()) };
         let count = 1 + self.below(8) as i64;
         let is_exact = self.random.chance(50);
         let mut acquisition =
@@ -679,7 +680,7 @@ impl World {
                 leader.sequence += 1;
                 let write = stored::to_write(changes, key(), leader.token, leader.sequence);
                 let pages =
-                    leader.state.take_pages().into_iter().map(|page| pages::encode(&page, &STAMP));
+                    leader.state.take_pages().into_iter().map(|page| pages::encode(&page, &PAGE_METADATA));
                 Operation::WriteIndex(write, ExpiredCount::default(), pages.collect())
             }
             None if leader.tickets.is_empty() => return,
@@ -708,7 +709,7 @@ impl World {
     fn respond(&mut self, id: usize, ticket: Ticket, is_ok: bool) {
         match ticket {
             Ticket::Fetch { member, requested_in } if is_ok => {
-                self.leader(id).confirmed.push((member, requested_in));
+                self.leader(id).confirmed_fetches.push((member, requested_in));
             }
             Ticket::Receipt(redeeming) if is_ok => self.redeemed(id, redeeming),
             Ticket::Fetch { .. } | Ticket::Receipt(_) => {}
@@ -765,37 +766,37 @@ impl World {
         }
     }
 
-    fn dead_log(&mut self, topic: TopicId) -> &mut DeadLetterLog {
+    fn dead_letter_log(&mut self, topic: TopicId) -> &mut DeadLetterLog {
         self.dead_letters.get_mut(&topic).unwrap()
     }
 
-    /// Changes the dead-letter topic, updates its settled position, deletes settled letters, or
-    /// lets a delayed deposit arrive.
+    /// Changes the dead-letter topic, updates the position below which letters may be deleted,
+    /// deletes such letters, or lets a delayed deposit arrive.
     fn disturb_dead_letters(&mut self, id: usize) {
         let topic = DEAD_LETTERS[self.below(2)];
         match self.below(10) {
             0..2 => self.destination = topic,
             2..4 => self.leader(id).destination = self.destination,
             4..6 => {
-                let end = self.dead_log(topic).letters.len();
+                let end = self.dead_letter_log(topic).letters.len();
                 let Ok(Outcome::Holds(holds)) = self.apply(Operation::Holds) else { panic!() };
                 let mark = holds.get(&PartitionId::new(topic, PartitionIndex(0)));
                 let mark = mark.filter(|_| self.omitted != Some(Safeguard::Hold));
-                self.dead_log(topic).settled = mark.map_or(end, |at| end.min(at.0 as usize));
-                if self.dead_log(topic).settled < end {
+                self.dead_letter_log(topic).deletable_below = mark.map_or(end, |at| end.min(at.0 as usize));
+                if self.dead_letter_log(topic).deletable_below < end {
                     self.reach("a deletion is held back");
                 }
             }
             // Retention deletes from the start, and compaction anywhere.
             6..8 => {
-                let settled = self.dead_log(topic).settled;
-                let from = self.below(2) * self.below(settled + 1);
-                let letters = self.dead_log(topic).letters[from..settled].iter_mut();
+                let deletable_below = self.dead_letter_log(topic).deletable_below;
+                let from = self.below(2) * self.below(deletable_below + 1);
+                let letters = self.dead_letter_log(topic).letters[from..deletable_below].iter_mut();
                 if letters.filter_map(Option::take).count() > 0 {
                     self.reach("a letter is deleted");
                 }
             }
-            _ => self.network.extend(self.delayed.pop()),
+            _ => self.network.extend(self.late_deposits.pop()),
         }
     }
 
@@ -805,7 +806,7 @@ impl World {
         let count = 1 + self.below(4);
         let topic = self.leader(id).destination;
         let seals = self.omitted != Some(Safeguard::Seal);
-        let offset = Offset(self.dead_log(topic).letters.len() as i64);
+        let offset = Offset(self.dead_letter_log(topic).letters.len() as i64);
         let leader = self.leader(id);
         let letters: Vec<_> =
             leader.state.dead_letters().take(count).map(|letter| letter.offset).collect();
@@ -827,7 +828,7 @@ impl World {
         };
         let message = (id, call, Message::Deposit { token: leader.token, mark, letters });
         if self.has_faults && self.random.chance(50) {
-            self.delayed.push(message);
+            self.late_deposits.push(message);
         } else {
             self.leader(id).deposit = Some(call);
             self.network.push(message);
@@ -838,9 +839,9 @@ impl World {
     fn deposit(&mut self, token: Token, mark: Mark, letters: &[Offset]) -> Result<Message, String> {
         let topic = mark.topic;
         let from = mark.offset.0 as usize;
-        let end = self.dead_log(topic).letters.len();
+        let end = self.dead_letter_log(topic).letters.len();
         let to = if self.random.chance(10) { end.min(from + 2) } else { end };
-        let searched = &self.dead_log(topic).letters[from..to];
+        let searched = &self.dead_letter_log(topic).letters[from..to];
         let mut written: BTreeSet<_> = searched.iter().flatten().copied().collect();
         if mark.is_sealed && !written.is_empty() {
             self.reach("a letter is found in a former topic");
@@ -848,7 +849,7 @@ impl World {
         let mut finished = BTreeSet::new();
         if to < end {
             let searched_to = Offset(to as i64);
-            return Ok(Message::Deposited { written, finished, searched_to, has_left: false });
+            return Ok(Message::Deposited { written, finished, searched_to, was_last_search: false });
         }
         let query = Operation::DueLettersIn {
             key: key(),
@@ -868,15 +869,15 @@ impl World {
                 || self.omitted == Some(Safeguard::Fence)
             {
                 self.checker.dead_letter(offset.0)?;
-                self.dead_log(topic).letters.push(Some(offset));
+                self.dead_letter_log(topic).letters.push(Some(offset));
                 written.insert(offset);
             } else {
                 finished.extend(due.is_some().then_some(offset));
                 self.reach("a late letter is refused");
             }
         }
-        let searched_to = Offset(self.dead_log(topic).letters.len() as i64);
-        Ok(Message::Deposited { written, finished, searched_to, has_left: letters.is_empty() })
+        let searched_to = Offset(self.dead_letter_log(topic).letters.len() as i64);
+        Ok(Message::Deposited { written, finished, searched_to, was_last_search: letters.is_empty() })
     }
 
     fn receive(&mut self, index: usize) -> CheckResult {
@@ -900,12 +901,12 @@ impl World {
             }
             _ if !is_awaited => {}
             Message::Stored(result) => self.end_call(id, result),
-            Message::Deposited { written, finished, searched_to, has_left } => {
+            Message::Deposited { written, finished, searched_to, was_last_search } => {
                 let leader = self.leader(id);
                 leader.deposit = None;
                 leader.state.archive(&finished);
                 leader.state.dead_lettered(&written, searched_to);
-                if has_left {
+                if was_last_search {
                     leader.state.mark.set(None);
                 }
             }

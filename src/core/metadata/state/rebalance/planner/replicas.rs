@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most replicas whose sizes the planner compares for one move.
 const CANDIDATES_MAX: usize = 32;
 /// The most replicas that one plan examines to even out bytes.
-const BYTES_SEARCH_MAX: usize = 20_000_000;
+const BYTE_BALANCING_REPLICAS_MAX: usize = 20_000_000;
 
 /// A layout while it is being balanced.
 #[derive(Debug)]
@@ -33,14 +33,15 @@ pub(super) struct WorkingLayout<'a> {
     replicas: Vec<Vec<NodeId>>,
     /// The bytes that each node holds in the plan so far.
     pub(super) bytes: BTreeMap<NodeId, u64>,
-    /// How many bytes each node should hold less than the node with the largest disk.
-    byte_offsets: BTreeMap<NodeId, u64>,
+    /// For each node, how many fewer bytes it should hold than the node with the largest disk.
+    /// `weight` adds this to the node's bytes, so that nodes of different sizes can be compared.
+    bytes_below_largest: BTreeMap<NodeId, u64>,
     /// The bytes that each node may still receive, as in [`Capacity::free`]. A replica that leaves
     /// frees nothing, because it is deleted only after its move.
-    free: BTreeMap<NodeId, Option<u64>>,
+    free_bytes: BTreeMap<NodeId, Option<u64>>,
     /// The topic that was tried last to even out the nodes' total replica counts. The next search
     /// starts after it.
-    next_topic: usize,
+    last_tried_topic: usize,
 }
 
 impl<'a> WorkingLayout<'a> {
@@ -59,17 +60,17 @@ impl<'a> WorkingLayout<'a> {
         let largest = capacity.shares.values().copied().max().unwrap_or(0);
         let byte_offset = |(id, share): (&NodeId, &u64)| (*id, (largest - share) * per_share);
         Self {
-            byte_offsets: capacity.shares.iter().map(byte_offset).collect_tree(),
-            free: capacity.free.clone(),
+            bytes_below_largest: capacity.shares.iter().map(byte_offset).collect_tree(),
+            free_bytes: capacity.free.clone(),
             items,
             nodes: usable(brokers),
             held,
             moves: 0,
-            search_budget: BYTES_SEARCH_MAX,
+            search_budget: BYTE_BALANCING_REPLICAS_MAX,
             racks: brokers.iter().filter_map(|b| Some((b.id, b.rack.as_deref()?))).collect_tree(),
             replicas: items.iter().map(|item| item.replicas.clone()).collect(),
             bytes,
-            next_topic: 0,
+            last_tried_topic: 0,
         }
     }
 
@@ -96,7 +97,7 @@ impl<'a> WorkingLayout<'a> {
             && !self.replicas[item].contains(&to)
             && self.replicas_in_rack(item, to, from) <= self.replicas_in_rack(item, from, from)
             && (self.items[item].replicas.contains(&to)
-                || self.free.get(&to).is_none_or(|free| *free >= Some(self.items[item].bytes)))
+                || self.free_bytes.get(&to).is_none_or(|free| *free >= Some(self.items[item].bytes)))
     }
 
     /// How a move changes the number of replicas that the plan has to copy: 1 if the replica leaves
@@ -113,10 +114,10 @@ impl<'a> WorkingLayout<'a> {
         self.bytes.entry(from).and_modify(|held| *held -= bytes);
         *self.bytes.entry(to).or_default() += bytes;
         let is_copy = |id: &NodeId| !self.items[item].replicas.contains(id);
-        if let Some(Some(free)) = self.free.get_mut(&to).filter(|_| is_copy(&to)) {
+        if let Some(Some(free)) = self.free_bytes.get_mut(&to).filter(|_| is_copy(&to)) {
             *free = free.saturating_sub(bytes);
         }
-        if let Some(Some(free)) = self.free.get_mut(&from).filter(|_| is_copy(&from)) {
+        if let Some(Some(free)) = self.free_bytes.get_mut(&from).filter(|_| is_copy(&from)) {
             *free = free.saturating_add(bytes);
         }
         self.moves += 1;
@@ -130,14 +131,14 @@ impl<'a> WorkingLayout<'a> {
             return;
         }
         for item in (0..self.items.len()).rev() {
-            while let Some((from, to)) = self.better_rack(item) {
+            while let Some((from, to)) = self.find_move_to_better_rack(item) {
                 self.move_replica(item, from, to);
             }
         }
     }
 
     /// The source and destination of a move that spreads the item better over the racks, if any.
-    fn better_rack(&self, item: usize) -> Option<(NodeId, NodeId)> {
+    fn find_move_to_better_rack(&self, item: usize) -> Option<(NodeId, NodeId)> {
         let topic = self.items[item].topic;
         let load = |id: NodeId| {
             (self.held.excess(Some(topic), id), self.held.excess(None, id), self.weight(id))
@@ -180,7 +181,7 @@ impl CountBalancer for WorkingLayout<'_> {
     }
 
     fn weight(&self, node: NodeId) -> u64 {
-        self.bytes.get(&node).into_iter().chain(self.byte_offsets.get(&node)).sum()
+        self.bytes.get(&node).into_iter().chain(self.bytes_below_largest.get(&node)).sum()
     }
 
     fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
@@ -190,9 +191,9 @@ impl CountBalancer for WorkingLayout<'_> {
         } else {
             let topics = self.held.by_topic.len();
             for _ in 0..topics {
-                self.next_topic = (self.next_topic + 1) % topics;
-                if self.held.can_spare(self.next_topic, from, to) {
-                    self.add_candidates(self.next_topic, from, to, &mut candidates);
+                self.last_tried_topic = (self.last_tried_topic + 1) % topics;
+                if self.held.can_spare(self.last_tried_topic, from, to) {
+                    self.add_candidates(self.last_tried_topic, from, to, &mut candidates);
                 }
                 if candidates.len() >= CANDIDATES_MAX {
                     break;
