@@ -68,8 +68,8 @@ pub struct Plan {
     /// Sentences that say what the tiered storage bucket adds to the recovery, or why it was not
     /// read.
     pub bucket: Vec<String>,
-    /// The partitions' uploads that are in the bucket but not yet in this node's metadata, and that
-    /// the recovery takes over.
+    /// The uploads that the recovery takes over. They are in the bucket, but not yet in this node's
+    /// metadata.
     #[serde(skip)]
     adoptions: Vec<Adoption>,
 }
@@ -375,8 +375,8 @@ impl StoppedNode {
         Ok(cluster_id)
     }
 
-    /// The id of the cluster at `seed`, which is a node that was recovered, or separated (made a
-    /// new cluster from a copy of another's data). `kind` says which, for the error message.
+    /// Asks the node at `seed` for its cluster id. For the error message, `kind` says whether that
+    /// node was recovered, or separated from the cluster whose data it copied.
     async fn cluster_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
         match purlin_rpc::identify(&seed.to_string(), self.trust.as_deref()).await {
             Ok(identity) => Ok(identity.cluster_id),

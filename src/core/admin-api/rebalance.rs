@@ -16,8 +16,8 @@ pub enum Query {
     Plan,
     /// Lists the topic's pinned partitions.
     Pins { topic: String },
-    /// Lists the topic's partitions whose pin stops only rebalancing, and no other automatic move.
-    /// An older cluster refuses this query.
+    /// Lists the topic's partitions with a soft pin. Such a pin stops rebalancing, but no other
+    /// automatic move. An older cluster refuses this query.
     SoftPins { topic: String },
 }
 
@@ -122,8 +122,8 @@ pub struct Status {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealingStatus {
-    /// How long a node may be down before its replicas are rebuilt on other nodes, which is called
-    /// replacing it. It is absent if replacement is off.
+    /// How long a node may be down before it is replaced: its replicas are then rebuilt on other
+    /// nodes. It is absent if replacement is off.
     pub node_timeout_ms: Option<u64>,
     /// The nodes in maintenance, which are not replaced while they are down.
     pub maintenance: Vec<NodeId>,
@@ -224,7 +224,7 @@ pub enum BlockReason {
     /// The replica must stay until other replicas are in sync, because committed records depend on
     /// it.
     TooFewInSync,
-    /// The nodes that it would move between are down, drained or cordoned. Only in
+    /// The nodes that the replica would move between are down, drained or cordoned. Only in
     /// [`HealingStatus::racks`].
     NoUsableNode,
     /// Automatic rebalancing is off or was cancelled, or an upgrade is not finalised. Only in

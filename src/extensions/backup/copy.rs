@@ -21,9 +21,9 @@ use purlin_base::types::{Offset, TimestampMs};
 use purlin_records::copying::select;
 
 /// The most times that one copy of a partition reads on to a newer high watermark after a gap.
-const CATCH_UP_ROUNDS: u32 = 20;
+const CATCH_UP_ROUNDS_MAX: u32 = 20;
 /// The most attempts to copy a partition whose tombstones or markers expire during the copy.
-const COPY_ATTEMPTS: u32 = 5;
+const COPY_ATTEMPTS_MAX: u32 = 5;
 /// Bytes that a partition may read ahead of the rate limit to outrun compaction.
 const READ_AHEAD_BYTES: usize = 64 * 1024 * 1024;
 
@@ -34,12 +34,11 @@ pub(super) struct CopyStats {
     pub(super) bytes: u64,
     /// The topic was deleted meanwhile.
     pub(super) deleted: bool,
-    /// The partition ends later than the end that the snapshot has recorded.
+    /// Whether the copy went beyond the end offset that the snapshot has recorded.
     pub(super) extended: bool,
-    /// Transactions may have ended between the end that the snapshot has recorded and the later
-    /// one.
+    /// Whether the extra part beyond the snapshot's end may hold transaction markers.
     pub(super) has_late_markers: bool,
-    /// Transactions may have ended in what was copied.
+    /// Whether the copied offsets may hold transaction markers.
     pub(super) has_markers: bool,
 }
 
@@ -72,7 +71,7 @@ pub(super) struct Copier<'a> {
     high_watermark_at_gap: Option<Offset>,
     /// Bytes that were read ahead of the rate limit, to outrun compaction. `None` until the copy
     /// has to do so.
-    read_ahead: Option<usize>,
+    read_ahead_bytes: Option<usize>,
     /// What this run has added so far.
     copied: CopyStats,
 }
@@ -97,7 +96,7 @@ impl<'a> Copier<'a> {
             saved_records: partition.chunks.iter().map(|chunk| chunk.records).sum(),
             gaps: None,
             high_watermark_at_gap: None,
-            read_ahead: None,
+            read_ahead_bytes: None,
             copied: CopyStats::default(),
         }
     }
@@ -111,22 +110,22 @@ impl<'a> Copier<'a> {
         publish: impl AsyncFn(&Partition) -> Result<(), Error>,
     ) -> Result<CopyStats, Error> {
         let mut end_ms = taken_ms;
-        for _ in 0..COPY_ATTEMPTS {
+        for _ in 0..COPY_ATTEMPTS_MAX {
             let horizon = self.catch_up(&mut end_ms, &publish).await?;
             if self.copied.deleted {
                 return Ok(self.copied);
             }
-            if self.is_consistent(horizon) || self.is_still_in_source().await? {
+            if self.are_gaps_harmless(horizon) || self.is_still_in_source().await? {
                 self.close_chunk().await?;
                 (self.partition.read_ms, self.partition.read_epoch) = (end_ms, None);
                 publish(&self.partition).await?;
-                self.session.throttle(self.read_ahead.unwrap_or(0)).await;
+                self.session.throttle(self.read_ahead_bytes.unwrap_or(0)).await;
                 self.copied.extended = self.partition.end > self.snapshot_end;
                 return Ok(self.copied);
             }
-            self.start_over();
+            self.restart_after_compaction();
         }
-        Err(self.compacted_too_fast(
+        Err(self.compacted_too_fast_error(
             "removes tombstones or transaction markers",
             "raise delete.retention.ms",
         ))
@@ -140,7 +139,7 @@ impl<'a> Copier<'a> {
         publish: &impl AsyncFn(&Partition) -> Result<(), Error>,
     ) -> Result<Option<Offset>, Error> {
         let mut horizon = None;
-        for round in 0..CATCH_UP_ROUNDS {
+        for round in 0..CATCH_UP_ROUNDS_MAX {
             self.copy_to_end(publish).await?;
             let Some(gap_watermark) =
                 self.high_watermark_at_gap.take().filter(|_| !self.copied.deleted)
@@ -156,10 +155,10 @@ impl<'a> Copier<'a> {
             self.partition.end = self.partition.end.max(latest.high_watermark).max(gap_watermark);
             *end_ms = requested_ms;
             if round > 0 {
-                self.read_ahead.get_or_insert(0);
+                self.read_ahead_bytes.get_or_insert(0);
             }
         }
-        Err(self.compacted_too_fast("removes new records", "raise min.compaction.lag.ms"))
+        Err(self.compacted_too_fast_error("removes new records", "raise min.compaction.lag.ms"))
     }
 
     /// Fetches and saves batches up to `partition.end`, or until the topic is deleted.
@@ -197,7 +196,7 @@ impl<'a> Copier<'a> {
                 // The progress is published only if the gaps so far are harmless, because a run
                 // that resumes from it would not know of them.
                 let latest = if self.gaps.is_some() { self.source.latest().await? } else { None };
-                if self.is_consistent(latest.and_then(|latest| latest.horizon)) {
+                if self.are_gaps_harmless(latest.and_then(|latest| latest.horizon)) {
                     publish(&self.partition).await?;
                 }
             }
@@ -205,7 +204,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Whether the gaps so far cannot have held the tombstone or marker of a saved record.
-    fn is_consistent(&self, horizon: Option<Offset>) -> bool {
+    fn are_gaps_harmless(&self, horizon: Option<Offset>) -> bool {
         self.gaps.is_none_or(|gaps| gaps.are_harmless(self.topic.delete_retention_ms, horizon))
     }
 
@@ -215,7 +214,7 @@ impl<'a> Copier<'a> {
         let Some(gaps) = self.gaps.filter(|gaps| gaps.origin == BatchOrigin::SameLeader) else {
             return Ok(false);
         };
-        self.read_ahead.get_or_insert(0);
+        self.read_ahead_bytes.get_or_insert(0);
         let mut position = self.partition.start;
         let mut records = 0;
         while position < gaps.last {
@@ -245,7 +244,7 @@ impl<'a> Copier<'a> {
                 (requested_ms, Some(batches.epoch));
         }
         if selection.has_gap && !self.note_gap(batches) {
-            self.start_over();
+            self.restart_after_compaction();
             return Ok(());
         }
         let bytes = &batches.bytes[selection.range.clone()];
@@ -302,7 +301,7 @@ impl<'a> Copier<'a> {
 
     /// The size of the next fetch, which ignores the rate limit while the copy reads ahead.
     fn request_bytes(&self) -> usize {
-        match self.read_ahead {
+        match self.read_ahead_bytes {
             Some(bytes) if bytes < READ_AHEAD_BYTES => REQUEST_BYTES,
             _ => self.session.request_bytes(),
         }
@@ -310,7 +309,7 @@ impl<'a> Copier<'a> {
 
     /// Waits as the rate limit requires, or counts `bytes` as read ahead of it.
     async fn throttle(&mut self, bytes: usize) {
-        match &mut self.read_ahead {
+        match &mut self.read_ahead_bytes {
             Some(ahead) if *ahead < READ_AHEAD_BYTES => *ahead += bytes,
             _ => self.session.throttle(bytes).await,
         }
@@ -323,7 +322,7 @@ impl<'a> Copier<'a> {
     }
 
     /// The error for a partition that is compacted faster than it is copied.
-    fn compacted_too_fast(&self, how: &str, remedy: &str) -> Error {
+    fn compacted_too_fast_error(&self, how: &str, remedy: &str) -> Error {
         let name = &self.topic.name;
         let index = self.index;
         Error::refused(
@@ -333,9 +332,9 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies everything again, because compaction has overtaken the saved batches.
-    fn start_over(&mut self) {
+    fn restart_after_compaction(&mut self) {
         self.restart(self.partition.start);
-        self.read_ahead.get_or_insert(0);
+        self.read_ahead_bytes.get_or_insert(0);
     }
 
     /// Forgets what is saved, and copies from `start`.

@@ -359,7 +359,8 @@ impl fmt::Debug for Schema {
     }
 }
 
-/// The names that `text` needs references for. Empty if it does not parse.
+/// The names that `text` uses from other schemas, each of which needs a reference. The list is
+/// empty if `text` does not parse.
 pub fn imports(format: Format, text: &str) -> Vec<String> {
     match format {
         Format::Avro => avro::imports(text),
@@ -368,14 +369,13 @@ pub fn imports(format: Format, text: &str) -> Vec<String> {
     }
 }
 
-/// Why `new` may not follow `old` in the directions of `level`; empty if it may. For a transitive
-/// level, the caller passes each earlier version in turn.
+/// Lists the reasons why `new` is incompatible with `old` at the compatibility `level`. For a
+/// transitive level, the caller passes each earlier version in turn.
 pub fn incompatibilities(new: &Schema, old: &Schema, level: Level, policy: Policy) -> Vec<String> {
     compare(new, old, level, policy, Comparison::into_messages)
 }
 
-/// Describes the changes that count as compatible, but make a reader see other values than were
-/// written.
+/// Describes the compatible changes after which a reader sees other values than were written.
 pub fn alterations(new: &Schema, old: &Schema, level: Level) -> Vec<String> {
     if new.format() != old.format() {
         return Vec::new();

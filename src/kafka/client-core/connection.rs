@@ -37,7 +37,7 @@ use tokio::time::Instant;
 
 /// Read buffer of one connection of the client.
 const CLIENT_READ_BUFFER_BYTES: usize = 64 * 1024;
-/// Bytes that a response's length field alone may make the client allocate.
+/// The most bytes that are allocated for a response before its body arrives.
 const FRAME_PREALLOCATION_BYTES_MAX: usize = 1024 * 1024;
 /// Write buffer of one connection of the client.
 const CLIENT_WRITE_BUFFER_BYTES: usize = 64 * 1024;
@@ -91,7 +91,7 @@ struct Shared {
     /// Limits the requests in flight. Each holds one permit.
     permits: Arc<Semaphore>,
     /// Why the connection ended, once it has.
-    ended: OnceLock<Error>,
+    close_reason: OnceLock<Error>,
     /// How to log in. It is set once the API versions are known.
     login: OnceLock<login::Config>,
     /// The total time spent reading from the socket, without the time waiting for data.
@@ -118,7 +118,7 @@ struct OutgoingFrame {
     written: Option<WriteNotifier>,
 }
 
-/// The sender that reports a request as written, and the permit that the request holds until then.
+/// A sender that is notified once a request is written, with the request's in-flight permit.
 type WriteNotifier = (oneshot::Sender<()>, OwnedSemaphorePermit);
 
 /// A request that was queued; wait for it to get the response.
@@ -191,7 +191,7 @@ impl Connection {
             address: address.clone(),
             in_flight: Mutex::default(),
             permits: Arc::new(Semaphore::new(limits::CLIENT_IN_FLIGHT_MAX)),
-            ended: OnceLock::new(),
+            close_reason: OnceLock::new(),
             login: OnceLock::new(),
             taking_in_ns: AtomicU64::new(0),
         });
@@ -218,7 +218,7 @@ impl Connection {
         let mut version = FIRST_API_VERSIONS;
         loop {
             let request = requests::api_versions();
-            let frame = self.begin_at(&request, version, None)?.queued.frame().await?;
+            let frame = self.begin_in_version(&request, version, None)?.queued.frame().await?;
             let error_code = frame.get(4..6).map(|mut code| code.get_i16());
             let unsupported = error_code == Some(ErrorCode::UnsupportedVersion.to_i16());
             // A broker that does not know the version responds in version 0.
@@ -249,7 +249,7 @@ impl Connection {
     async fn log_in(&self, credentials: &Credentials) -> Result<(), Error> {
         let config = login::Config {
             credentials: credentials.clone(),
-            version: self.negotiated::<SaslAuthenticateRequest>(i16::MAX)?,
+            version: self.require_version::<SaslAuthenticateRequest>(i16::MAX)?,
             client_id: self.0.client_id.clone(),
         };
         let _ = self.0.shared.login.set(config);
@@ -274,7 +274,7 @@ impl Connection {
     /// Whether the connection has ended, so that a new one is needed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.0.shared.ended.get().is_some()
+        self.0.shared.close_reason.get().is_some()
     }
 
     /// The total time that this connection has spent reading from its socket, without waiting.
@@ -309,10 +309,10 @@ impl Connection {
         timeout: Duration,
         version_max: i16,
     ) -> Result<R::Response, Error> {
-        let version = self.negotiated::<R>(version_max)?;
+        let version = self.require_version::<R>(version_max)?;
         let permit = self.0.shared.permits.clone().acquire_owned().await;
         let permit = permit.map_err(|_| self.disconnected())?;
-        let mut pending = self.begin_at(request, version, Some(permit))?;
+        let mut pending = self.begin_in_version(request, version, Some(permit))?;
         pending.queued.timeout = timeout;
         pending.wait().await
     }
@@ -327,8 +327,8 @@ impl Connection {
         timeout: Duration,
         version_max: i16,
     ) -> Result<Pending<R>, Error> {
-        let version = self.negotiated::<R>(version_max)?;
-        let mut pending = self.begin_at(request, version, None)?;
+        let version = self.require_version::<R>(version_max)?;
+        let mut pending = self.begin_in_version(request, version, None)?;
         pending.queued.timeout = timeout;
         Ok(pending)
     }
@@ -339,7 +339,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Disconnected`], [`Error::Unsupported`].
     pub async fn send_only<R: Request>(&self, request: &R, version_max: i16) -> Result<(), Error> {
-        let version = self.negotiated::<R>(version_max)?;
+        let version = self.require_version::<R>(version_max)?;
         let correlation_id = self.lock_in_flight().next_id();
         let chunks = self.encode(request, version, correlation_id);
         self.write(chunks).await
@@ -356,7 +356,7 @@ impl Connection {
     }
 
     /// Like `version_of`, but fails if the two sides share no version.
-    fn negotiated<R: Request>(&self, version_max: i16) -> Result<i16, Error> {
+    fn require_version<R: Request>(&self, version_max: i16) -> Result<i16, Error> {
         self.version_of::<R>(version_max).ok_or_else(|| Error::Unsupported {
             address: self.address().clone(),
             what: R::KEY.name(),
@@ -364,7 +364,7 @@ impl Connection {
     }
 
     /// Queues a request in exactly this version. Without a `permit`, it fails if none is free.
-    fn begin_at<R: Request>(
+    fn begin_in_version<R: Request>(
         &self,
         request: &R,
         version: i16,
@@ -498,7 +498,7 @@ impl InFlightRequests {
 
 impl Shared {
     fn disconnected(&self) -> Error {
-        self.ended.get().cloned().unwrap_or_else(|| self.disconnect_error("closed"))
+        self.close_reason.get().cloned().unwrap_or_else(|| self.disconnect_error("closed"))
     }
 
     fn disconnect_error(&self, cause: &str) -> Error {
@@ -512,7 +512,7 @@ impl Shared {
 
     /// Marks the connection as ended, and fails all open requests. Only the first error is kept.
     fn fail(&self, error: Error) {
-        let _ = self.ended.set(error);
+        let _ = self.close_reason.set(error);
         self.permits.close();
         let waiting = {
             let mut in_flight =

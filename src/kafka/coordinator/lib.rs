@@ -130,7 +130,8 @@ impl Coordinators {
         Arc::new(Self { groups, transactions, shares, admission: admission::Admission::default() })
     }
 
-    /// What another state machine needs to run on this node, in a [`Runtime`] of its own.
+    /// This node's id, metadata, partitions and clock, with which another state machine can run in
+    /// a [`Runtime`] of its own.
     pub fn local(&self) -> &LocalNode {
         &self.groups.local
     }
@@ -312,7 +313,7 @@ impl Coordinators {
         self.admission.admit(owner, bytes, is_nearly_full, self.groups.local.clock.monotonic_ms())
     }
 
-    /// Measures groups and transactions without describing them.
+    /// Returns a view that measures groups and transactions without building their descriptions.
     pub fn sizes(&self) -> sizes::Sizes<'_> {
         sizes::Sizes { groups: &self.groups, transactions: &self.transactions.runtime }
     }

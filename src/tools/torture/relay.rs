@@ -42,7 +42,7 @@ const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// How many address blocks are tried, because other runs may use some.
-const BLOCKS_TRIED: u8 = 20;
+const ADDRESS_BLOCK_ATTEMPTS: u8 = 20;
 
 /// The number that stands for all clients in a link. Nodes are numbered from 1.
 const CLIENTS: usize = 0;
@@ -52,9 +52,10 @@ const CLIENTS: usize = 0;
 struct Links {
     /// The pairs of sender and receiver between which nothing passes.
     cut: BTreeSet<(usize, usize)>,
-    /// By receiving node, the bytes a second that each connection to it carries.
+    /// For each receiving node, the rate limit of every connection to it, in bytes per second.
     slow: BTreeMap<usize, u32>,
-    /// The rate limit for connections to this node from other nodes only, and when that limit ends.
+    /// Like `slow`, but only for connections from other nodes. Each limit has the time at which it
+    /// ends.
     slow_peers: BTreeMap<usize, (u32, Instant)>,
     /// By node, the percentage of incoming buffers that are delayed as if they had been lost.
     lossy: BTreeMap<usize, u8>,
@@ -100,7 +101,7 @@ impl Relays {
     /// When none is free.
     pub(super) async fn new(count: usize) -> io::Result<Self> {
         let mut failure = io::Error::other("there is no address");
-        for _ in 0..BLOCKS_TRIED {
+        for _ in 0..ADDRESS_BLOCK_ATTEMPTS {
             let [block, high, low, ..] = rng::id_bytes();
             let steps = usize::from(u16::from_be_bytes([high, low])) % (PORTS.len() / 4);
             let first_port = PORTS.start + 4 * u16::try_from(steps).unwrap_or_default();
@@ -119,7 +120,7 @@ impl Relays {
         format!("127.77.{}.{node}", self.block)
     }
 
-    /// The host that clients and other nodes reach it at.
+    /// The host of the node's relay, which clients and other nodes connect to.
     pub(super) fn address(&self, node: usize) -> String {
         format!("127.78.{}.{node}", self.block)
     }
@@ -269,15 +270,15 @@ impl Relay {
             // with a plain hello. Each names the caller's RPC address.
             Port::Rpc if first_byte_matches(&caller, is_relayed).await? => {
                 let (ticket, rpc) = read_preface(&mut caller).await?;
-                (self.caller(&rpc), preface(&ticket, &rpc))
+                (self.node_number_of(&rpc), preface(&ticket, &rpc))
             }
             Port::Rpc if first_byte_matches(&caller, is_tls).await? => {
                 let (rpc, first) = read_client_hello(&mut caller).await?;
-                (self.caller(&rpc), first)
+                (self.node_number_of(&rpc), first)
             }
             Port::Rpc => {
                 let (class, hello) = read_hello(&mut caller).await.map_err(io::Error::other)?;
-                (self.caller(&hello.rpc), hello_bytes(class, &hello))
+                (self.node_number_of(&hello.rpc), hello_bytes(class, &hello))
             }
         };
         if !wait_until_link_open(&mut links.clone(), from, self.to).await {
@@ -295,7 +296,7 @@ impl Relay {
 
     /// The number of the node that advertises `rpc`. Other callers, such as commands, count as
     /// clients.
-    fn caller(&self, rpc: &str) -> usize {
+    fn node_number_of(&self, rpc: &str) -> usize {
         let prefix = format!("127.78.{}.", self.block);
         let number = rpc.strip_prefix(&prefix).and_then(|rest| rest.split(':').next());
         number.and_then(|number| number.parse().ok()).unwrap_or(CLIENTS)

@@ -77,19 +77,19 @@ impl Links {
         partition: &Partition,
         leader: NodeId,
     ) -> Option<NodeId> {
-        let better_connected = |node| self.better_connected(state, topic, partition, node);
-        better_connected(leader).or_else(|| {
+        let better_connected_replica = |node| self.better_connected_replica(state, topic, partition, node);
+        better_connected_replica(leader).or_else(|| {
             let uploads = || tier::uses_bucket(state, &topic.name);
             (state.bucket().is_cut_off(leader) && uploads()).then_some(())?;
             candidates(state, partition)
-                .find(|node| !state.bucket().is_cut_off(*node) && better_connected(*node).is_none())
+                .find(|node| !state.bucket().is_cut_off(*node) && better_connected_replica(*node).is_none())
         })
     }
 
     /// If `leader` reaches too few in-sync replicas directly to commit, returns an in-sync replica
-    /// that reaches enough. That replica never has a better one in turn, so leadership does not
+    /// that reaches enough. This function returns `None` for that replica, so leadership does not
     /// move back and forth.
-    fn better_connected(
+    fn better_connected_replica(
         &self,
         state: &State,
         topic: &Topic,

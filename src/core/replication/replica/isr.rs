@@ -5,9 +5,10 @@
 //! elected from either.
 //!
 //! The ELR holds the eligible leader replicas (KIP-966), which are outside the ISR but have every
-//! committed record. Its members are *retained* if the ISR has its minimum size without them.
-//! Commits then wait for them, until the leader has the controller *release* them from the ELR. A
-//! *tick* is the leader's periodic check. A `Mutant` is a deliberate bug that only tests switch on.
+//! committed record. If the ISR has its minimum size without them, they are called *retained*.
+//! Commits wait for retained replicas until the controller *releases* them from the ELR, at the
+//! leader's request. A *tick* is the leader's periodic check. A `Mutant` is a deliberate bug that
+//! only tests switch on.
 
 use super::catch_up::CatchUp;
 use super::{CommitRule, Effect, Leader, Role, State, retained, watermark};
@@ -42,8 +43,8 @@ pub struct IsrProposal {
     /// The proposed ISR, with each follower's broker epoch, so that one that has restarted and may
     /// have lost its log is refused (KIP-903). The leader's own entry has `None`.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
-    /// Members of the old ISR and of the ELR that have lost what was committed, or will lack the
-    /// next commit, and so may not be elected.
+    /// Members of the old ISR and of the ELR that may no longer be elected. They have lost
+    /// committed records, or will lack the next ones.
     pub lost: Vec<NodeId>,
 }
 
@@ -130,12 +131,12 @@ pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
         return;
     }
     let staying = leader.isr.decided.iter().copied();
-    let joining = leader.idle_joiners(log_end, high_watermark, commit_rule);
+    let joining = leader.caught_up_idle_followers(log_end, high_watermark, commit_rule);
     let new_isr = staying
         .chain(joining)
         .filter(|node| !leader.has_lost(*node, high_watermark))
         .collect_tree();
-    propose_changes(leader, new_isr, high_watermark, effects);
+    propose_if_changed(leader, new_isr, high_watermark, effects);
 }
 
 /// Proposes an ISR and an ELR without a member that fetches from below the high watermark, as after
@@ -183,12 +184,12 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
         })
     };
     let staying = leader.isr.decided.iter().copied().filter(|node| !is_lagging(node));
-    let joining = leader.idle_joiners(log_end, high_watermark, commit_rule);
+    let joining = leader.caught_up_idle_followers(log_end, high_watermark, commit_rule);
     let new_isr = staying
         .chain(joining)
         .filter(|node| !leader.has_lost(*node, high_watermark))
         .collect_tree();
-    propose_changes(leader, new_isr, high_watermark, effects);
+    propose_if_changed(leader, new_isr, high_watermark, effects);
 }
 
 /// Decides, for each follower outside the ISR, whether commits wait for it until the next tick so
@@ -236,7 +237,7 @@ impl Leader {
         self.isr.proposed.is_none() && !self.isr.refused
     }
 
-    /// Whether a replica that may be elected, or that is in sync, lacks what was committed.
+    /// Whether the follower is in the ISR or the ELR, but lacks committed records.
     fn has_lost(&self, follower: NodeId, high_watermark: Offset) -> bool {
         let end = self.followers.get(&follower).and_then(|progress| progress.end);
         end.is_some_and(|end| end < high_watermark)
@@ -247,7 +248,7 @@ impl Leader {
     /// The followers that could join but will not fetch again, because they have the whole log.
     /// Reaching the high watermark is not enough here: a follower at the high watermark may have
     /// stopped fetching, and may just have been removed from the ISR for that reason.
-    fn idle_joiners(
+    fn caught_up_idle_followers(
         &self,
         log_end: Offset,
         high_watermark: Offset,
@@ -282,7 +283,7 @@ impl Leader {
 }
 
 /// Proposes `new_isr` if it differs from the ISR, or if an ELR member has lost records.
-fn propose_changes(
+fn propose_if_changed(
     leader: &mut super::Leader,
     new_isr: BTreeSet<NodeId>,
     high_watermark: Offset,

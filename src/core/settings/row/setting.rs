@@ -32,19 +32,19 @@ pub struct Setting {
     /// When DescribeConfigs and the manual show the setting.
     pub listed: Visibility,
     pub owner: Owner,
-    /// The feature that the metadata version must have before the setting can be stored, if the
-    /// previous release lacks the setting.
+    /// For a setting that the previous release lacks, the feature that introduces it. The setting
+    /// cannot be stored until the metadata version has that feature.
     pub since: Option<Feature>,
-    /// For a setting that decides which data is deleted, the rule that picks one value while the
-    /// nodes' own values differ.
+    /// The rule that picks one value while the nodes' own values differ. Only settings that decide
+    /// which data is deleted have one.
     pub safer: Option<SafeValueRule>,
     /// Whether it is accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
     /// The advice for a user who tries to change this read-only broker setting, in place of the
     /// usual advice to edit the config file and restart.
     pub(crate) instead: Option<Str>,
-    /// Whether it is a topic config for replication, durability or tiering, which each cluster
-    /// decides for itself, so it is not carried over to a copy of the topic.
+    /// Whether it is a topic config that each cluster decides for itself, such as one for
+    /// replication, durability or tiering. It is not carried over to a copy of the topic.
     pub is_local: bool,
     /// Whether `listener.name.<name>.<key>` overrides it.
     pub is_per_listener: bool,
@@ -52,9 +52,10 @@ pub struct Setting {
     pub unset: UnsetValue,
     /// The settings that give a group config's minimum and maximum.
     pub bounds: Option<[Key<i32, ReadOnly>; 2]>,
-    /// Settings that it should not exceed, and the consequence that a warning names if it does.
+    /// Other settings whose values this one should not exceed, and the warning's text about the
+    /// effect if it does.
     pub ceilings: (&'static [&'static Self], Str),
-    /// The smallest value that works as expected, and the consequence that a warning names for a
+    /// The smallest value that works as expected, and the warning's text about the effect of a
     /// smaller one. Smaller values are still accepted, as in Kafka.
     pub effective_min: Option<(i64, Str)>,
     /// Alternative spellings of its values, each paired with the usual spelling.
@@ -76,7 +77,7 @@ pub struct Setting {
 pub enum UnsetValue {
     /// The default that the row states applies.
     Default,
-    /// This value applies, which is lower than Kafka's default that the row states.
+    /// This value applies. It is lower than Kafka's default, which the row states.
     Lower(usize),
     /// The value follows from the replica count: 2 for three or more replicas, and otherwise 1.
     InsyncMin,

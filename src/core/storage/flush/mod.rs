@@ -49,8 +49,8 @@ pub struct FlushJob {
     pub(super) bytes: u64,
     /// The log's handle on the node's write-ahead log, or `None` if it may not use that.
     pub(super) wal_member: Option<Arc<WalMember>>,
-    /// The write-ahead log entry of a small flush, for which syncing the segment is only the
-    /// fallback. It is boxed, because a job is moved many times.
+    /// The write-ahead log entry, if this is a small flush. The segment is then synced only if that
+    /// entry cannot be written. It is boxed, because a job is moved many times.
     pub(super) small: Option<Box<SmallFlush>>,
     /// Whether `durable-offsets` has this flush already.
     pub(super) is_recorded: bool,
@@ -63,8 +63,8 @@ pub struct FlushJob {
 #[derive(Debug)]
 pub(super) struct SmallFlush {
     pub(super) entry: Entry,
-    /// The update of `durable-offsets`, which is written with those of the other entries once they
-    /// are durable.
+    /// The update of `durable-offsets` for this flush. Once a group of entries is durable, their
+    /// updates are written together.
     pub(super) durable: Option<DurableUpdate>,
 }
 
@@ -94,8 +94,8 @@ impl FlushJob {
         self.is_recorded
     }
 
-    /// What the log needs to finish this flush without the job. It is `None` unless
-    /// `durable-offsets` has the flush already.
+    /// Returns a `LoggedFlush`, with which the log can finish this flush without the job. It is
+    /// `None` until the flush is recorded in `durable-offsets`.
     pub fn logged(&self) -> Option<LoggedFlush> {
         self.is_recorded.then_some(LoggedFlush { upto: self.upto, bytes: self.bytes })
     }

@@ -12,7 +12,7 @@ use purlin_base::types::{LeaderEpoch, Offset};
 
 /// The most segments that one restore request may fill. A larger request is refused, and has to be
 /// sent in parts.
-const SEGMENTS_PER_REQUEST: usize = 16;
+const SEGMENTS_PER_REQUEST_MAX: usize = 16;
 
 /// Valid batches with contiguous offsets. They are checked without the log's lock, because the
 /// check has to decompress them.
@@ -128,7 +128,7 @@ impl Log {
         let bytes_max = self.config.segment_bytes as usize;
         let segments = size / bytes_max.max(1)
             + (end.since(self.segments.end()) / i64::from(i32::MAX)) as usize;
-        if !is_prevalidated && segments.min(starts.len() - first) > SEGMENTS_PER_REQUEST {
+        if !is_prevalidated && segments.min(starts.len() - first) > SEGMENTS_PER_REQUEST_MAX {
             return Err(AppendError::LargerThanSegment { bytes: size, bytes_max });
         }
         for (base, position) in &starts[first..] {

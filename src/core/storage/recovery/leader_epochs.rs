@@ -4,7 +4,8 @@
 //!
 //! `durable-offsets` has each log's flushed offset and the checksum that its checkpoint file should
 //! have. `epoch-starts` has the first offset of each recent epoch. A hole is a corrupt range of a
-//! segment. An epoch is proven if no hole can hide the start of another epoch within it.
+//! segment. A hole may hide the start of an epoch. An epoch is *proven* if that cannot have
+//! happened within its offsets.
 //!
 //! A *row* is one entry of the checkpoint file: an epoch and its first offset. `Recovery::durable`
 //! is this log's entry in `durable-offsets`.
@@ -27,7 +28,8 @@ use purlin_base::types::{LeaderEpoch, Offset};
 const EPOCH_ROWS_CHECKED_MAX: usize = 16;
 
 impl Recovery {
-    /// Loads the epochs, and returns the offset below which they are right: `upto` or more.
+    /// Loads the leader epochs from the checkpoint file, or rebuilds them from the batches. Returns
+    /// the offset below which they are right, which is at least `upto`.
     pub(crate) fn load_epochs(&mut self, upto: Offset) -> Result<Offset, Error> {
         let path = self.log.dir.join(epochs::FILE);
         let bytes = self.log.dir.read_optional_file(&path)?.unwrap_or_default();
@@ -177,9 +179,8 @@ impl Recovery {
         Ok(reader.with_contradicted(self.contradicted.clone()))
     }
 
-    /// The offset from which the log may hold other records than those that were flushed, as it
-    /// does if its files were replaced by an older copy. `None` if its epochs agree with the
-    /// recorded ones.
+    /// The offset from which the log may differ from what was flushed. That happens if its files
+    /// were replaced by an older copy. `None` if its epochs agree with the recorded ones.
     pub(crate) fn divergence_offset(
         &self,
         durable: DurableOffsets,
@@ -219,7 +220,8 @@ impl Segments {
         Ok(agrees)
     }
 
-    /// Compares the file with the batches around its newest rows, and with the last before `upto`.
+    /// Whether the checkpoint `file` agrees with the batches. It checks those on both sides of the
+    /// newest `rows_max` epoch starts, and the last one before `upto`.
     fn batches_agree(&self, file: &Epochs, upto: Offset, rows_max: usize) -> Result<bool, Error> {
         let rows = file.between(Offset::ZERO, upto);
         let starts = rows.iter().rev().take(rows_max).map(|row| row.1);

@@ -140,12 +140,12 @@ fn topics<'a>(
 }
 
 /// Reads the manifest of `head`. If a running source cluster has replaced that manifest, the newer
-/// head is used, unless `is_fixed` requires this head. A lost manifest is rebuilt. Returns `None`
-/// if the source deletes the partition meanwhile.
+/// head is used, unless `requires_this_head` is set. A lost manifest is rebuilt. Returns `None` if
+/// the source deletes the partition meanwhile.
 pub(super) async fn uploaded(
     objects: Objects<'_>,
     mut head: Head,
-    is_fixed: bool,
+    requires_this_head: bool,
 ) -> Result<Option<UploadedPartition>, purlin_remote::Error> {
     for _ in 0..LIVE_READ_ATTEMPTS {
         let lost = match objects.page(&Entry::root(&head.pointer)).await {
@@ -156,8 +156,8 @@ pub(super) async fn uploaded(
             }
         };
         match heads::newest(objects.store, objects.home, objects.index).await? {
-            None if !is_fixed => return Ok(None),
-            Some(newest) if !is_fixed && newest.pointer != head.pointer => head = newest,
+            None if !requires_this_head => return Ok(None),
+            Some(newest) if !requires_this_head && newest.pointer != head.pointer => head = newest,
             _ => {
                 let rebuilt = purlin_remote::rebuild(
                     objects,
@@ -197,7 +197,7 @@ impl UploadedPartition {
             .blocks)
     }
 
-    /// Describes the problem, unless all objects of the partition exist.
+    /// Checks that all objects of the partition exist. Returns a description of the problem if not.
     async fn check(&self, objects: Objects<'_>) -> Option<String> {
         let name = format!("{}-{}", self.head.topic.name, objects.index);
         match async { objects.lost(&self.blocks(objects).await?, &BTreeMap::new()).await }.await {
@@ -427,8 +427,8 @@ impl<'a> Contents<'a> {
     }
 
     /// Describes the contents as a backup's `Snapshot` that has no record files. No group offset in
-    /// it lies beyond its partition's end. Also returns the groups that begin at a log start,
-    /// because the restore point has no position for them.
+    /// it lies beyond its partition's end. Also returns the groups for which the restore point has
+    /// no position. They begin at a log start.
     pub(super) fn snapshot(&self) -> Result<(Snapshot, ReplayingGroups), Error> {
         // Every field is named, so that a restore cannot overlook a new one.
         let Catalog {

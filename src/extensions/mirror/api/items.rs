@@ -22,15 +22,15 @@ use std::fmt;
 const ITEMS_MAX: usize = 1_000;
 
 /// The lag from which a topic counts as behind.
-const BEHIND_SECONDS: f64 = 2.0;
+const BEHIND_LAG_SECONDS: f64 = 2.0;
 /// The most gaps that are named in the message of a refused promotion or failback.
-const NAMED_MAX: usize = 10;
+const GAPS_IN_MESSAGE_MAX: usize = 10;
 
 /// Separates the gaps in such a message, which is stored and sent as one line.
 pub const GAP_SEPARATOR: &str = " | ";
 
-/// The only setting whose cause `Readiness::without_values` does not hide, because whoever may list
-/// ACLs can already tell whether there is an authorizer.
+/// The item for the authorizer setting. `Readiness::without_values` hides every other setting's
+/// value, but whoever may list ACLs can already tell whether there is an authorizer.
 pub(crate) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
 
 /// The values of `KIND` in an item's name. A `membership` is that of a user in an access group, and
@@ -128,14 +128,14 @@ impl Item {
         self.state <= ItemState::Behind
     }
 
-    /// The item for the records of a topic that is not cut over.
+    /// Builds the item that says how far a topic's records are copied, before its cut-over.
     pub(crate) fn of_records(topic: &TopicRow) -> Self {
         let problem = topic
             .partitions
             .iter()
             .filter(|partition| partition.state == topic.state)
             .find_map(|partition| partition.problem.clone());
-        let lags = topic.lag.lag_seconds >= BEHIND_SECONDS
+        let lags = topic.lag.lag_seconds >= BEHIND_LAG_SECONDS
             || topic.partitions.iter().any(|partition| !partition.has_caught_up);
         let lag = format!(
             "its copy lags by {} records and {} s",
@@ -279,7 +279,7 @@ impl Readiness {
     pub(crate) fn refusal(&self, mirror: &str, least_severe: ItemState) -> Option<String> {
         let gaps =
             Vec::from_iter(self.items.iter().filter(|finding| finding.state <= least_severe));
-        let named = &gaps[..gaps.len().min(NAMED_MAX)];
+        let named = &gaps[..gaps.len().min(GAPS_IN_MESSAGE_MAX)];
         let mut lines = Vec::from_iter(named.iter().map(ToString::to_string));
         if gaps.len() > named.len() {
             lines.push(format!(

@@ -2,14 +2,14 @@
 //! partitions are read at different speeds. The sink remembers what it has applied in *marks*,
 //! which are named pairs of numbers that it stores with the table.
 //!
-//! Purlin's PostgreSQL source writes a copy of a truncation to every partition. The first copy that
-//! the sink reads is applied, before any later event can have been. The other copies and all
-//! earlier events are dropped. Within a *generation*, which lasts until the source starts anew, the
-//! events' sequence numbers tell which are earlier. Otherwise an event is earlier if it precedes
-//! the copy in its partition, and its timestamp is not later than the truncation's. The timestamp
-//! is needed because a partition that was added later never gets a copy. Tombstones are dropped in
-//! the same way: after a change of the key's type, an old tombstone could delete a new row that
-//! came through another partition.
+//! Purlin's PostgreSQL source writes a copy of a truncation to every partition. The sink applies
+//! the first copy that it reads. No later event can have been applied by then. The other copies and
+//! all earlier events are dropped. Within a *generation*, which lasts until the source starts anew,
+//! the events' sequence numbers tell which are earlier. Otherwise an event is earlier if it
+//! precedes the copy in its partition, and its timestamp is not later than the truncation's. The
+//! timestamp is needed because a partition that was added later never gets a copy. Tombstones are
+//! dropped in the same way: after a change of the key's type, an old tombstone could delete a new
+//! row that came through another partition.
 //!
 //! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time,
 //! or by the connector's clock if they have no LSN. If a later one has been applied already, the
@@ -17,8 +17,8 @@
 //! too.
 //!
 //! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides
-//! first. A *repeat* is such a repeated event. The *connector's clock* is the time at which
-//! Debezium handled an event, and `source.ts_ms` is the database's time of the change.
+//! first. The *connector's clock* is the time at which Debezium handled an event, and
+//! `source.ts_ms` is the database's time of the change.
 
 use super::log_position::{LogPosition, Side};
 use super::{Action, Event, Name, Object, Sequence, SourcePosition, table_of};
@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 const SOURCE_POSITION_HEADER: &str = "purlin.place";
 
 /// The advice that ends the errors about events that cannot be ordered.
-const REMEDY: &str = "empty the table and load it again, from a topic with one partition";
+const RELOAD_ADVICE: &str = "empty the table and load it again, from a topic with one partition";
 
 /// A pair of numbers whose meaning depends on its key, such as an LSN and a time.
 type Mark = (u64, i64);
@@ -180,7 +180,7 @@ impl<'a> SequencedRecord<'a> {
     /// Whether this is an event of Debezium that comes after `truncation`.
     fn follows(&self, truncation: &Self) -> bool {
         match self.lsn().zip(truncation.lsn()) {
-            Some((mark, other)) => mark != other && is_up_to(other, mark),
+            Some((mark, other)) => mark != other && is_at_or_before(other, mark),
             None if self.record.origin.partition() == truncation.record.origin.partition() => false,
             None => self.clock.zip(truncation.clock).is_some_and(|(mark, other)| mark.0 > other.0),
         }
@@ -189,7 +189,7 @@ impl<'a> SequencedRecord<'a> {
 
 /// Whether `event` is at or before `other`. LSNs start again in another database, and a clock can
 /// be wrong, so the LSN and the time must agree.
-fn is_up_to(event: Mark, other: Mark) -> bool {
+fn is_at_or_before(event: Mark, other: Mark) -> bool {
     event.0 <= other.0 && event.1 <= other.1
 }
 
@@ -200,10 +200,10 @@ fn is_surely_before(event: Mark, other: Mark) -> bool {
 }
 
 /// Returns the error message for a truncation that arrives after `rows` were applied.
-fn would_delete(rows: &str) -> String {
+fn would_delete_message(rows: &str) -> String {
     format!(
         "the truncation is in one partition, and would delete {rows} that other partitions have \
-         delivered already; {REMEDY}"
+         delivered already; {RELOAD_ADVICE}"
     )
 }
 
@@ -304,7 +304,7 @@ impl Truncations {
             None if is_truncation => {
                 return Err(format!(
                     "the truncation has neither `source.lsn` nor a top-level `ts_ms` to order it \
-                     among the other partitions; {REMEDY}"
+                     among the other partitions; {RELOAD_ADVICE}"
                 ));
             }
             _ => {}
@@ -332,7 +332,7 @@ impl Truncations {
             Some(source_position) if self.get(&key("newer")) == Some(source_position.sequence) => {
                 return Err(format!(
                     "rows from before this truncation were applied after it, because their \
-                     timestamps are later; {REMEDY}"
+                     timestamps are later; {RELOAD_ADVICE}"
                 ));
             }
             Some(source_position) => {
@@ -360,8 +360,8 @@ impl Truncations {
         let lsn_key = format!("{topic}/lsn");
         let clock_key = format!("{topic}/clock");
         let is_obsolete = match lsn {
-            Some(mark) => self.get(&lsn_key).is_some_and(|last| is_up_to(mark, last)),
-            None if self.is_surely_later(topic, sequenced) => false,
+            Some(mark) => self.get(&lsn_key).is_some_and(|last| is_at_or_before(mark, last)),
+            None if self.is_surely_after_truncation(topic, sequenced) => false,
             None => self.is_obsolete_by_clock(topic, sequenced)?,
         };
         if is_obsolete {
@@ -383,9 +383,9 @@ impl Truncations {
         }
         if self
             .partition_marks(&lsn_key)
-            .any(|(_, latest)| lsn.is_none_or(|mark| is_up_to(mark, *latest)))
+            .any(|(_, latest)| lsn.is_none_or(|mark| is_at_or_before(mark, *latest)))
         {
-            return Err(would_delete("later rows"));
+            return Err(would_delete_message("later rows"));
         }
         // A truncation with the same database time as the last one is a repeat. After a crash,
         // Debezium sends it again with a new connector time, and then sends the later events again
@@ -397,10 +397,10 @@ impl Truncations {
             self.partition_marks(&clock_key).filter(|(key, _)| **key != partition_key(&clock_key))
         {
             match clock {
-                Some(mark) if latest.0 > mark.0 => return Err(would_delete("later rows")),
+                Some(mark) if latest.0 > mark.0 => return Err(would_delete_message("later rows")),
                 Some(mark) if is_surely_before(*latest, mark) => {}
                 Some(mark) if latest.0 < mark.0 && is_repeat(mark) => {}
-                _ => return Err(would_delete("possibly later rows")),
+                _ => return Err(would_delete_message("possibly later rows")),
             }
         }
         self.0.extend(lsn.map(|mark| (lsn_key, mark)));
@@ -424,7 +424,7 @@ impl Truncations {
 
     /// Whether the event follows the last truncation, even if Debezium sent that truncation again
     /// after the event.
-    fn is_surely_later(&self, topic: &str, sequenced: &SequencedRecord<'_>) -> bool {
+    fn is_surely_after_truncation(&self, topic: &str, sequenced: &SequencedRecord<'_>) -> bool {
         let Some((position, last)) = sequenced.position.zip(self.position(topic)) else {
             return false;
         };
@@ -468,7 +468,7 @@ impl Truncations {
         true
     }
 
-    /// Whether these marks show that the last truncation in `other` was applied, or a later one.
+    /// Whether this sink has applied the last truncation that `other` knows of, or a later one.
     pub fn has_reached(&self, other: &Self, topic: &str) -> bool {
         ["last", "lsn", "clock"].iter().any(|kind| {
             let key = format!("{topic}/{kind}");
@@ -497,7 +497,7 @@ impl Truncations {
             }
             _ => Err(format!(
                 "its times do not tell whether it is from before or after the table's last \
-                 truncation; {REMEDY}"
+                 truncation; {RELOAD_ADVICE}"
             )),
         }
     }

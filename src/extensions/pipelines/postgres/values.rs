@@ -15,7 +15,7 @@ use tokio_postgres::types::Type;
 pub(super) struct Format {
     pub(super) kind: Kind,
     is_array: bool,
-    /// The OID of the base type, or of the elements' base type.
+    /// The OID of the column's base type. For an array, that is the base type of its elements.
     scalar: u32,
 }
 
@@ -106,35 +106,35 @@ impl Format {
         }
     }
 
-    /// Converts a JSON value to the text form that PostgreSQL parses; `None` is NULL. `documents`
+    /// Converts a JSON value to the text form that PostgreSQL parses; `None` is NULL. `json_form`
     /// says how the record holds the value of a `json` or `jsonb` column.
     pub(super) fn text(
         self,
         json: &RawValue,
-        documents: JsonColumnForm,
+        json_form: JsonColumnForm,
     ) -> Result<Option<Cow<'_, str>>, String> {
-        let documents = match documents {
+        let json_form = match json_form {
             JsonColumnForm::Either
-                if self.kind == Kind::Json && self.has_quoted_documents(json) =>
+                if self.kind == Kind::Json && self.is_quoted_json(json) =>
             {
                 JsonColumnForm::Quoted
             }
             JsonColumnForm::Either => JsonColumnForm::Inline,
-            documents => documents,
+            json_form => json_form,
         };
         if !self.is_array {
-            self.kind.scalar_text(json, documents)
+            self.kind.scalar_text(json, json_form)
         } else if json.get().starts_with('[') {
             let mut literal = String::new();
-            self.kind.array_text(json, documents, 1, &mut literal)?;
+            self.kind.array_text(json, json_form, 1, &mut literal)?;
             Ok(Some(literal.into()))
         } else {
-            Kind::Text.scalar_text(json, documents)
+            Kind::Text.scalar_text(json, json_form)
         }
     }
 
     /// Whether `json` is a string of JSON text or, for an array column, an array of such strings.
-    fn has_quoted_documents(self, json: &RawValue) -> bool {
+    fn is_quoted_json(self, json: &RawValue) -> bool {
         fn is_quoted(value: &serde_json::Value, is_array: bool) -> bool {
             match value {
                 serde_json::Value::String(text) => serde_json::from_str::<&RawValue>(text).is_ok(),
@@ -229,13 +229,13 @@ impl Kind {
     fn scalar_text(
         self,
         json: &RawValue,
-        documents: JsonColumnForm,
+        json_form: JsonColumnForm,
     ) -> Result<Option<Cow<'_, str>>, String> {
         let raw = json.get();
         if raw == "null" {
             return Ok(None);
         }
-        if !raw.starts_with('"') || (self == Self::Json && documents == JsonColumnForm::Inline) {
+        if !raw.starts_with('"') || (self == Self::Json && json_form == JsonColumnForm::Inline) {
             return Ok(Some(raw.into()));
         }
         let text = string(json).ok_or("the string is not valid Unicode")?;
@@ -254,7 +254,7 @@ impl Kind {
     fn array_text(
         self,
         json: &RawValue,
-        documents: JsonColumnForm,
+        json_form: JsonColumnForm,
         depth: usize,
         out: &mut String,
     ) -> Result<(), String> {
@@ -263,15 +263,15 @@ impl Kind {
         }
         let elements: Vec<&RawValue> =
             serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
-        let nests = !(self == Self::Json && documents == JsonColumnForm::Inline);
+        let nests = !(self == Self::Json && json_form == JsonColumnForm::Inline);
         out.push('{');
         for (index, element) in elements.into_iter().enumerate() {
             if index > 0 {
                 out.push(',');
             }
             if nests && element.get().starts_with('[') {
-                self.array_text(element, documents, depth + 1, out)?;
-            } else if let Some(text) = self.scalar_text(element, documents)? {
+                self.array_text(element, json_form, depth + 1, out)?;
+            } else if let Some(text) = self.scalar_text(element, json_form)? {
                 let _ = write!(out, "\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
             } else {
                 out.push_str("NULL");

@@ -69,10 +69,10 @@ const CONSTRAINTS: [&str; 20] = [
 ];
 
 /// Keywords whose subschemas apply to the value itself.
-const IN_PLACE: [&str; 7] = ["allOf", "anyOf", "oneOf", "not", "if", "then", "else"];
+const SAME_VALUE_KEYWORDS: [&str; 7] = ["allOf", "anyOf", "oneOf", "not", "if", "then", "else"];
 
 /// Keywords whose subschemas apply to a value's items or properties.
-const NESTED: [&str; 8] = [
+const NESTED_VALUE_KEYWORDS: [&str; 8] = [
     "items",
     "prefixItems",
     "additionalItems",
@@ -123,7 +123,7 @@ impl Node {
     /// The direct subschemas that apply to the same value as this one, and not to its items or
     /// properties.
     fn in_place(&self) -> impl Iterator<Item = NodeId> {
-        let listed = IN_PLACE.iter().flat_map(|keyword| self.list(keyword));
+        let listed = SAME_VALUE_KEYWORDS.iter().flat_map(|keyword| self.list(keyword));
         listed.chain(self.map("dependentSchemas").values()).copied()
     }
 }
@@ -191,8 +191,8 @@ impl Graph {
         Ok(graph)
     }
 
-    /// The subschema `id`, and all that apply to the same value through it, such as by `allOf` or
-    /// `anyOf`. Those under `not` are left out.
+    /// Returns the subschema `id`, and every subschema that it applies to the same value, such as
+    /// through `allOf` or `anyOf`. Those under `not` are left out.
     pub(super) fn applied(&self, id: NodeId) -> impl Iterator<Item = &Node> {
         self.applied_by(&self.nodes[id])
     }
@@ -226,12 +226,12 @@ impl Graph {
     pub(super) fn longest_chain(&self) -> Result<usize, Error> {
         let mut known = vec![None; self.nodes.len()];
         (0..self.nodes.len())
-            .try_fold(1, |longest, id| Ok(self.measure(id, 1, &mut known)?.0.max(longest)))
+            .try_fold(1, |longest, id| Ok(self.measure_chains(id, 1, &mut known)?.0.max(longest)))
     }
 
-    /// Subtracts from `budget` the worst-case work for the validator to explain why `value` is
-    /// invalid: a step for each subschema that applies, and a copy of the value for each branch of
-    /// `anyOf` and `oneOf`. Returns `None` if the budget runs out.
+    /// Subtracts from `budget` the most work that the validator could need to explain why `value`
+    /// is invalid. That is a step for each subschema that applies, and a copy of the value for each
+    /// branch of `anyOf` and `oneOf`. Returns `None` if the budget runs out.
     pub(super) fn charge_errors(
         &self,
         id: NodeId,
@@ -263,7 +263,7 @@ impl Graph {
 
     /// Returns the length of the longest chain from `id`, and the number of subschemas on all its
     /// chains. `level` is the position of `id` in the chain so far, and `known` caches the results.
-    fn measure(
+    fn measure_chains(
         &self,
         id: NodeId,
         level: usize,
@@ -272,7 +272,7 @@ impl Graph {
         let (mut length, mut count) = known[id].unwrap_or((1, 1));
         if known[id].is_none() && level <= SUBSCHEMA_CHAIN_MAX {
             for child in self.nodes[id].in_place() {
-                let inner = self.measure(child, level + 1, known)?;
+                let inner = self.measure_chains(child, level + 1, known)?;
                 (length, count) = (length.max(inner.0 + 1), count + inner.1);
             }
         }
@@ -339,7 +339,7 @@ fn constraints(schema: &Value) -> Map<String, Value> {
 fn subschemas(schema: &Value) -> Vec<(&'static str, Option<&String>, &Value)> {
     let mut all = Vec::new();
     let tuple = schema.get("items").is_some_and(Value::is_array);
-    for keyword in IN_PLACE.into_iter().chain(NESTED) {
+    for keyword in SAME_VALUE_KEYWORDS.into_iter().chain(NESTED_VALUE_KEYWORDS) {
         let Some(value) = schema.get(keyword) else { continue };
         let keyword = match keyword {
             "items" if tuple => "prefixItems",

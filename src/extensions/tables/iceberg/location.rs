@@ -33,8 +33,8 @@ pub(crate) struct TablePolicy {
     pub(crate) properties: BTreeMap<String, String>,
     /// Whether the sink does the table's upkeep.
     pub(crate) maintains: bool,
-    /// Whether the snapshots of other engines expire. By default, they do if the table's properties
-    /// limit its history.
+    /// Whether the sink also expires snapshots that other engines wrote. With `None`, it does so if
+    /// the table's properties limit its history.
     pub(crate) expires_history: Option<bool>,
 }
 
@@ -206,7 +206,7 @@ impl Location {
         }
     }
 
-    /// SQL with which DuckDB reads the table.
+    /// Returns an example SQL query with which DuckDB reads the table.
     pub(crate) fn query(&self) -> String {
         let literal = |text: &str| format!("'{}'", text.replace('\'', "''"));
         match &self.kind {

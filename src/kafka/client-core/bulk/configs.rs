@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Kafka's config sources for a broker's own dynamic and static settings.
-const BROKER_SOURCES: [i8; 2] = [2, 4];
+const BROKER_CONFIG_SOURCES: [i8; 2] = [2, 4];
 
 /// Config resources in one request.
 const RESOURCES_PER_REQUEST: usize = 200;
@@ -46,9 +46,9 @@ pub struct ResourceConfigs {
 /// The configs of one resource, by where their values come from.
 #[derive(Debug, Default)]
 pub struct Described {
-    /// Set on the resource itself.
+    /// The values that are set on the resource itself.
     pub own: Configs,
-    /// Set for the broker that responded.
+    /// The values that come from the responding broker's own dynamic or static settings.
     pub of_broker: Configs,
     /// Every value that applies to the resource, including defaults.
     pub effective: Configs,
@@ -109,7 +109,7 @@ pub fn described(
             let entry = (config.name.to_string(), value.to_string());
             if config.config_source == resource.to_wire().1 {
                 configs.own.extend([entry.clone()]);
-            } else if BROKER_SOURCES.contains(&config.config_source) {
+            } else if BROKER_CONFIG_SOURCES.contains(&config.config_source) {
                 configs.of_broker.extend([entry.clone()]);
             }
             configs.effective.extend([entry]);
@@ -120,7 +120,7 @@ pub fn described(
 }
 
 impl Bulk {
-    /// Describes the resources, and keeps what `reduce` makes of each.
+    /// Reads the configs of the named resources. Returns the result of `reduce` for each, by name.
     pub async fn describe<T>(
         &self,
         resource: Resource,

@@ -101,7 +101,8 @@ struct State {
     unresponsive: Option<Address>,
     /// When the client last failed to find a broker that is in touch with the metadata quorum.
     quorum_search_failed_at: Option<Instant>,
-    /// The bootstrap address that replaces a single node's unreachable advertised address.
+    /// Set if the cluster is a single node whose advertised address is unreachable. The client then
+    /// uses the bootstrap address in its place.
     detour: Option<detour::Detour>,
 }
 
@@ -123,7 +124,7 @@ impl Cluster {
         options: ClusterOptions,
         security: Security,
     ) -> Result<Arc<Self>, Error> {
-        Self::connect_with_boxed(options, security).await
+        Self::connect_boxed(options, security).await
     }
 
     /// Returns a cluster that knows no broker, for tests that send nothing.
@@ -142,7 +143,7 @@ impl Cluster {
         self.weak_self.upgrade().expect("invariant: a cluster is only made inside an Arc")
     }
 
-    fn connect_with_boxed(
+    fn connect_boxed(
         options: ClusterOptions,
         security: Security,
     ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
@@ -291,7 +292,7 @@ impl Cluster {
         Ok(response)
     }
 
-    /// An open connection to a broker, if there is one at this moment.
+    /// Returns the pooled connection to a broker if it is open already. Never connects.
     pub(crate) fn open_connection(&self, node: NodeId, purpose: Purpose) -> Option<Connection> {
         let state = self.lock();
         let connection = state.slots.get(&(node, purpose))?.get()?;

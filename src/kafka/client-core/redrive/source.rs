@@ -28,9 +28,9 @@ fn hash(key: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Whether a topic with these ancestors was restored from a backup of the letter's source topic
-/// that included the letter's source offset.
-fn inherits(ancestors: &[Ancestor], letter: &Letter) -> bool {
+/// Whether the topic was restored from a backup of the letter's source topic, and that backup
+/// included the letter's offset. `ancestors` are the topics that it was restored from.
+fn is_restored_from_letter_source(ancestors: &[Ancestor], letter: &Letter) -> bool {
     let (_, partition) = letter.source;
     let has_offset = |ancestor: &&Ancestor| {
         let end = usize::try_from(partition).ok().and_then(|index| ancestor.ends.get(index));
@@ -56,14 +56,14 @@ pub(super) struct Sources {
     cluster: Arc<Cluster>,
     /// Whether to send records even if they are uncommitted, or superseded by a later record of
     /// their key.
-    forces: bool,
+    is_forced: bool,
     /// What has been read of each source partition, to find superseded records.
     latest: BTreeMap<TopicPartition, LatestByKey>,
 }
 
 impl Sources {
-    pub(super) fn new(cluster: Arc<Cluster>, forces: bool) -> Self {
-        Self { cluster, forces, latest: BTreeMap::new() }
+    pub(super) fn new(cluster: Arc<Cluster>, is_forced: bool) -> Self {
+        Self { cluster, is_forced, latest: BTreeMap::new() }
     }
 
     /// A config of `topic`, or `None` if it has no value or the user may not read it.
@@ -120,10 +120,11 @@ impl Sources {
         );
         wanted.retain(|offset| !committed.contains_key(offset));
         let uncommitted = uncommitted_log.records(wanted, true).await?;
-        // Each record comes with the offset from which another record of its key supersedes it.
+        // Each result includes an offset. A record with the same key at or after that offset
+        // supersedes the result's record.
         let resolve = |letter: &Letter| {
             let offset = letter.source_offset;
-            let is_same_topic = has_id(letter) || inherits(&ancestors, letter);
+            let is_same_topic = has_id(letter) || is_restored_from_letter_source(&ancestors, letter);
             let is_source_record = |(original, _): &&StoredRecord| {
                 let is_copy =
                     (&original.key, &original.value) == (&letter.record.key, &letter.record.value);
@@ -144,7 +145,7 @@ impl Sources {
                     .unwrap_or(is_same_topic && log.offsets().contains(&offset))
                     .then_some(SkipReason::Superseded),
             };
-            if let Some(skip) = skip_reason.filter(|_| !self.forces) {
+            if let Some(skip) = skip_reason.filter(|_| !self.is_forced) {
                 return Err(skip);
             }
             Ok(original.map_or_else(
@@ -159,10 +160,10 @@ impl Sources {
             .filter_map(|((record, _), from)| Some((*from, hash(record.key.as_ref()?))))
             .collect();
         if let Some(&(from, _)) =
-            keys.iter().min().filter(|_| !self.forces && is_compacted != Some(false))
+            keys.iter().min().filter(|_| !self.is_forced && is_compacted != Some(false))
         {
             let wanted = keys.iter().map(|key| key.1).collect_tree();
-            let latest = self.read_keys(target, [&log, &uncommitted_log], from, &wanted).await?;
+            let latest = self.read_latest_by_key(target, [&log, &uncommitted_log], from, &wanted).await?;
             for resolved in &mut all {
                 if let Ok(((record, _), from)) = resolved
                     && let Some(&(offset, is_tombstone)) =
@@ -179,7 +180,7 @@ impl Sources {
 
     /// Finds the last record of each key from `from` to the end of the log, including records of
     /// open transactions. The `wanted` key hashes are tracked even beyond `KEYS_MAX`.
-    async fn read_keys(
+    async fn read_latest_by_key(
         &mut self,
         target: &TopicPartition,
         [log, uncommitted_log]: [&Log; 2],

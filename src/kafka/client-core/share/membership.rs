@@ -24,7 +24,7 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The first wait between heartbeats while the member has no partitions. It is short, because the
 /// coordinator often assigns them a moment after the join.
-const UNASSIGNED_MS: u64 = 50;
+const UNASSIGNED_BACKOFF_MS: u64 = 50;
 
 /// The special member epochs with which a heartbeat asks to join or to leave.
 const EPOCH_JOIN: i32 = 0;
@@ -73,7 +73,7 @@ impl Membership {
             topics: options.topics.iter().map(Str::from).collect(),
             timeout: Duration::from_millis(options.patience_ms),
             epoch: EPOCH_JOIN,
-            is_in_sync: false,
+            last_heartbeat_succeeded: false,
             interval: Duration::from_secs(5),
         };
         heartbeats.heartbeat().await?;
@@ -113,9 +113,9 @@ struct Heartbeats {
     /// How long a failing heartbeat is retried before that is an error.
     timeout: Duration,
     epoch: i32,
-    /// Whether the last heartbeat succeeded. If not, the next one lists the subscribed topics,
-    /// which makes the coordinator send the assignment again.
-    is_in_sync: bool,
+    /// While this is false, heartbeats list the subscribed topics, which makes the coordinator send
+    /// the assignment again.
+    last_heartbeat_succeeded: bool,
     /// The time between heartbeats, which the coordinator sets.
     interval: Duration,
 }
@@ -123,7 +123,7 @@ struct Heartbeats {
 impl Heartbeats {
     async fn run(mut self, mut stopped: Shutdown) {
         let beating = async {
-            let mut unassigned_backoff = Backoff::between(UNASSIGNED_MS, u64::MAX);
+            let mut unassigned_backoff = Backoff::between(UNASSIGNED_BACKOFF_MS, u64::MAX);
             loop {
                 let is_assigned = !self.shared.status().assignment.is_empty();
                 let short_wait = unassigned_backoff.step().min(self.interval);
@@ -147,7 +147,7 @@ impl Heartbeats {
         let mut retry = Retry::new(self.shared.coordinator.cluster.backoff(), self.timeout);
         loop {
             let Err(error) = self.send().await else { return Ok(()) };
-            self.is_in_sync = false;
+            self.last_heartbeat_succeeded = false;
             let is_removed =
                 matches!(error.code(), Some(FencedMemberEpoch | UnknownMemberId | GroupIdNotFound));
             if is_removed && self.epoch != EPOCH_JOIN {
@@ -169,7 +169,7 @@ impl Heartbeats {
             group_id: coordinator.group.clone(),
             member_id: self.id.clone(),
             member_epoch: self.epoch,
-            subscribed_topic_names: (!self.is_in_sync).then(|| self.topics.clone()),
+            subscribed_topic_names: (!self.last_heartbeat_succeeded).then(|| self.topics.clone()),
             ..ShareGroupHeartbeatRequest::default()
         };
         let response = coordinator
@@ -177,7 +177,7 @@ impl Heartbeats {
             .await?;
         let what = || format!("joining share {}", coordinator.subject());
         bulk::check(response.error_code, response.error_message.as_deref(), what)?;
-        (self.epoch, self.is_in_sync) = (response.member_epoch, true);
+        (self.epoch, self.last_heartbeat_succeeded) = (response.member_epoch, true);
         let interval_ms = response.heartbeat_interval_ms.max(response.throttle_time_ms);
         if let Ok(interval_ms @ 1..) = u64::try_from(interval_ms) {
             self.interval = Duration::from_millis(interval_ms);

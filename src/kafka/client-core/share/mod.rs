@@ -40,7 +40,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often a waiting poll looks for back-offs that have ended.
-const TICK: Duration = Duration::from_millis(50);
+const BACKOFF_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Settings of a share consumer. Where the group starts, its isolation level and its locks are
 /// configs of the group: see [`Admin::alter_group_configs`](super::Admin::alter_group_configs).
@@ -116,7 +116,7 @@ pub struct Lock {
     expires: Instant,
 }
 
-/// A partition, with its topic's id, which tells it from one of an earlier topic of the same name.
+/// A partition with its topic's name and id. The id distinguishes topics that had the same name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Partition {
     topic_id: TopicId,
@@ -160,11 +160,11 @@ pub struct ShareConsumer {
     /// The records that are acquired, and not polled yet.
     ready: VecDeque<ShareRecord>,
     /// Whether the next requests also renew the locks of the records in `ready`.
-    renews_ready: bool,
+    should_renew_ready: bool,
     /// The results of acknowledgements, which the next commit reports.
     outcomes: Outcomes,
     /// Since when each partition has had retriable errors.
-    failing: BTreeMap<PartitionId, Instant>,
+    failing_since: BTreeMap<PartitionId, Instant>,
     /// An error that the next poll returns.
     error: Option<Error>,
     /// Whether a failure calls for a refresh of the metadata.
@@ -204,9 +204,9 @@ impl ShareConsumer {
             sessions_opened: 0,
             events: FuturesUnordered::new(),
             ready: VecDeque::new(),
-            renews_ready: false,
+            should_renew_ready: false,
             outcomes: Outcomes::default(),
-            failing: BTreeMap::new(),
+            failing_since: BTreeMap::new(),
             error: None,
             wants_metadata: false,
             is_refreshing: false,
@@ -250,7 +250,7 @@ impl ShareConsumer {
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ShareRecord>, Error> {
         let begun = Instant::now();
         loop {
-            self.take_events();
+            self.handle_ready_events();
             if let Some(error) = self.error.take().or_else(|| self.membership.take_error()) {
                 return Err(error);
             }
@@ -270,7 +270,7 @@ impl ShareConsumer {
             }
             let event = tokio::select! {
                 Some(event) = self.events.next() => event,
-                () = tokio::time::sleep(rest.min(TICK)) => continue,
+                () = tokio::time::sleep(rest.min(BACKOFF_CHECK_INTERVAL)) => continue,
             };
             self.handle(event);
         }
@@ -295,7 +295,7 @@ impl ShareConsumer {
     /// that were fetched and wait to be polled are renewed with it.
     pub fn renew(&mut self, record: &ShareRecord) {
         self.acknowledge(record, AckKind::Renew);
-        self.renews_ready = true;
+        self.should_renew_ready = true;
     }
 
     /// Queues an acknowledgement, replacing any that is still pending for the record. It fails at
@@ -307,7 +307,7 @@ impl ShareConsumer {
             None => {
                 let mut lost = Pending::default();
                 lost.add(record.topic_partition(), record.offset, kind);
-                self.outcomes.record_results(lost, |_| Err(session_lost(record.lock.node)));
+                self.outcomes.record_results(lost, |_| Err(session_lost_error(record.lock.node)));
             }
         }
     }
@@ -317,7 +317,7 @@ impl ShareConsumer {
     /// record is delivered again, unless only the response was lost.
     pub async fn commit(&mut self) -> Commit {
         self.outcomes.is_committing = true;
-        self.take_events();
+        self.handle_ready_events();
         loop {
             self.send_acks();
             if !self.sessions.values().any(Session::has_acks) {
@@ -374,7 +374,7 @@ impl ShareConsumer {
 
     fn send_fetches(&mut self) {
         let assignment = self.membership.assignment();
-        self.failing.retain(|partition, _| assignment.contains(partition));
+        self.failing_since.retain(|partition, _| assignment.contains(partition));
         let mut by_leader: BTreeMap<NodeId, BTreeSet<Partition>> = BTreeMap::new();
         for assigned in self.assigned() {
             match assigned {
@@ -404,7 +404,7 @@ impl ShareConsumer {
     }
 
     fn send_acks(&mut self) {
-        if std::mem::take(&mut self.renews_ready) {
+        if std::mem::take(&mut self.should_renew_ready) {
             let now = Instant::now();
             self.ready.retain(|record| record.lock.expires > now);
             for record in &self.ready {
@@ -449,13 +449,13 @@ impl ShareConsumer {
     }
 
     /// Handles what happened while the application was busy.
-    fn take_events(&mut self) {
+    fn handle_ready_events(&mut self) {
         while let Some(Some(event)) = self.events.next().now_or_never() {
             self.handle(event);
         }
         let broken = self.sessions.iter().filter(|(_, session)| session.is_disconnected());
         for node in broken.map(|(node, _)| *node).collect::<Vec<_>>() {
-            self.end_session(node, &session_lost(node));
+            self.end_session(node, &session_lost_error(node));
         }
     }
 
@@ -468,7 +468,7 @@ impl ShareConsumer {
                 self.error =
                     self.error.take().or(result.err().filter(|error| !is_transient(error)));
             }
-            Event::Responded(node, Ok(response)) => self.take_response(node, response),
+            Event::Responded(node, Ok(response)) => self.handle_response(node, response),
             Event::Responded(node, Err(error)) => {
                 for partition in self.end_session(node, &error) {
                     self.fail(&partition, error.clone());
@@ -477,7 +477,7 @@ impl ShareConsumer {
         }
     }
 
-    fn take_response(&mut self, node: NodeId, response: Response) {
+    fn handle_response(&mut self, node: NodeId, response: Response) {
         let Some(session) = self.sessions.get_mut(&node) else { return };
         let Response { connection, received, lock_duration, throttle, mut partitions } = response;
         self.lock_duration = lock_duration.or(self.lock_duration);
@@ -514,10 +514,10 @@ impl ShareConsumer {
                             .err()
                             .map(|error| (partition, error)),
                     );
-                    self.failing.remove(&id);
+                    self.failing_since.remove(&id);
                 }
                 Some(Err(error)) => errors.push((partition, error)),
-                None => drop(self.failing.remove(&id)),
+                None => drop(self.failing_since.remove(&id)),
             }
         }
         if !errors.is_empty() {
@@ -536,7 +536,7 @@ impl ShareConsumer {
         let Some(ended) = self.sessions.insert(node, next) else { return BTreeSet::new() };
         self.ready.retain(|record| record.lock.node != node);
         let (pending, sent) = ended.end();
-        self.outcomes.record_results(pending, |_| Err(session_lost(node)));
+        self.outcomes.record_results(pending, |_| Err(session_lost_error(node)));
         let Some(sent) = sent else { return BTreeSet::new() };
         self.outcomes.record_results(sent.acks, |_| Err(error.clone()));
         sent.fetched
@@ -555,9 +555,9 @@ impl ShareConsumer {
     /// returns an error.
     fn note_failure(&mut self, partition: PartitionId, cause: &dyn std::fmt::Display) {
         self.wants_metadata = true;
-        let waited = self.failing.entry(partition).or_insert_with(Instant::now).elapsed();
+        let waited = self.failing_since.entry(partition).or_insert_with(Instant::now).elapsed();
         if waited >= Duration::from_millis(self.options.patience_ms) {
-            self.failing.remove(&partition);
+            self.failing_since.remove(&partition);
             let waited_ms = waited.as_millis() as u64;
             let last = cause.to_string();
             self.error.get_or_insert(Error::Stalled { waited_ms, last });
@@ -572,7 +572,7 @@ fn is_transient(error: &Error) -> bool {
     reader::is_transient(error) || error.code() == Some(ErrorCode::FencedStateEpoch)
 }
 
-fn session_lost(node: NodeId) -> Error {
+fn session_lost_error(node: NodeId) -> Error {
     let message = Some("the session that acquired the record has ended");
     Error::refused(
         format!("acknowledging to broker {node}"),

@@ -51,7 +51,7 @@ pub(crate) struct Throttles {
     /// This node's replicas that topics list as throttled, with their rate and its origin. It is
     /// `None` if no topic has such a list.
     pub(super) listed: Option<(ListedReplicas, RateOrigin)>,
-    /// The new replicas of throttled moves, by rate.
+    /// The replicas that throttled moves are adding to this node, with one entry for each rate.
     pub(super) moves: Vec<ListedReplicas>,
 }
 

@@ -31,7 +31,7 @@ const POLL: Duration = Duration::from_millis(500);
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 
 /// The timeout for reading the group's configs from the cluster.
-const CONFIG_WAIT: Duration = Duration::from_secs(5);
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 
@@ -123,7 +123,7 @@ async fn reset_config_matches(cluster: &Arc<Cluster>, group: &str, start: StartA
         StartAt::Latest => "latest",
         _ => return false,
     };
-    let bulk = Bulk::new(Arc::clone(cluster), CONFIG_WAIT);
+    let bulk = Bulk::new(Arc::clone(cluster), CONFIG_TIMEOUT);
     let agrees =
         |configs: Described| configs.effective.get(KEY).is_some_and(|value| value == expected);
     let described = bulk.describe(Resource::Group, &[group], Some(&[KEY]), agrees).await;
@@ -212,7 +212,7 @@ impl Queue {
             let mut committed_at = Instant::now();
             let mut locked_at = Instant::now();
             for (index, acquired) in records.iter().enumerate() {
-                // The result is false if the record made the user's filter fail.
+                // `print_now` returns false if the user's filter failed on the record.
                 match sink.print_now(acquired.record.clone()).await? {
                     true => self.consumer.accept(acquired),
                     false => self.consumer.reject(acquired),

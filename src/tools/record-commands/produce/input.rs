@@ -28,9 +28,9 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 /// The most records in one chunk that the reader passes to the producer.
-const CLI_RECORDS_PER_HANDOVER: usize = 1024;
+const CHUNK_RECORDS_MAX: usize = 1024;
 /// The size in bytes at which a chunk of records is handed over, even if it has fewer records.
-const CLI_BYTES_PER_HANDOVER: usize = 256 * 1024;
+const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
 /// The settings by which input frames become records.
 #[derive(Debug)]
@@ -52,11 +52,11 @@ pub(super) struct RecordSettings {
     /// Whether a partition that a JSON line names is ignored.
     pub(super) ignore_partition: bool,
     pub(super) timestamp_ms: Option<i64>,
-    /// Set if records that are too old for the topic are refused.
+    /// The check that refuses records whose timestamps are too old for the topic, if it is on.
     pub(super) expiry: Option<Expiry>,
     /// The flags that schedule the records' delivery, which become headers.
     pub(super) schedule: super::schedule::Schedule,
-    /// Encode keys and values by a schema or a number format.
+    /// The encoders for keys and values, each of which uses a schema or a number format.
     pub(super) encoders: Encoders,
     /// How many records to skip at the start, because an earlier run has sent them.
     pub(super) skipped: u64,
@@ -96,8 +96,8 @@ pub(super) struct Chunk {
 
 impl Chunk {
     fn is_full(&self) -> bool {
-        self.records.len() >= CLI_RECORDS_PER_HANDOVER
-            || self.bytes >= CLI_BYTES_PER_HANDOVER as u64
+        self.records.len() >= CHUNK_RECORDS_MAX
+            || self.bytes >= CHUNK_BYTES_MAX as u64
     }
 }
 
@@ -371,7 +371,7 @@ impl RecordSettings {
     /// Builds the record of a frame. Returns `None` for a blank line of JSON input.
     fn record(&self, frame: Frame) -> Result<Option<ProducerRecord>, String> {
         if self.json {
-            return self.record_of_json(frame);
+            return self.record_from_json_line(frame);
         }
         let mut key = frame.key;
         let mut value = frame.value;
@@ -402,7 +402,7 @@ impl RecordSettings {
         }))
     }
 
-    fn record_of_json(&self, frame: Frame) -> Result<Option<ProducerRecord>, String> {
+    fn record_from_json_line(&self, frame: Frame) -> Result<Option<ProducerRecord>, String> {
         let line = frame.value.unwrap_or_default();
         if line.trim_ascii().is_empty() {
             return Ok(None);

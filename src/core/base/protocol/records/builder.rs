@@ -198,7 +198,7 @@ pub fn record_bytes(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header]
     long_bytes(length_as_i64(length)) + length
 }
 
-/// Bytes of a record after its length.
+/// The encoded size of a record, without its length prefix.
 fn body_bytes(
     offset_delta: i32,
     timestamp_delta: i64,

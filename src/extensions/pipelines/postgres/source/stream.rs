@@ -4,10 +4,10 @@
 //! stream runs up to a new snapshot, from which the copy resumes. Until then, only changes to rows
 //! that the topic already holds become events, because the snapshot has the other rows in their
 //! newer state. If the copy only repeats an earlier one, the topic holds all rows, so all changes
-//! become events. A table is *stale* if it was altered, and must be copied again. The *catalog* is
-//! PostgreSQL's system catalog, and a *partition* is one of a partitioned table. A table's
-//! *identity* is its replica identity, the columns of an old row that the WAL has. A *digest* is a
-//! hash that stands for a row.
+//! become events. A table is *stale* if it was altered, and must be copied again. Here the
+//! *catalog* is PostgreSQL's system catalog, and a *partition* is part of a PostgreSQL table, not
+//! of a topic. A table's *identity* is its replica identity, the columns of an old row that the WAL
+//! has. A *digest* is a hash that stands for a row.
 
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
@@ -40,9 +40,10 @@ pub(super) struct Stream {
     parser: LogicalReplicationParser,
     /// The tables that the stream has described, by OID.
     relations: HashMap<u32, Relation>,
-    /// The partitioned table that a Relation message has described since the last change, and the
-    /// partition that was described after it. The next change belongs to that partition.
-    described: Option<(u32, Option<Partition>)>,
+    /// The server sends a Relation message for a partitioned table, and then one for the partition
+    /// to which the next change belongs. This holds the table's OID, and the partition once it has
+    /// arrived.
+    pending_partition_description: Option<(u32, Option<Partition>)>,
     /// The last change of the open transaction.
     transaction: Option<ChangeMetadata>,
     /// The LSN at which the stream ends, if a snapshot continues from there.
@@ -80,11 +81,12 @@ struct Output<'a> {
     events: &'a mut Events,
     /// The ranges of records that belong to the partly copied table, each with its row's key.
     /// `discard_uncopied` later compares those keys with the copy's progress.
-    tentative: Vec<(Range<usize>, Vec<String>)>,
+    records_awaiting_key_check: Vec<(Range<usize>, Vec<String>)>,
     /// The partition of the next change, if the server has described it.
     partition: Option<u32>,
-    /// The table's OID and the transaction id of the last change that `watch` has recorded.
-    writer: Option<(u32, u32)>,
+    /// The table's OID and the transaction id of the last change that `record_for_verification` has
+    /// recorded.
+    last_recorded_transaction: Option<(u32, u32)>,
 }
 
 impl Stream {
@@ -95,7 +97,7 @@ impl Stream {
             messages: Vec::new().into_iter(),
             parser: LogicalReplicationParser::with_protocol_version(1),
             relations: HashMap::new(),
-            described: None,
+            pending_partition_description: None,
             transaction: None,
             end,
             alteration: None,
@@ -127,9 +129,9 @@ impl Stream {
             source_context,
             position,
             events,
-            tentative: Vec::new(),
+            records_awaiting_key_check: Vec::new(),
             partition: None,
-            writer: None,
+            last_recorded_transaction: None,
         };
         let mut input_bytes = 0;
         loop {
@@ -154,7 +156,7 @@ impl Stream {
         };
         if tag == b'k' {
             if self.transaction.is_none() {
-                output.position.advance(self.clamp(lsn));
+                output.position.advance(self.clamp_to_end(lsn));
             }
             return Ok(());
         }
@@ -166,7 +168,7 @@ impl Stream {
         let message = parsed.map_err(|error| malformed(&error.to_string()))?.message;
         output.partition = None;
         if !matches!(message, Message::Relation { .. } | Message::Type { .. })
-            && let Some((table, Some(partition))) = self.described.take()
+            && let Some((table, Some(partition))) = self.pending_partition_description.take()
             && !matches!(message, Message::Truncate { .. })
             && let Some(relation) = self.relations.get_mut(&table)
         {
@@ -175,7 +177,7 @@ impl Stream {
         }
         match message {
             Message::Begin { final_lsn, timestamp, xid } => {
-                output.position.advance(self.clamp(final_lsn));
+                output.position.advance(self.clamp_to_end(final_lsn));
                 self.transaction = Some(ChangeMetadata {
                     sequence: Sequence { commit: Lsn(final_lsn), change: 0 },
                     lsn,
@@ -185,7 +187,7 @@ impl Stream {
             }
             Message::Commit { end_lsn, .. } => {
                 self.transaction = None;
-                output.position.advance(self.clamp(end_lsn));
+                output.position.advance(self.clamp_to_end(end_lsn));
             }
             Message::Relation { relation_id, replica_identity, columns, .. }
                 if output.position.has_started(relation_id) =>
@@ -199,7 +201,7 @@ impl Stream {
                 replica_identity,
                 columns,
             } => {
-                if let Some((_, partition @ None)) = &mut self.described {
+                if let Some((_, partition @ None)) = &mut self.pending_partition_description {
                     *partition = Some(Partition {
                         oid: relation_id,
                         sql: format!("{}.{}", quote(&namespace), quote(&relation_name)),
@@ -271,7 +273,7 @@ impl Stream {
             && (known.has_full_identity, &known.columns) == (is_full, &columns)
             && position.lsn < known.compared_at_lsn
         {
-            self.described = Some((oid, None));
+            self.pending_partition_description = Some((oid, None));
             return Ok(());
         }
         let mut compared_at_lsn = None;
@@ -294,13 +296,13 @@ impl Stream {
             return Ok(());
         };
         let partitions = former.map(|former| former.partitions).unwrap_or_default();
-        self.described = relation.table.is_partitioned.then_some((oid, None));
+        self.pending_partition_description = relation.table.is_partitioned.then_some((oid, None));
         self.relations.insert(oid, Relation { partitions, compared_at_lsn, ..relation });
         Ok(())
     }
 
     /// Limits an LSN to the one at which the stream ends.
-    fn clamp(&self, lsn: u64) -> Lsn {
+    fn clamp_to_end(&self, lsn: u64) -> Lsn {
         self.end.map_or(Lsn(lsn), |end| end.min(Lsn(lsn)))
     }
 
@@ -484,7 +486,7 @@ impl Relation {
     /// Queries the large unchanged values that the WAL omits from an update, if the update has
     /// changed the row's key. Consumers have no row under the new key to take them from. The values
     /// may be newer than the change, in which case a later event repeats them.
-    async fn read_unchanged(
+    async fn fetch_unchanged_toast_values(
         &self,
         connection: &Connection,
         old: &[ColumnData],
@@ -551,7 +553,7 @@ impl Output<'_> {
         if let Some(xid) =
             metadata.xid.filter(|_| self.source_context.examines_files(&relation.table))
         {
-            self.watch(relation, xid, change);
+            self.record_for_verification(relation, xid, change);
         }
         if self.position.copying(relation.table.oid).is_some_and(CopyProgress::is_keyless) {
             return self.push_keyless(relation, metadata, change);
@@ -567,7 +569,7 @@ impl Output<'_> {
         if let (Some(row), Some(copying)) = (row, self.position.copying(relation.table.oid)) {
             let key = relation.key.as_ref().filter(|key| key.len() == copying.key.len());
             let key = key.ok_or_else(|| super::key_changed(&relation.table))?;
-            self.tentative.push((first..self.events.count(), super::texts(row, key)));
+            self.records_awaiting_key_check.push((first..self.events.count(), super::texts(row, key)));
         }
         Ok(())
     }
@@ -621,7 +623,7 @@ impl Output<'_> {
 
     /// Records a change for the later verification of its table's partitions. That is needed
     /// because the WAL may omit some changes, such as the truncation of a partition.
-    fn watch(&mut self, relation: &Relation, xid: u32, change: Change<'_>) {
+    fn record_for_verification(&mut self, relation: &Relation, xid: u32, change: Change<'_>) {
         let label = &relation.label;
         let alterations = &mut self.position.alterations;
         let (old, new) = match change {
@@ -637,7 +639,7 @@ impl Output<'_> {
             [old, new].map(|row| row.map(|row| relation.digest(&self.source_context.salt, row)));
         alterations.write(label, Write { xid, old, new }, self.partition.take());
         let writer = (relation.table.oid, xid);
-        if self.writer.replace(writer) != Some(writer) {
+        if self.last_recorded_transaction.replace(writer) != Some(writer) {
             alterations.commit(label, xid);
         }
     }
@@ -673,7 +675,7 @@ impl Output<'_> {
             return self.push(relation, metadata, Change::Update { before, after: new });
         }
         if !relation.is_stale {
-            relation.read_unchanged(&self.source_context.connection, old, new).await?;
+            relation.fetch_unchanged_toast_values(&self.source_context.connection, old, new).await?;
         }
         self.push(relation, metadata, Change::Delete { row: old, key_only, is_rekeyed: true })?;
         self.push(relation, metadata, Change::Create(new))
@@ -683,7 +685,7 @@ impl Output<'_> {
     /// by the copy if that is a repeat. The server compares the keys, since only it knows their
     /// order.
     async fn discard_uncopied(self) -> Result<(), Error> {
-        let Some(copying) = self.position.copying.as_ref().filter(|_| !self.tentative.is_empty())
+        let Some(copying) = self.position.copying.as_ref().filter(|_| !self.records_awaiting_key_check.is_empty())
         else {
             return Ok(());
         };
@@ -700,13 +702,13 @@ impl Output<'_> {
             })),
         );
         let parts: Vec<&str> = (0..width)
-            .flat_map(|part| self.tentative.iter().map(move |(_, key)| key[part].as_str()))
+            .flat_map(|part| self.records_awaiting_key_check.iter().map(move |(_, key)| key[part].as_str()))
             .collect();
-        let count = i32::try_from(self.tentative.len()).expect("invariant: a batch is small");
+        let count = i32::try_from(self.records_awaiting_key_check.len()).expect("invariant: a batch is small");
         let rows =
             self.source_context.connection.query(&query, &[&parts, &copying.key, &count]).await;
         let rows = rows.or_cannot(&format!("compare keys of table {}", table.label()))?;
-        for ((records, _), row) in self.tentative.into_iter().zip(rows) {
+        for ((records, _), row) in self.records_awaiting_key_check.into_iter().zip(rows) {
             match (row.get(0), copying.is_repeat) {
                 (true, true) => self.events.supersede(records, copy),
                 (true, false) => self.events.discard(records),

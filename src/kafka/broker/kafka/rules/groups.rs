@@ -25,7 +25,7 @@ use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListGroups
 use purlin_base::types::NodeId;
 use purlin_security::access::{Operation, Resource};
 
-const DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
+const GROUP_DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
 
 pub(super) fn denies(call: &Call, operation: Operation, group: &str) -> bool {
     !call.access.may(operation, Resource::group(group))
@@ -37,7 +37,7 @@ pub(in crate::kafka) fn find_coordinator(
 ) -> AuthDecision<FindCoordinatorResponse> {
     let is_transaction = request.key_type == TRANSACTION;
     let error_code =
-        if is_transaction { ErrorCode::TransactionalIdAuthorizationFailed } else { DENIED };
+        if is_transaction { ErrorCode::TransactionalIdAuthorizationFailed } else { GROUP_DENIED };
     let is_denied = |key: &str| {
         let resource = if is_transaction { Resource::transactional_id } else { Resource::group };
         !call.access.may(Operation::Describe, resource(key))
@@ -77,8 +77,8 @@ pub(in crate::kafka) fn find_coordinator(
 
 /// Needs Read on the group, and Describe on each topic that is subscribed by name. The assignment
 /// in the response is cut to the topics that this member may describe. It could have others,
-/// because the coordinator matches a regular expression against the topics that some member may
-/// describe, and members can have different principals.
+/// because members can have different principals, and the coordinator resolves a regular expression
+/// with the rights of just one member.
 pub(in crate::kafka) fn consumer_group_heartbeat(
     call: &Call,
     request: &mut ConsumerGroupHeartbeatRequest,
@@ -87,7 +87,7 @@ pub(in crate::kafka) fn consumer_group_heartbeat(
         AuthDecision::Refuse(ConsumerGroupHeartbeatResponse { error_code, ..Default::default() })
     };
     if denies(call, Operation::Read, &request.group_id) {
-        return refuse(DENIED);
+        return refuse(GROUP_DENIED);
     }
     let mut topics = request.subscribed_topic_names.iter().flatten();
     if !topics.all(|topic| call.access.may(Operation::Describe, Resource::topic(topic))) {
@@ -111,20 +111,20 @@ pub(in crate::kafka) fn consumer_group_describe(
     let refused = take_refused(&mut request.group_ids, |group| {
         denies(call, Operation::Describe, group).then(|| DescribedConsumerGroup {
             group_id: group.clone(),
-            error_code: DENIED,
+            error_code: GROUP_DENIED,
             ..Default::default()
         })
     });
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut ConsumerGroupDescribeResponse| {
-        response.groups.iter_mut().for_each(|group| hide_topics(&access, group));
+        response.groups.iter_mut().for_each(|group| hide_unauthorised_topics(&access, group));
         response.groups.extend(refused);
     })
 }
 
 /// Replaces the description with an error if the group is assigned a topic that the caller may not
 /// describe. Otherwise it removes such topics from the members' subscriptions.
-fn hide_topics(access: &Access, group: &mut DescribedConsumerGroup) {
+fn hide_unauthorised_topics(access: &Access, group: &mut DescribedConsumerGroup) {
     let sees_all = (group.members.iter())
         .flat_map(|member| [&member.assignment, &member.target_assignment])
         .flat_map(|assignment| &assignment.topic_partitions)
@@ -153,7 +153,7 @@ pub(in crate::kafka) fn describe_groups(
     let refused = take_refused(&mut request.groups, |group| {
         denies(call, Operation::Describe, group).then(|| DescribedGroup {
             group_id: group.clone(),
-            error_code: DENIED,
+            error_code: GROUP_DENIED,
             ..Default::default()
         })
     });
@@ -188,7 +188,7 @@ pub(in crate::kafka) fn delete_groups(
     request: &mut DeleteGroupsRequest,
 ) -> AuthDecision<DeleteGroupsResponse> {
     let refused = take_refused(&mut request.groups_names, |group| {
-        denies(call, Operation::Delete, group).then(|| DeletedGroup::new(group.clone(), DENIED))
+        denies(call, Operation::Delete, group).then(|| DeletedGroup::new(group.clone(), GROUP_DENIED))
     });
     AuthDecision::then(|response: &mut DeleteGroupsResponse| response.results.extend(refused))
 }

@@ -1,7 +1,8 @@
 //! Resolves the regular expressions (patterns) that a consumer group's members subscribe with to
 //! topic names. A scan matches the patterns against all topic names, in steps of bounded work. A
 //! `Step` is the coordinator's handling of one request or timer, and collects the records that it
-//! writes. A pattern's viewer is the member whose ACLs limit the topics that the pattern can match.
+//! writes. A pattern matches only topics that one of its subscribers may describe. That member is
+//! the pattern's viewer.
 
 use super::ConsumerGroups;
 use super::scan::{Scan, Search};
@@ -16,9 +17,9 @@ use purlin_base::protocol::Str;
 use std::collections::BTreeSet;
 
 /// The pause between two steps of a scan, in which the shard serves other requests.
-const GROUP_PATTERN_PAUSE_MS: i64 = 10;
-/// Milliseconds that changes of topics are gathered for before patterns are looked up again.
-const GROUP_PATTERN_DELAY_MS: i64 = 500;
+const SCAN_STEP_PAUSE_MS: i64 = 10;
+/// How long a new scan waits after topics have changed, so that it covers several changes.
+const RESCAN_DELAY_MS: i64 = 500;
 
 impl ConsumerGroup {
     /// The distinct patterns that the members subscribe with.
@@ -31,7 +32,7 @@ impl ConsumerGroups<'_> {
     /// Runs one step of matching the group's patterns, and raises the group epoch if their topics
     /// changed.
     pub(in crate::group) fn refresh_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
-        if self.look_up_patterns(step, name) {
+        if self.run_scan_step(step, name) {
             self.bump_epoch(step, name);
         }
     }
@@ -41,12 +42,12 @@ impl ConsumerGroups<'_> {
     pub(super) fn look_up_new_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         if !group.subscribed_patterns().iter().all(|pattern| group.patterns.contains_key(pattern)) {
-            self.look_up_patterns(step, name);
+            self.run_scan_step(step, name);
         }
     }
 
     /// Runs one step of the scan. Returns whether the topics of any pattern changed.
-    fn look_up_patterns(&mut self, step: &mut Step<'_>, name: &Str) -> bool {
+    fn run_scan_step(&mut self, step: &mut Step<'_>, name: &Str) -> bool {
         let Some(group) = self.table.consumer_group_mut(name) else { return false };
         let scan = match group.scan.take() {
             Some(scan) => scan,
@@ -63,7 +64,7 @@ impl ConsumerGroups<'_> {
         let is_done = scan.advance(step.topics);
         step.mark_slow_work();
         if !is_done {
-            self.timers.set(timer, step.now.monotonic_ms + GROUP_PATTERN_PAUSE_MS);
+            self.timers.set(timer, step.now.monotonic_ms + SCAN_STEP_PAUSE_MS);
             return false;
         }
         let Some(scan) = group.scan.take() else { return false };
@@ -83,9 +84,9 @@ impl ConsumerGroups<'_> {
             }
         }
         if !wanted.is_subset(&known) {
-            self.timers.set(timer, step.now.monotonic_ms + GROUP_PATTERN_PAUSE_MS);
+            self.timers.set(timer, step.now.monotonic_ms + SCAN_STEP_PAUSE_MS);
         } else if scan.is_outdated {
-            self.timers.set(timer, step.now.monotonic_ms + GROUP_PATTERN_DELAY_MS);
+            self.timers.set(timer, step.now.monotonic_ms + RESCAN_DELAY_MS);
         }
         changed.iter().for_each(|record| self.table.write(step, record));
         !changed.is_empty()
@@ -119,7 +120,7 @@ impl ConsumerGroups<'_> {
         if names.is_empty() {
             return;
         }
-        let soon_ms = step.now.monotonic_ms + GROUP_PATTERN_DELAY_MS;
+        let soon_ms = step.now.monotonic_ms + RESCAN_DELAY_MS;
         for (name, group) in &mut self.table.groups {
             let Group::Consumer(group) = group else { continue };
             if names.len() > NAMES_MAX || names.iter().any(|name| group.is_subscribed(name)) {

@@ -72,11 +72,13 @@ impl Offsets {
         self.store.bytes() + self.pending.bytes()
     }
 
-    /// Estimates the memory that committing `rows` would add. A replaced offset counts only the
-    /// bytes by which its new metadata string exceeds both the old one and `OFFSET_BYTES`, the
-    /// estimate for one offset. Offsets can share one copy of equal metadata, and changing one of
-    /// them then needs another copy. Once memory is exhausted, that copy counts in full, unless it
-    /// is short and the group has members.
+    /// Estimates the memory that committing `rows` would add. A new offset costs `OFFSET_BYTES`
+    /// plus its metadata string. A replaced offset costs only the growth of that string, and the
+    /// old string counts as at least `OFFSET_BYTES` long.
+    ///
+    /// Offsets can share one copy of equal metadata, and changing one of them then needs another
+    /// copy. Once memory is exhausted, that copy counts in full, unless it is short and the group
+    /// has members.
     pub(super) fn growth(
         &self,
         group: &str,

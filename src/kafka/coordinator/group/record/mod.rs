@@ -96,7 +96,7 @@ pub enum Record {
         /// Epoch and partitions.
         value: Option<CurrentMemberValue>,
     },
-    /// The topics that a consumer group's pattern, a subscription by regular expression, matches.
+    /// The topics that match a regular expression with which a consumer group subscribes.
     Pattern {
         /// The group.
         group: Str,
@@ -135,7 +135,7 @@ fn value<M: Message + layout::VersionedValue>(value: Option<&M>) -> Option<Bytes
 
 /// Writes an absent `classic` field (tag 0) as an explicit null, because Kafka assumes that a
 /// member without that field uses the classic protocol.
-fn with_classic(mut member: MemberValue) -> MemberValue {
+fn with_explicit_null_classic(mut member: MemberValue) -> MemberValue {
     if member.classic.is_none() {
         member.unknown_tagged_fields.push(0, Bytes::from_static(&[0]));
     }
@@ -181,7 +181,7 @@ impl Record {
                 (versioned(kind::CONSUMER_GROUP, &group_key(group)), value(consumer.as_ref()))
             }
             Self::Member { group, member, value: metadata } => {
-                let metadata = metadata.clone().map(with_classic);
+                let metadata = metadata.clone().map(with_explicit_null_classic);
                 (versioned(kind::MEMBER, &member_key(group, member)), value(metadata.as_ref()))
             }
             Self::Target { group, value: target } => {

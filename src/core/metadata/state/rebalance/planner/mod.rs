@@ -80,8 +80,8 @@ struct ItemsByNode {
     totals: BTreeMap<NodeId, usize>,
     /// Each node's share. The map is empty if all nodes should have equal numbers.
     shares: BTreeMap<NodeId, i64>,
-    /// The sum of the shares, or 1 without shares. [`Self::excess`] is scaled by this factor, so
-    /// that it stays an integer.
+    /// The excess that equals one item: the sum of the shares, or 1 without shares.
+    /// [`Self::excess`] is scaled by this factor, so that it stays an integer.
     unit: i64,
     /// How many items the nodes with shares have together, by topic. The key `None` stands for all
     /// topics.
@@ -116,8 +116,9 @@ impl ItemsByNode {
         self.held(topic, node) * self.unit - due.map_or(0, |(share, sum)| share * sum)
     }
 
-    /// Whether an item should move between nodes with these excesses: they are two items apart, or
-    /// one is a whole item off its share and the other is off in the opposite direction.
+    /// Whether an item should move from a node with the excess `high` to one with `low`. It should
+    /// if they are at least two items apart. It also should if one is above its share and the other
+    /// below, and either is off by a whole item.
     fn is_uneven(&self, high: i64, low: i64) -> bool {
         high - low >= 2 * self.unit || (high > 0 && low < 0 && high.max(-low) >= self.unit)
     }
