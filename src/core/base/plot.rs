@@ -58,7 +58,7 @@ pub fn page(title: &str, heading: &str, body: &str) -> String {
 pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String {
     let end = seconds.max(f64::MIN_POSITIVE);
     let values = curves.iter().flat_map(|(_, values)| values.iter().flatten());
-    let top = round_up(values.fold(1.0, |top: f64, value| top.max(*value)));
+    let top = round_up_to_one_digit(values.fold(1.0, |top: f64, value| top.max(*value)));
     let y_of = |value: f64| HEIGHT - value / top * (HEIGHT - LEGEND_HEIGHT);
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {LABELLED_HEIGHT}\">\n");
     for band in bands {
@@ -117,12 +117,12 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
 }
 
 /// Rounds up to one significant digit, for a scale that is easy to read. `value` is at least 1.
-fn round_up(value: f64) -> f64 {
+fn round_up_to_one_digit(value: f64) -> f64 {
     let unit = 10f64.powi(value.log10() as i32);
     (value / unit).ceil() * unit
 }
 
-/// Pictures made by [`curves`], each below its heading, as one SVG file that needs no page.
+/// Stacks charts that [`curves`] has drawn into one standalone SVG file, each below its heading.
 #[must_use]
 pub fn sheet(pictures: &[(&str, String)]) -> String {
     let top_of = |index: usize| MARGIN + index as f64 * (LABELLED_HEIGHT + MARGIN);

@@ -35,8 +35,8 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
     fn raft(&self, node: NodeId, address: &str, call: RaftCall, within: Duration)
     -> ResponseFuture;
 
-    /// Waits up to `within` for a connection that control calls to a node can be made on; sends
-    /// nothing.
+    /// Waits up to `within` until the connection for control calls to a node is open. It sends no
+    /// call.
     fn connect(
         &self,
         node: NodeId,

@@ -1,4 +1,4 @@
-//! Validates a setting's value against its row, which is its definition in a table of settings.
+//! Validates a setting's value against the setting's definition.
 //!
 //! A few settings have checks of their own here, so this module depends on the table of broker
 //! settings.
@@ -7,7 +7,7 @@ use super::{ConfigKind, Owner, Setting, ValidValues, entries};
 use purlin_base::types::PartitionIndex;
 
 impl Setting {
-    /// Checks a value against the row's type and valid values.
+    /// Checks a value against this setting's type and valid values.
     ///
     /// # Errors
     /// Returns a message that tells the user why the value is refused.
@@ -15,8 +15,8 @@ impl Setting {
         check(self, value)
     }
 
-    /// Checks a broker config that a node's own settings give. It also fails for a config that only
-    /// the cluster, a topic or a command may set.
+    /// Checks a value that is given in a node's startup settings. Besides an invalid value, it
+    /// refuses a config that only the cluster, a topic or a command may set.
     ///
     /// # Errors
     /// Returns a message that tells the user why the config is refused.
@@ -69,7 +69,7 @@ fn check(definition: &Setting, value: &str) -> Result<(), String> {
             "write a URL such as https://api.example/kafka, without a login or a query".to_owned(),
         );
     }
-    match check_kind(definition.kind, value).and_then(|()| check_valid(definition.valid, value)) {
+    match check_kind(definition.kind, value).and_then(|()| check_allowed_values(definition.valid, value)) {
         Ok(()) => Ok(()),
         Err(why) => refuse(why),
     }
@@ -135,19 +135,19 @@ pub fn partition_rate(entry: &str) -> Option<(PartitionIndex, u64)> {
 }
 
 /// Checks that a value of the right type is among those that `valid` allows.
-fn check_valid(valid: ValidValues, value: &str) -> Result<(), String> {
+fn check_allowed_values(valid: ValidValues, value: &str) -> Result<(), String> {
     let trimmed = value.trim();
     // The fallback to 0 is never used, because `check_kind` has accepted the value.
     let number = || trimmed.parse::<i64>().unwrap_or(0);
     match valid {
         ValidValues::Any => Ok(()),
-        ValidValues::AtLeast(min) => at_least(number(), min),
-        ValidValues::Between(min, max) => between(number(), min, max),
+        ValidValues::AtLeast(min) => check_at_least(number(), min),
+        ValidValues::Between(min, max) => check_between(number(), min, max),
         ValidValues::DefaultOrBetween(default, min, max) => {
             if number() == default {
                 Ok(())
             } else {
-                between(number(), min, max)
+                check_between(number(), min, max)
             }
         }
         ValidValues::BetweenFractions(min, max) => {
@@ -195,12 +195,12 @@ fn check_valid(valid: ValidValues, value: &str) -> Result<(), String> {
     }
 }
 
-fn at_least(value: i64, min: i64) -> Result<(), String> {
+fn check_at_least(value: i64, min: i64) -> Result<(), String> {
     if value < min { Err(format!("it is at least {min}")) } else { Ok(()) }
 }
 
-fn between(value: i64, min: i64, max: i64) -> Result<(), String> {
-    at_least(value, min)?;
+fn check_between(value: i64, min: i64, max: i64) -> Result<(), String> {
+    check_at_least(value, min)?;
     if value > max { Err(format!("it is at most {max}")) } else { Ok(()) }
 }
 

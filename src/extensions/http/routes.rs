@@ -100,7 +100,7 @@ static ROUTES: &[Route] = routes! {
 
 /// The route at which another node redeems a ticket that this node issued. A ticket is a login for
 /// one read, which fits in a URL.
-static REDEEM: Route = Route {
+static REDEEM_TICKET_ROUTE: Route = Route {
     method: "POST",
     pattern: tickets::REDEEM_PATH,
     label: "ticket",
@@ -112,8 +112,8 @@ fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {
     std::future::ready(call.params(&[]).map(|_| json(include_str!("openapi.json"))))
 }
 
-/// The name under which a caller's share of listings and response memory is counted.
-fn owner(caller: &Caller) -> String {
+/// The name under which a caller's listings and response memory are counted against its share.
+fn memory_owner(caller: &Caller) -> String {
     purlin_http_server::owner(caller.principal().name(), caller.address())
 }
 
@@ -137,23 +137,23 @@ impl Route {
         let call = Call::new(head, body, path_params, caller, transport);
         match self.response_kind {
             ResponseKind::Records => (self.handler)(call).await,
-            ResponseKind::Listing => Box::pin(self.list(call)).await,
+            ResponseKind::Listing => Box::pin(self.run_listing(call)).await,
             ResponseKind::Bounded => Box::pin(self.run_and_charge(call)).await,
         }
     }
 
     /// Runs a `Listing` handler within the caller's share of listings and response memory.
-    async fn list(&self, call: Call) -> Result<Response, Error> {
+    async fn run_listing(&self, call: Call) -> Result<Response, Error> {
         let port = call.port();
         let build = || (self.handler)(call.without_body());
-        port.responses().build(&owner(call.caller()), Some(port.listings()), build).await
+        port.responses().build(&memory_owner(call.caller()), Some(port.listings()), build).await
     }
 
     /// Runs a `Bounded` handler, and then charges its response to the caller's share of memory.
     async fn run_and_charge(&self, call: Call) -> Result<Response, Error> {
         let caller = call.caller().clone();
         let response = (self.handler)(call).await?;
-        let owner = owner(&caller);
+        let owner = memory_owner(&caller);
         caller.port().responses().charge(&owner, response).await.map_err(Error::response_lost)
     }
 
@@ -185,7 +185,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
 
 /// As [`find`], with the route that only other nodes may use.
 pub(crate) fn find_forwarded(method: &Method, path: &str) -> Option<&'static Route> {
-    find(method, path).or_else(|| REDEEM.matches(path).then_some(&REDEEM))
+    find(method, path).or_else(|| REDEEM_TICKET_ROUTE.matches(path).then_some(&REDEEM_TICKET_ROUTE))
 }
 
 /// `HEAD` is served as `GET`, and the server leaves out the body.

@@ -27,7 +27,7 @@ pub(super) fn create(
 ) -> Vec<TopicResult<()>> {
     let mut copy = state.clone();
     let mut changes = Delta::default();
-    let mut load = ReplicaCounts::default();
+    let mut replica_counts = ReplicaCounts::default();
     let mut name_counts: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &command.topics {
         *name_counts.entry(topic.name.clone()).or_default() += 1;
@@ -40,7 +40,7 @@ pub(super) fn create(
             let outcome = if name_counts.get(&name).is_some_and(|count| *count > 1) {
                 Err(Refusal::new(RefusalKind::InvalidRequest, "Duplicate topic name."))
             } else {
-                create_one(&mut copy, &mut load, more, &mut changes)
+                create_one(&mut copy, &mut replica_counts, more, &mut changes)
             };
             TopicResult { name, outcome }
         })
@@ -52,10 +52,11 @@ pub(super) fn create(
     results
 }
 
-/// Adds the partitions of one topic. `load` counts each node's replicas, to enforce their limit.
+/// Adds the partitions of one topic. `replica_counts` counts each node's replicas, to enforce their
+/// limit.
 fn create_one(
     state: &mut State,
-    load: &mut ReplicaCounts,
+    replica_counts: &mut ReplicaCounts,
     more: MorePartitions,
     delta: &mut Delta,
 ) -> Result<(), Refusal> {
@@ -65,8 +66,8 @@ fn create_one(
             format!("there is no topic '{}'", more.name),
         ));
     };
-    let added = added_partitions(state, load, &topic, &more)?;
-    load.add(state, &more.name, &added)?;
+    let added = added_partitions(state, replica_counts, &topic, &more)?;
+    replica_counts.add(state, &more.name, &added)?;
     append(state, &topic, added, delta);
     if more.assignments.is_some() {
         // Manually assigned partitions are pinned, which keeps a rebalance from moving them.
@@ -91,7 +92,7 @@ pub(super) fn append(state: &mut State, topic: &Topic, added: Vec<Partition>, de
 /// Validates the request `more`, and returns the partitions that it adds.
 fn added_partitions(
     state: &State,
-    load: &mut ReplicaCounts,
+    replica_counts: &mut ReplicaCounts,
     topic: &Topic,
     more: &MorePartitions,
 ) -> Result<Vec<Partition>, Refusal> {
@@ -120,7 +121,7 @@ fn added_partitions(
     check_bounds(state, additional)?;
     let factor = topic.partitions.first().map_or(1, |first| first.target().len());
     match &more.assignments {
-        Some(assignments) => assigned(state, assignments, additional, current, factor),
+        Some(assignments) => from_exact_assignment(state, assignments, additional, current, factor),
         None => {
             let request = PlacementRequest {
                 topic: &more.name,
@@ -129,7 +130,7 @@ fn added_partitions(
                 count: additional,
                 factor,
             };
-            place_new(state, load, &request)
+            place_new(state, replica_counts, &request)
         }
     }
 }
@@ -147,7 +148,7 @@ pub(super) struct PlacementRequest<'a> {
 /// nodes are left out, and so are nodes that would exceed their limit of replicas.
 pub(super) fn place_new(
     state: &State,
-    load: &mut ReplicaCounts,
+    replica_counts: &mut ReplicaCounts,
     request: &PlacementRequest<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
     let mut candidates = Candidate::all(state);
@@ -166,8 +167,8 @@ pub(super) fn place_new(
         return Err(Refusal::new(RefusalKind::InvalidReplicationFactor, message));
     }
     loop {
-        let partitions = place_on(state, &candidates, request)?;
-        let overloaded = load.overloaded(state, request.topic, &partitions);
+        let partitions = place_among(state, &candidates, request)?;
+        let overloaded = replica_counts.overloaded(state, request.topic, &partitions);
         let Some(refusal) = overloaded.values().next() else { return Ok(partitions) };
         candidates.retain(|node| {
             !overloaded.contains_key(&node.id)
@@ -181,7 +182,7 @@ pub(super) fn place_new(
 }
 
 /// Builds the requested partitions on brokers that are chosen among `candidates`.
-fn place_on(
+fn place_among(
     state: &State,
     candidates: &[Candidate],
     &PlacementRequest { id, first, count, factor, .. }: &PlacementRequest<'_>,
@@ -195,7 +196,7 @@ fn place_on(
         let partitions = state.topic_by_id(id).into_iter().flat_map(|topic| topic.partitions());
         partitions.take(first).map(|(_, partition)| partition.target()).collect()
     });
-    placement::place(candidates, seed(id), first, count, factor, earlier.as_deref())?
+    placement::place(candidates, placement_seed(id), first, count, factor, earlier.as_deref())?
         .into_iter()
         .map(|replicas| {
             election::new_partition(replicas, &statuses).ok_or_else(|| {
@@ -209,7 +210,7 @@ fn place_on(
 }
 
 /// Builds the `additional` partitions from a manual assignment, which must cover exactly those.
-fn assigned(
+fn from_exact_assignment(
     state: &State,
     assignments: &[Vec<NodeId>],
     additional: usize,
@@ -290,7 +291,7 @@ pub(super) fn check_assignment(
 }
 
 /// The seed of a topic's placement, which is part of its random id.
-fn seed(id: TopicId) -> u64 {
+fn placement_seed(id: TopicId) -> u64 {
     // The first bytes of a version 4 id carry fixed bits; the last eight are random but for two.
     id.0[8..].iter().fold(0, |seed, byte| (seed << 8) | u64::from(*byte))
 }

@@ -53,7 +53,7 @@ impl Partition {
 pub struct TieredLog<'a>(&'a Partition);
 
 impl TieredLog<'_> {
-    /// The remote tier as `pointer` describes it.
+    /// A handle for reading this partition's remote tier through the manifest that `pointer` names.
     pub fn at(self, pointer: Pointer) -> TierRef {
         TierRef {
             topic: self.0.topic_id,
@@ -74,19 +74,19 @@ impl TieredLog<'_> {
     }
 
     /// The offsets that only the bucket has, if there are any.
-    fn evicted(self) -> Option<RemoteOnlyRange> {
+    fn remote_only_range(self) -> Option<RemoteOnlyRange> {
         let inner = self.0.lock();
         inner.history.evicted(inner.log.as_ref()?)
     }
 
     /// Whether only the bucket has this offset.
     pub fn is_remote(self, offset: Offset) -> bool {
-        self.evicted().is_some_and(|evicted| evicted.offsets.contains(&offset))
+        self.remote_only_range().is_some_and(|evicted| evicted.offsets.contains(&offset))
     }
 
     /// The size of the block that holds `offset`, if reading there would wait for the bucket.
     pub fn missing_bytes(self, offset: Offset) -> Option<u64> {
-        let evicted = self.evicted().filter(|evicted| evicted.offsets.contains(&offset))?;
+        let evicted = self.remote_only_range().filter(|evicted| evicted.offsets.contains(&offset))?;
         self.0.tiers.reader().ok()?.missing_bytes(self.at(evicted.pointer), offset)
     }
 
@@ -111,9 +111,9 @@ impl TieredLog<'_> {
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
-    /// The first batches of a range from the copy of the log (*snapshot*) that was uploaded for a
-    /// restore point, which is a backup in the bucket. The snapshot is not used below the
-    /// compaction horizon, where tombstones may be gone and it could bring back a deleted value.
+    /// Reads the first batches of a range from the *snapshot*, a copy of the log that was uploaded
+    /// for a backup (a restore point). The snapshot is not used below the compaction horizon.
+    /// Tombstones may be gone there, so it could bring back a deleted value.
     async fn read_snapshot(self, offsets: Range<Offset>) -> Option<Bytes> {
         let (epoch, prefix, Snapshot { pointer, .. }) = self.0.restore_point.snapshot()?;
         let first = self.0.history().horizon()?.offset.max(pointer.first.0);
@@ -208,16 +208,16 @@ impl TieredLog<'_> {
             Ok(matched) => Ok(matched.map_or(local, listed)),
             // The manifest changed during the search, and retention may have deleted objects that
             // the older one lists. So the client retries, and no fault is recorded.
-            Err(_) if self.evicted().is_none_or(|current| current.pointer != evicted.pointer) => {
+            Err(_) if self.remote_only_range().is_none_or(|current| current.pointer != evicted.pointer) => {
                 Err(Error::OffsetNotAvailable)
             }
             Err(error) => Err(self.note_fault(evicted.offsets.start, error)),
         }
     }
 
-    /// Looks up the end of a leader epoch in the remote tier, if the local log no longer has it. If
-    /// the bucket fails or is slow, `local` is returned, which is safe: it makes no consumer of
-    /// committed records move its position back.
+    /// Looks up the end of a leader epoch in the remote tier, if the local log no longer has it.
+    /// `local` is the local log's answer, and is returned if the bucket fails or is slow. That is
+    /// safe, because it makes no consumer of committed records move its position back.
     pub async fn epoch_end_in_tiers(
         self,
         requested: LeaderEpoch,
@@ -225,7 +225,7 @@ impl TieredLog<'_> {
         deadline: Instant,
     ) -> (LeaderEpoch, Offset) {
         let evicted =
-            self.evicted().filter(|evicted| local.0.is_known() && local.1 <= evicted.offsets.end);
+            self.remote_only_range().filter(|evicted| local.0.is_known() && local.1 <= evicted.offsets.end);
         let Some(evicted) = evicted.filter(|evicted| requested < evicted.pointer.last_epoch) else {
             return local;
         };
@@ -252,7 +252,7 @@ impl TieredLog<'_> {
     /// consumer needs it.
     pub async fn probe_reads(self) {
         if let Some(RemoteOnlyRange { pointer, offsets, .. }) =
-            self.evicted().filter(|_| self.0.tiers.fault_offset().is_none())
+            self.remote_only_range().filter(|_| self.0.tiers.fault_offset().is_none())
             && let Ok(reader) = self.0.tiers.reader()
             && let Some(error) = reader.probe(self.at(pointer)).await
         {
@@ -266,7 +266,7 @@ impl TieredLog<'_> {
         let Some(offset) = self.0.tiers.fault_offset() else {
             return;
         };
-        if let Some(evicted) = self.evicted().filter(|evicted| evicted.offsets.contains(&offset))
+        if let Some(evicted) = self.remote_only_range().filter(|evicted| evicted.offsets.contains(&offset))
             && self.read_remote(evicted.pointer, offset..offset.next(), 0, false).is_err()
         {
             return;

@@ -26,8 +26,8 @@ pub struct Policy {
     allows_without_acls: bool,
 }
 
-/// The cluster's ACLs and the memberships of users in access groups, as one node enforces them at
-/// one moment.
+/// The rules that one node enforces at one moment: the cluster's ACLs, and which users belong to
+/// which access groups.
 #[derive(Debug, Clone, Copy)]
 pub struct EnforcedRules<'a> {
     pub rules: &'a Rules,
@@ -180,16 +180,16 @@ impl Policy {
     ) -> bool {
         // This stands for a resource that no ACL names literally. No real name contains a NUL, so
         // no literal ACL matches a name that ends in one. Only prefixes and the wildcard do.
-        const UNNAMED: &str = "\0";
+        const NO_LITERAL_MATCH: &str = "\0";
         let allows =
             |name: &str| self.allows(enforced, session, operation, Resource { kind, name });
         let patterns = enforced.rules.acls().of_type(kind);
         let mut candidates =
             patterns.flat_map(|pattern| pattern.matching_acls(enforced, session, operation));
-        allows(UNNAMED)
+        allows(NO_LITERAL_MATCH)
             || candidates.any(|acl| match acl.pattern_type {
                 PatternType::Literal => acl.name != WILDCARD && allows(&acl.name),
-                PatternType::Prefixed => allows(&format!("{}{UNNAMED}", acl.name)),
+                PatternType::Prefixed => allows(&format!("{}{NO_LITERAL_MATCH}", acl.name)),
             })
     }
 }

@@ -24,9 +24,9 @@ pub const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";
 
 /// The prefix of the new node's HMAC input. Each side has its own, so that a proof cannot be
 /// echoed.
-const JOINER: &[u8] = b"joiner";
+const JOINER_PROOF_PREFIX: &[u8] = b"joiner";
 /// The prefix of the member's HMAC input.
-const MEMBER: &[u8] = b"member";
+const MEMBER_PROOF_PREFIX: &[u8] = b"member";
 
 /// A secret that the operator gives to every node.
 #[derive(Clone)]
@@ -87,7 +87,7 @@ pub struct Denial {
     pub message: String,
 }
 
-fn is_equal(left: &[u8], right: &[u8]) -> bool {
+fn is_equal_in_constant_time(left: &[u8], right: &[u8]) -> bool {
     constant_time::verify_slices_are_equal(left, right).is_ok()
 }
 
@@ -113,13 +113,13 @@ impl JoinCredential {
             Self::Token(token) => Some(token.claim),
             Self::Secret(_) => None,
         };
-        Request { claim, proof: mac(self.key(), &[JOINER, binding]) }
+        Request { claim, proof: mac(self.key(), &[JOINER_PROOF_PREFIX, binding]) }
     }
 
     /// Checks the member's proof, and returns the cluster's CAs.
     pub fn accept(&self, binding: &[u8], grant: Grant) -> Result<Keyring, Error> {
         let keyring = Zeroizing::new(grant.keyring);
-        if !is_equal(&grant.proof, &mac(self.key(), &[MEMBER, binding, &keyring])) {
+        if !is_equal_in_constant_time(&grant.proof, &mac(self.key(), &[MEMBER_PROOF_PREFIX, binding, &keyring])) {
             return Err(Error("it does not know the token or secret; check --seed".to_owned()));
         }
         Keyring::parse(&keyring).map_err(|error| Error(format!("its CA is unusable: {error}")))
@@ -155,7 +155,7 @@ impl Request {
                 return deny("not_configured", text);
             }
         };
-        if !is_equal(&self.proof, &mac(&*key, &[JOINER, binding])) {
+        if !is_equal_in_constant_time(&self.proof, &mac(&*key, &[JOINER_PROOF_PREFIX, binding])) {
             return deny("bad_credentials", mismatch_message);
         }
         if let Some(claim) = self.claim.filter(|claim| claim.expires_at_s <= now_s) {
@@ -164,6 +164,6 @@ impl Request {
             return deny("expired", &text);
         }
         let keyring = keyring.to_bytes().to_vec();
-        Ok(Grant { proof: mac(&*key, &[MEMBER, binding, &keyring]), keyring })
+        Ok(Grant { proof: mac(&*key, &[MEMBER_PROOF_PREFIX, binding, &keyring]), keyring })
     }
 }

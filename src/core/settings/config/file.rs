@@ -107,7 +107,7 @@ pub(super) fn parse_toml(text: &str) -> Result<Entries, String> {
         })
     })?;
     let mut entries = Entries::new();
-    flatten("", &table, &mut entries)?;
+    flatten_table("", &table, &mut entries)?;
     Ok(entries)
 }
 
@@ -126,12 +126,12 @@ pub(super) fn is_bare_key(key: &str) -> bool {
 }
 
 /// Adds the values of `table` to `entries`, with the keys of nested tables joined by dots.
-fn flatten(prefix: &str, table: &toml::Table, entries: &mut Entries) -> Result<(), String> {
+fn flatten_table(prefix: &str, table: &toml::Table, entries: &mut Entries) -> Result<(), String> {
     for (name, value) in table {
         let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
         let text = match value {
             toml::Value::Table(inner) => {
-                flatten(&key, inner, entries)?;
+                flatten_table(&key, inner, entries)?;
                 continue;
             }
             toml::Value::String(text) => text.clone(),

@@ -1,8 +1,8 @@
 //! Appends batches: validates and stamps them, rolls the segment if needed, queues or writes the
 //! bytes, and then updates the indexes, epochs and producer state.
 //!
-//! A run is a sequence of batches that is stored in one segment with one write. To queue it is to
-//! leave it in the write stage, a buffer in memory that is written to the segment later. An
+//! A *run* is a sequence of batches that is stored in one segment with one write. A run can be
+//! queued in the write stage, which is a buffer in memory that is written to the segment later. An
 //! idempotency key is a client's identifier for one batch, by which a retry is recognised.
 //!
 //! Nothing is written before every check has passed, and a write that stops half-way is truncated
@@ -40,7 +40,7 @@ const SMALL_BATCH_BYTES: usize = 4 * 1024;
 
 /// How an append reaches its segment.
 #[derive(Debug, Clone, Copy)]
-struct Route {
+struct WriteOptions {
     /// Whether the bytes may stay in the write stage instead of being written at once.
     may_queue: bool,
     is_follower: bool,
@@ -95,7 +95,7 @@ impl Log {
             self.epochs.latest()
         );
         if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header)) {
-            return probe(header, &self.producers.keys, &self.config, self.segments.start());
+            return answer_key_probe(header, &self.producers.keys, &self.config, self.segments.start());
         }
         let now = self.dir.clock.now();
         let checked = incoming.checked.take();
@@ -119,7 +119,7 @@ impl Log {
                     .write_staged()
                     .map_err(|error| self.dir.append_error("appending", error))?;
             }
-            return Ok(duplicate(original, &self.config, self.segments.start()));
+            return Ok(duplicate_result(original, &self.config, self.segments.start()));
         }
         let is_key = header.has_idempotency_key();
         if !is_key
@@ -156,8 +156,8 @@ impl Log {
         let byte_range = 0..bytes.len();
         let base_offset = header.base_offset;
         let last_offset = header.last_offset();
-        let route = Route { may_queue, is_follower: false, has_gap: false };
-        self.write(&bytes, &[PendingBatch { header, marker, byte_range }], route, now)?;
+        let write_options = WriteOptions { may_queue, is_follower: false, has_gap: false };
+        self.append_run(&bytes, &[PendingBatch { header, marker, byte_range }], write_options, now)?;
         if is_key {
             self.producers.keys.mark_newest_as_leader_append();
         }
@@ -183,7 +183,7 @@ impl Log {
         origin: Origin,
     ) -> Result<LogAppendInfo, AppendError> {
         self.dir.check_open()?;
-        let mut planned = plan_replicated(&batches, self.segments.end())?;
+        let mut planned = parse_leader_batches(&batches, self.segments.end())?;
         let (Some(first), Some(last)) = (planned.first(), planned.last()) else {
             return Err(AppendError::Corrupt("there is no record batch".to_owned()));
         };
@@ -207,7 +207,7 @@ impl Log {
                 next = batch.header.next_offset();
             }
             let now = self.dir.clock.now();
-            self.write(&bytes, run, Route { may_queue: true, is_follower: true, has_gap }, now)?;
+            self.append_run(&bytes, run, WriteOptions { may_queue: true, is_follower: true, has_gap }, now)?;
             from = until;
         }
         Ok(LogAppendInfo {
@@ -241,11 +241,11 @@ impl Log {
     }
 
     /// Stores a run of batches in one segment, and updates the indexes, epochs and producer state.
-    fn write(
+    fn append_run(
         &mut self,
         bytes: &Bytes,
         run: &[PendingBatch],
-        route: Route,
+        write_options: WriteOptions,
         now: TimestampMs,
     ) -> Result<(), AppendError> {
         let Some(first) = run.first() else {
@@ -272,12 +272,12 @@ impl Log {
                 }
             }
         }
-        let gap_file = if route.has_gap { self.side_files().open_gap_index()? } else { None };
+        let gap_file = if write_options.has_gap { self.side_files().open_gap_index()? } else { None };
         let offsets =
             run.iter().map(|batch| (batch.header.base_offset, batch.header.last_offset()));
         let admitted = self.segments.admit(offsets, bytes.len() as u64);
         self.dir.require_order(admitted).map_err(|error| AppendError::Failed(error.to_string()))?;
-        self.store(bytes, route).map_err(|error| self.dir.append_error("appending", error))?;
+        self.queue_or_write(bytes, write_options).map_err(|error| self.dir.append_error("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
         let mut gap_rows = Vec::new();
@@ -353,15 +353,15 @@ impl Log {
     }
 
     /// Puts `bytes` after the last batch: into the write stage if possible, or else into the file.
-    fn store(&mut self, bytes: &Bytes, route: Route) -> io::Result<()> {
+    fn queue_or_write(&mut self, bytes: &Bytes, write_options: WriteOptions) -> io::Result<()> {
         let wal = self.dir.wal_for(self.wal_member.as_ref());
         let has_wal = wal.is_some();
         // Nothing is queued with write caching, because a record is then acknowledged without a
         // flush, and must at least have reached the file.
-        let may_queue = route.may_queue && has_wal && !self.config.write_caching;
+        let may_queue = write_options.may_queue && has_wal && !self.config.write_caching;
         let has_readers = self.readers.note_write(bytes.len() as u64);
         let is_cached =
-            has_readers || !wal.is_some_and(|wal| wal.stage.allows_direct(route.is_follower));
+            has_readers || !wal.is_some_and(|wal| wal.stage.allows_direct(write_options.is_follower));
         let segment_bytes = u64::from(self.config.segment_bytes);
         let active = self.segments.active();
         if may_queue && active.queue(bytes, segment_bytes, is_cached) {
@@ -431,14 +431,14 @@ fn marker_of(
 
 /// Answers a probe: a batch without records that asks whether its idempotency key is known. Nothing
 /// is appended. A known key gets its original offsets, and a new one gets `Offset::NONE`.
-fn probe(
+fn answer_key_probe(
     header: &BatchHeader,
     keys: &Keys,
     config: &LogConfig,
     log_start_offset: Offset,
 ) -> Result<LogAppendInfo, AppendError> {
     if let Some(original) = keys.check(header)? {
-        return Ok(duplicate(original, config, log_start_offset));
+        return Ok(duplicate_result(original, config, log_start_offset));
     }
     Ok(LogAppendInfo {
         base_offset: Offset::NONE,
@@ -451,7 +451,7 @@ fn probe(
 }
 
 /// The result of appending a batch that is already in the log as `original`.
-fn duplicate(
+fn duplicate_result(
     original: producers::BatchMetadata,
     config: &LogConfig,
     log_start_offset: Offset,
@@ -468,7 +468,7 @@ fn duplicate(
 }
 
 /// Parses a leader's batches, which must begin at `next` or later.
-fn plan_replicated(
+fn parse_leader_batches(
     batches: &Bytes,
     mut next: Offset,
 ) -> Result<SmallVec<PendingBatch, 2>, AppendError> {
@@ -591,8 +591,8 @@ struct SideFiles<'a> {
 
 impl SideFiles<'_> {
     /// Opens the gap index, which lists the batches next to offset gaps, if the log keeps one. This
-    /// is done before the run is stored, because afterwards a lack of file descriptors could no
-    /// longer be answered by refusing the run.
+    /// is done before the run is stored, so that the run can still be refused if no file descriptor
+    /// is free.
     fn open_gap_index(&mut self) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
         if self.dir.partition_id.is_none() || !self.dir.has_full_layout() {
             return Ok(None);
@@ -605,9 +605,9 @@ impl SideFiles<'_> {
         opened.map(Some).map_err(|error| self.dir.append_error("opening a gap index", error))
     }
 
-    /// Records the header fields that neither a batch's checksum nor its neighbours confirm: new
-    /// leader epochs in `epoch-starts`, and the base offsets next to an offset gap in the gap
-    /// index.
+    /// Stores a second copy of the header fields that neither a batch's checksum nor its neighbours
+    /// confirm. New leader epochs go to the file `epoch-starts`. The base offsets next to an offset
+    /// gap go to the gap index.
     fn back_up_headers(
         &mut self,
         partition_id: PartitionId,

@@ -95,8 +95,8 @@ impl Log {
     }
 }
 
-/// Finds the log start that a limit asks for: at least the present one, and never above the high
-/// watermark. It deletes nothing.
+/// Computes the log start that a retention limit asks for, and deletes nothing. The result is never
+/// below the present start or above the high watermark.
 #[derive(Debug)]
 pub struct RetentionPlanner<'a> {
     segments: &'a Segments,
@@ -129,25 +129,25 @@ impl<'a> RetentionPlanner<'a> {
 
     /// The log start that `limit` calls for.
     pub fn start_within(&self, limit: Retention) -> Result<Offset, Error> {
-        Ok(self.start_after(self.segments_too_old(limit.ms, false)?, limit))
+        Ok(self.start_after_dropping(self.count_too_old(limit.ms, false)?, limit))
     }
 
-    /// The local log start for a limit that only moves records to another tier. Neither future
-    /// timestamps nor pauses delay that.
+    /// The local log start that `limit` calls for, when the records below it stay in remote
+    /// storage. Neither future timestamps nor pauses hold that start back.
     pub fn local_start_within(&self, limit: Retention) -> Result<Offset, Error> {
-        Ok(self.start_after(self.segments_too_old(limit.ms, true)?, limit))
+        Ok(self.start_after_dropping(self.count_too_old(limit.ms, true)?, limit))
     }
 
     /// The log start after dropping the first `too_old` segments, or more if the size limit asks
     /// for that.
-    fn start_after(&self, too_old: usize, limit: Retention) -> Offset {
-        let first_kept = self.segments.get(too_old.max(self.segments_over_size_limit(limit.bytes)));
+    fn start_after_dropping(&self, too_old: usize, limit: Retention) -> Offset {
+        let first_kept = self.segments.get(too_old.max(self.count_over_size_limit(limit.bytes)));
         first_kept.map_or(self.segments.end(), Segment::base).max(self.segments.start())
     }
 
     /// The number of segments at the front that are older than `ms`. `is_tiering` says that their
     /// records only move to remote storage, so that future timestamps and pauses are ignored.
-    fn segments_too_old(&self, ms: i64, is_tiering: bool) -> Result<usize, Error> {
+    fn count_too_old(&self, ms: i64, is_tiering: bool) -> Result<usize, Error> {
         let mut count = 0;
         let Some(now) = self.clock.expiry_time(self.now).filter(|_| ms >= 0) else {
             return Ok(count);
@@ -193,7 +193,7 @@ impl<'a> RetentionPlanner<'a> {
         Ok(count)
     }
 
-    fn segments_over_size_limit(&self, bytes: i64) -> usize {
+    fn count_over_size_limit(&self, bytes: i64) -> usize {
         let Ok(bytes_max) = u64::try_from(bytes) else {
             return 0;
         };

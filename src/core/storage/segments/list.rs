@@ -180,8 +180,8 @@ impl Segments {
         Ok(indexes.len())
     }
 
-    /// Asserts that batches, given by first and last offset, continue the log, and that the indexes
-    /// can address them.
+    /// Checks that the batches continue the log, and that the indexes can address them. Each batch
+    /// is given by its first and last offset. Nothing is changed.
     pub(crate) fn admit(
         &mut self,
         batches: impl Iterator<Item = (Offset, Offset)>,
@@ -229,7 +229,8 @@ impl Segments {
         Ok(())
     }
 
-    /// Raises a recorded start to the first segment that recovery found.
+    /// Raises the log start to the base offset of the first segment that recovery found, if it is
+    /// lower.
     pub(crate) fn clamp_start(&mut self) {
         self.start = self.start.max(self[0].base());
     }
@@ -256,7 +257,8 @@ impl Segments {
         require!(first <= start && start <= end, "a log from {start} to {end} in segment {first}")
     }
 
-    /// The log's bytes from a position of the segment at `segment_index` on.
+    /// Lists the byte range of each segment up to the log end. The first range begins at `position`
+    /// in the segment at `segment_index`.
     pub(crate) fn pieces_from(
         &self,
         segment_index: usize,

@@ -19,8 +19,8 @@ use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;
 use purlin_metadata::state::mirror::{Intake, NOTES_MAX, NoteKind, Notes, Step};
 
-/// The sections of the list. Each has the part of the director's work (its *job*) that recomputes
-/// the section, and the kinds of item in it.
+/// The sections of the list. Each pairs the director's job that recomputes the section with the
+/// kinds of item in it.
 const SECTIONS: [(DirectorJob, &[&str]); 5] = [
     (DirectorJob::Topics, &["topic"]),
     (DirectorJob::Configs, &["setting", "quota"]),
@@ -29,9 +29,12 @@ const SECTIONS: [(DirectorJob, &[&str]); 5] = [
     (DirectorJob::Schemas, &["subject"]),
 ];
 
-/// Turns the failure to copy a whole kind of item into one gap named `plural`, so that the other
-/// kinds are still copied. Fails if the source is unreachable. The gap cannot be waived, because a
-/// waiver of `plural` only accepts that the mirror's login may not see those items.
+/// Turns the failure to copy a whole kind of item into one gap, so that the other kinds are still
+/// copied. `plural` is the plural of that kind, and becomes the gap's name. Fails if the source is
+/// unreachable.
+///
+/// The gap cannot be waived. A waiver of that name only accepts that the mirror's login may not see
+/// those items, and must not hide other failures.
 pub(super) async fn failure_as_gap(
     source: &Source,
     plural: &str,
@@ -67,7 +70,7 @@ pub(super) async fn rewrite(
     Ok(())
 }
 
-/// The scope of these topics, with the mirror's stored waivers.
+/// Builds the `Scope` for a readiness check, from these topics and the mirror's stored waivers.
 pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
     Scope { topics, waivers: notes(task, NoteKind::Waivers).into_keys().collect() }
 }
@@ -141,7 +144,7 @@ pub(super) async fn publish(task: &Task, job: DirectorJob, items: Vec<Item>) -> 
     rewrite(task, NoteKind::Gaps, &old, &new).await
 }
 
-fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
+fn gap_notes_as_items(notes: Notes) -> impl Iterator<Item = Item> {
     notes.into_iter().map(|(name, cause)| match name.split_once(':') {
         Some((kind @ ("topic" | "topic-config"), topic)) => {
             Item::of_topic(ItemState::LeftOut, kind, topic, cause)
@@ -165,12 +168,12 @@ pub(super) fn add_problems(task: &Task, mirror_progress: &mut MirrorProgress) {
 }
 
 /// Whether the whole mirror is cut over, so that it takes on no more topics.
-fn is_closed(task: &Task) -> bool {
+fn is_fully_cut_over(task: &Task) -> bool {
     task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.intake == Intake::Closed)
 }
 
-/// The director's items as this node knows them, which excludes the items about topics' records. A
-/// section that this node has not compared yet counts as behind.
+/// The director's items, as far as this node knows them. The items about the copying of topics'
+/// records are not among them. A section that this node has not compared yet counts as behind.
 pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     let (mut sections, awaits_schemas) = task.with_progress(|mirror_progress| {
         (
@@ -181,14 +184,14 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     sections.retain(|_, _| task.node.is_director(&task.node.image()));
     // The `Watch` job reports writes and new topics that appear at the source after a cut-over.
     let late = sections.remove(&DirectorJob::Watch);
-    if is_closed(task) {
+    if is_fully_cut_over(task) {
         return Readiness::of(late.iter().flat_map(|section| section.iter()), scope);
     }
     let mut unknown = Vec::new();
     for (job, kinds) in SECTIONS {
         let is_missing = !sections.contains_key(&job);
         if is_missing {
-            unknown.extend(as_items(stored_gaps(task, job)));
+            unknown.extend(gap_notes_as_items(stored_gaps(task, job)));
         }
         if is_missing || (job == DirectorJob::Schemas && awaits_schemas) {
             let pending = |kind| {
@@ -261,5 +264,5 @@ pub(super) async fn gather(
 /// The gaps that were stored when the mirror failed over, that is, was cut over without waiting for
 /// the source.
 pub(super) fn failover_gaps(task: &Task) -> Vec<Item> {
-    as_items(notes(task, NoteKind::FailoverGaps)).collect()
+    gap_notes_as_items(notes(task, NoteKind::FailoverGaps)).collect()
 }

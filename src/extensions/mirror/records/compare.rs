@@ -24,8 +24,9 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The most unmatched keys, whose latest record is in only one log, that a comparison keeps in
-/// memory. With more, it reads the partition in several passes, each for a range of key hashes.
+/// A key is unmatched if its latest record is in only one log. A comparison keeps at most this many
+/// such keys in memory. With more, it reads the partition in several passes, each for a range of
+/// key hashes.
 const UNMATCHED_KEYS_MAX: usize = 200_000;
 
 /// How the copy differs from its source.
@@ -109,7 +110,7 @@ impl Log<'_> {
             }
             Self::Copy(partition) => {
                 let read = logs::read(partition, offset, BYTES, Isolation::ReadCommitted);
-                timeout(STALL_TIMEOUT, read).await.unwrap_or_else(|_| unreadable(offset))
+                timeout(STALL_TIMEOUT, read).await.unwrap_or_else(|_| fail_unreadable(offset))
             }
             Self::Source(task, source, topic, index) => {
                 // A read takes only a sixteenth of the mirror's bytes per second, because several
@@ -135,7 +136,7 @@ impl Log<'_> {
     }
 }
 
-fn unreadable<T>(offset: Offset) -> Result<T> {
+fn fail_unreadable<T>(offset: Offset) -> Result<T> {
     fail(format!("offset {offset} cannot be read"))
 }
 
@@ -145,7 +146,7 @@ struct Reader<'a> {
     /// The offsets to read. The start rises if retention deletes records meanwhile.
     offsets: Range<Offset>,
     /// The offset at which the next fetch begins.
-    fetched: Offset,
+    next_fetch_offset: Offset,
     /// The committed batches that are fetched but not yet decoded.
     batches: VecDeque<Bytes>,
     /// The digests of the decoded records that are not yet compared.
@@ -156,7 +157,7 @@ impl<'a> Reader<'a> {
     fn new(log: Log<'a>, offsets: Range<Offset>) -> Self {
         Self {
             log,
-            fetched: offsets.start,
+            next_fetch_offset: offsets.start,
             offsets,
             batches: VecDeque::new(),
             records: VecDeque::new(),
@@ -171,7 +172,7 @@ impl<'a> Reader<'a> {
                         .into_iter()
                         .filter(|record| self.offsets.contains(&record.offset)),
                 ),
-                None if self.fetched < self.offsets.end => self.fetch().await?,
+                None if self.next_fetch_offset < self.offsets.end => self.fetch().await?,
                 None => break,
             }
         }
@@ -179,26 +180,26 @@ impl<'a> Reader<'a> {
     }
 
     async fn fetch(&mut self) -> Result<()> {
-        let from = self.fetched;
+        let from = self.next_fetch_offset;
         let mut empty_since = None::<RunningInstant>;
-        while self.fetched == from {
+        while self.next_fetch_offset == from {
             if empty_since.as_ref().is_some_and(|since| since.elapsed() > STALL_TIMEOUT) {
-                return unreadable(from);
+                return fail_unreadable(from);
             }
             let (bytes, aborted) = self.log.read(from).await?;
             batches::first(&bytes)?;
             for (header, batch, is_visible) in
                 Read::new(bytes.clone(), aborted).iter().map_while(Result::ok)
             {
-                self.fetched = self.fetched.max(header.next_offset());
+                self.next_fetch_offset = self.next_fetch_offset.max(header.next_offset());
                 self.batches.extend(is_visible.then(|| bytes.slice_ref(batch)));
             }
-            if self.fetched == from {
+            if self.next_fetch_offset == from {
                 empty_since.get_or_insert_with(RunningInstant::now);
                 // The read returned nothing. Either retention has deleted the offset, so the reader
                 // skips to the log start, or remote data is still loading, so it retries.
                 self.offsets.start = self.offsets.start.max(self.log.bounds().await?.start);
-                self.fetched = from.max(self.offsets.start);
+                self.next_fetch_offset = from.max(self.offsets.start);
                 sleep(Duration::from_millis(20)).await;
             }
         }
@@ -279,7 +280,7 @@ impl Comparison<'_> {
     async fn run(&self) -> Result<Option<Difference>> {
         let mut keys = 0..u64::MAX;
         while !keys.is_empty() {
-            if let Some(difference) = self.pass(&mut keys).await? {
+            if let Some(difference) = self.compare_key_range(&mut keys).await? {
                 return Ok(Some(difference));
             }
             keys = keys.end..u64::MAX;
@@ -288,7 +289,7 @@ impl Comparison<'_> {
     }
 
     /// Compares the keys whose hashes are in `keys`, and shortens that range if they are too many.
-    async fn pass(&self, keys: &mut Range<u64>) -> Result<Option<Difference>> {
+    async fn compare_key_range(&self, keys: &mut Range<u64>) -> Result<Option<Difference>> {
         let [mut copy_reader, mut source_reader] =
             self.logs.map(|log| Reader::new(log, self.offsets.clone()));
         let mut unmatched = BTreeMap::new();

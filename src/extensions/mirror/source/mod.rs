@@ -40,7 +40,7 @@ pub(super) struct Source {
 
 /// Parses a login into the settings for the source's brokers and for its schema registry. It
 /// refuses settings that would send a node's own files or environment variables to the source.
-fn parse(login: &Login) -> Result<(Security, ExternalSettings)> {
+fn parse_login(login: &Login) -> Result<(Security, ExternalSettings)> {
     let mut registry = ExternalSettings::default();
     let mut others = Vec::new();
     for (key, value) in &login.0 {
@@ -75,7 +75,7 @@ pub(super) async fn connect(
         client_id: "purlin-mirror".to_owned(),
         ..Default::default()
     };
-    Ok(Cluster::connect_with(options, parse(&settings.login)?.0).await)
+    Ok(Cluster::connect_with(options, parse_login(&settings.login)?.0).await)
 }
 
 impl Source {
@@ -108,7 +108,7 @@ impl Source {
         Self::reach(&mirror.settings).await?.expecting(&mirror.source)
     }
 
-    /// Fails unless the connected cluster has this id.
+    /// Returns this connection if its cluster has this id, and fails otherwise.
     pub(super) fn expecting(mut self, id: &str) -> Result<Self> {
         let actual = std::mem::replace(&mut self.id, id.to_owned());
         self.check_id(Some(&actual)).map(|()| self)
@@ -215,8 +215,7 @@ impl Source {
         }
     }
 
-    /// For each topic of a Purlin source that has been mirrored or moved, where it came from or
-    /// went.
+    /// Asks a Purlin source where its mirrored or moved topics came from, or where they went.
     pub(super) async fn lineages(&self) -> Result<BTreeMap<TopicId, Lineage>> {
         let all: Option<Vec<Lineage>> = self.send_command("", Command::Lineages).await?;
         Ok(all.into_iter().flatten().map(|lineage| (lineage.topic, lineage)).collect_tree())
@@ -224,7 +223,7 @@ impl Source {
 
     /// The source's schema registry, or `None` if there is none to copy.
     pub(super) async fn registry(&self) -> Result<Option<Registry>> {
-        let outside = parse(&self.settings.login)?.1;
+        let outside = parse_login(&self.settings.login)?.1;
         if self.settings.without_schemas {
             return Ok(None);
         }

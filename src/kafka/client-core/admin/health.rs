@@ -29,7 +29,7 @@ pub use advice::Advice;
 
 const TOPICS_PER_REQUEST: usize = 500;
 /// The most partitions that a reason lists by name.
-const NAMED_MAX: usize = 5;
+const LISTED_NAMES_MAX: usize = 5;
 /// The replication factor that a warning suggests, given enough nodes.
 const REPLICAS_ADVISED: usize = 3;
 
@@ -140,7 +140,7 @@ pub struct NodeFinding {
     pub finding: Finding,
 }
 
-/// A finding as a sentence about the cluster.
+/// The finding's message, prefixed with its node unless it concerns the whole cluster.
 pub fn sentence(node: NodeId, finding: &Finding) -> String {
     if Code::named(&finding.code).is_some_and(|code| code.is_cluster_wide) {
         return finding.message.clone();
@@ -169,8 +169,8 @@ pub struct Facts {
     /// Nodes that were not heard from.
     pub unreachable: BTreeSet<NodeId>,
     pub quorum: Option<QuorumInfo>,
-    /// `min.insync.replicas` of the topics that have a replica out of sync or unreachable, as far
-    /// as brokers report it.
+    /// `min.insync.replicas` by topic. It is requested only for topics with a replica that is out
+    /// of sync or unreachable, and is missing if no broker reports it.
     pub min_isr: BTreeMap<String, usize>,
     /// What each node reports about itself.
     pub reports: BTreeMap<NodeId, Report>,
@@ -284,7 +284,7 @@ enum Access {
 
 /// Decides which requests a partition can serve. `down_nodes` are the nodes that are fenced or do
 /// not answer. `can_elect` is whether the metadata can change, so that the ISR can shrink.
-fn access(
+fn partition_access(
     partition: &PartitionInfo,
     insync_needed: usize,
     unreachable: &BTreeSet<NodeId>,
@@ -360,7 +360,7 @@ pub fn evaluate(facts: &Facts) -> Health {
             }
             // A partition with fewer replicas than the minimum needs all its replicas in sync.
             let needed = minimum.min(replication.insync_needed_max);
-            let access = access(partition, needed, unreachable, &down_nodes, can_elect);
+            let access = partition_access(partition, needed, unreachable, &down_nodes, can_elect);
             let has_leader = !matches!(access, Access::Offline | Access::LeaderUnreachable);
             if has_leader
                 && !unreadable.is_empty()
@@ -387,11 +387,11 @@ pub fn evaluate(facts: &Facts) -> Health {
     // copy of some data, and the usual advice for an absent node would make it look expendable.
     let diverged =
         reports.values().flat_map(|report| report.diverged.iter().copied()).collect_tree();
-    health.reasons = reasons(&health, facts, &diverged);
+    health.reasons = collect_reasons(&health, facts, &diverged);
     health.warnings.extend(single_replica_warning(&health));
     health.warnings.extend(absence_warnings(&health, &diverged));
     health.cures = advice::of(&health);
-    health.works = works(&health);
+    health.works = describe_what_works(&health);
     health.healthy = health.reasons.is_empty();
     let impaired = !can_elect
         || !impaired_nodes.is_empty()
@@ -469,7 +469,7 @@ fn no_controller_reason(health: &Health) -> Option<String> {
 }
 
 /// What is wrong, the worst first.
-fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
+fn collect_reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut add = |cause: Cause, text: String| reasons.push(Reason { text, cause });
     if let Some(text) = no_controller_reason(health) {
@@ -519,7 +519,7 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
     }
     let mut count = |cause, names: &[String], what: &str| {
         if !names.is_empty() {
-            add(cause, count_partitions(names, health.partitions, what));
+            add(cause, describe_partitions(names, health.partitions, what));
         }
     };
     count(Cause::Offline, &health.offline, "are offline (no leader: neither read nor written)");
@@ -614,14 +614,14 @@ fn single_replica_warning(health: &Health) -> Option<Reason> {
     let what = "have a single replica (unavailable while its node is down)";
     let text = format!(
         "{}; run `purlin topic alter TOPIC --replication-factor {}`",
-        count_partitions(&health.single_replica, health.partitions, what),
+        describe_partitions(&health.single_replica, health.partitions, what),
         health.brokers.min(REPLICAS_ADVISED)
     );
     Some(Reason { text, cause: Cause::SingleReplica })
 }
 
 /// The sentence "N of `all` partitions `what`", followed by the first few names.
-fn count_partitions(names: &[String], all: usize, what: &str) -> String {
+fn describe_partitions(names: &[String], all: usize, what: &str) -> String {
     // Users' own topics come before the internal ones.
     let mut names = names.to_vec();
     names.sort_dyn_by_key(|name| name.starts_with('_'));
@@ -630,8 +630,8 @@ fn count_partitions(names: &[String], all: usize, what: &str) -> String {
 
 /// Joins the first few names, and says how many more there are.
 pub fn join_first_names(names: &[String]) -> String {
-    let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
-    let more = names.len().saturating_sub(NAMED_MAX);
+    let shown: Vec<&str> = names.iter().take(LISTED_NAMES_MAX).map(String::as_str).collect();
+    let more = names.len().saturating_sub(LISTED_NAMES_MAX);
     let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!("{}{rest}", shown.join(", "))
 }
@@ -651,7 +651,7 @@ pub fn writable_partitions(health: &Health) -> usize {
 }
 
 /// What can be relied on now.
-fn works(health: &Health) -> Vec<String> {
+fn describe_what_works(health: &Health) -> Vec<String> {
     let all = health.partitions;
     let read = readable_partitions(health) - health.unreadable.len();
     let written = writable_partitions(health);

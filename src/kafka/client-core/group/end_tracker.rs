@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Milliseconds for which the other members of a group may commit nothing before a member that is to
-/// read to the end gives up on them. Longer than a session (45 s), after which the coordinator gives
-/// the partitions of a vanished member to others.
-const CLIENT_OTHERS_IDLE_MS_MAX: u64 = 60_000;
+/// A member with `exit_at_end` stops waiting if the other members commit nothing for this long. It
+/// exceeds the session timeout (45 s), so that the coordinator has time to reassign the partitions
+/// of a vanished member.
+const OTHER_MEMBERS_IDLE_MS_MAX: u64 = 60_000;
 
 /// The time between two checks of what the other members have committed.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(300);
@@ -28,8 +28,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// Tracks the whole group's progress towards the ends of its partitions.
 #[derive(Debug)]
 pub(super) struct EndTracker {
-    /// The end that each partition had when this member joined, and how far the group has read it,
-    /// as far as known.
+    /// The group's known progress in each partition of the subscribed topics.
     partitions: BTreeMap<AssignedPartition, ReadProgress>,
     /// When the group's committed offsets were last fetched.
     last_check: Option<Instant>,
@@ -92,7 +91,8 @@ impl EndTracker {
         }
     }
 
-    /// Whether all was read, by this member or by others. Call it once this member has read all its
+    /// Updates the group's progress, and returns whether every partition was read to its end. It
+    /// may fetch the other members' committed offsets. Call it once this member has read all its
     /// own partitions.
     ///
     /// # Errors
@@ -108,7 +108,7 @@ impl EndTracker {
                 self.record_read(topic, id.partition.0, offset);
             }
         }
-        if self.unread().next().is_none() {
+        if self.unread_partitions().next().is_none() {
             return Ok(true);
         }
         if self.last_check.is_some_and(|at| at.elapsed() < CHECK_INTERVAL) {
@@ -116,7 +116,7 @@ impl EndTracker {
         }
         self.last_check = Some(Instant::now());
         let topic_partitions: Vec<TopicIdPartition> = self
-            .unread()
+            .unread_partitions()
             .map(|((topic, partition), progress)| TopicIdPartition {
                 topic: topic.clone(),
                 topic_id: progress.topic_id,
@@ -134,11 +134,11 @@ impl EndTracker {
                 );
             }
         }
-        if self.unread().next().is_none() {
+        if self.unread_partitions().next().is_none() {
             return Ok(true);
         }
         let waited = self.last_progress.elapsed();
-        if waited < Duration::from_millis(CLIENT_OTHERS_IDLE_MS_MAX) {
+        if waited < Duration::from_millis(OTHER_MEMBERS_IDLE_MS_MAX) {
             return Ok(false);
         }
         let partition =
@@ -150,12 +150,12 @@ impl EndTracker {
             };
         Err(Error::Unread {
             group: coordinator.group.to_string(),
-            partitions: self.unread().map(partition).collect(),
+            partitions: self.unread_partitions().map(partition).collect(),
             waited_ms: waited.as_millis() as u64,
         })
     }
 
-    fn unread(&self) -> impl Iterator<Item = (&AssignedPartition, &ReadProgress)> {
+    fn unread_partitions(&self) -> impl Iterator<Item = (&AssignedPartition, &ReadProgress)> {
         self.partitions.iter().filter(|(_, progress)| progress.read < progress.end)
     }
 }

@@ -46,7 +46,7 @@ use tasks::Shared;
 use tokio::time::Instant;
 
 /// The pause between two attempts to find the start offsets of new partitions.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+const START_LOOKUP_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Settings of a member.
 #[derive(Debug, Clone)]
@@ -92,8 +92,9 @@ impl Default for GroupOptions {
 pub enum Next {
     /// Read these records.
     Records(Batch),
-    /// Partitions of which records were handed out are about to go to other members: the last
-    /// chance to finish those records, and to say so. The next call gives the partitions up.
+    /// Some partitions with unfinished records are about to go to other members. This is the last
+    /// chance to finish those records and call `done`. The next call of `next` gives the partitions
+    /// up.
     Revoking,
     /// The group has read everything up to the ends that the partitions had when this member
     /// joined.
@@ -121,8 +122,8 @@ pub struct GroupConsumer {
     shared: Arc<Shared>,
     /// The partitions that this member holds, with their topics' names.
     held: BTreeMap<PartitionId, Arc<str>>,
-    /// The revocation under way: the sequence number of the commit that it waits for (0 for none),
-    /// and the partitions that are released once that commit has ended.
+    /// The revocation under way. The number identifies the commit that it waits for, or is 0 for
+    /// none. The partitions are released once that commit has ended.
     revocation: Option<(u64, Assignment)>,
     /// Whether the application was told that partitions are about to be revoked.
     has_announced_revocation: bool,
@@ -131,11 +132,12 @@ pub struct GroupConsumer {
     /// Since when that look-up has been failing.
     lookup_failing_since: Option<Instant>,
     /// The first offset handed out since [`Self::done`], by partition.
-    in_progress: BTreeMap<AssignedPartition, Offset>,
-    /// Whether a partition in `in_progress` was given up, so that its records will be read again.
+    first_unfinished_offsets: BTreeMap<AssignedPartition, Offset>,
+    /// Whether a partition in `first_unfinished_offsets` was given up, so that its records will be
+    /// read again.
     has_lost_progress: bool,
     /// Tracks the group's progress if `exit_at_end` is set.
-    ending: Option<EndTracker>,
+    end_tracker: Option<EndTracker>,
     /// How many partitions each topic had when this member joined.
     partition_counts: PartitionCounts,
     /// Dropping this ends the heartbeat and commit tasks.
@@ -204,8 +206,8 @@ impl GroupConsumer {
             let may_begin = !self.shared.lock().member.has_heartbeat_in_flight();
             if !is_reading && self.is_reconciled() {
                 let held = &self.held;
-                if let Some(ending) = &mut self.ending
-                    && ending.is_finished(&self.coordinator, held, &mut self.consumer).await?
+                if let Some(tracker) = &mut self.end_tracker
+                    && tracker.is_finished(&self.coordinator, held, &mut self.consumer).await?
                 {
                     return Ok(Next::End);
                 }
@@ -216,11 +218,11 @@ impl GroupConsumer {
                 starts = await_lookup(&mut self.start_lookup), if may_begin => self.start_reading(starts)?,
                 batch = self.consumer.next(), if is_reading => {
                     if let Some(batch) = batch? {
-                        self.in_progress.entry(batch.place()).or_insert(batch.from());
+                        self.first_unfinished_offsets.entry(batch.place()).or_insert(batch.from());
                         return Ok(Next::Records(batch));
                     }
                 }
-                () = tokio::time::sleep(end_tracker::CHECK_INTERVAL), if self.ending.is_some() && !is_reading => {}
+                () = tokio::time::sleep(end_tracker::CHECK_INTERVAL), if self.end_tracker.is_some() && !is_reading => {}
             }
         }
     }
@@ -255,7 +257,7 @@ impl GroupConsumer {
         };
         let mut offsets = GroupOffsets::new(&self.options.group);
         offsets.member = Some((membership.member, membership.epoch));
-        for (topic, partition) in self.in_progress.keys() {
+        for (topic, partition) in self.first_unfinished_offsets.keys() {
             if let Some(position) = self.consumer.position(topic, *partition) {
                 offsets.set_with_epoch(topic, *partition, position);
             }
@@ -266,7 +268,7 @@ impl GroupConsumer {
     /// Hands out again all records since the last [`Self::done`], after an aborted transaction.
     pub fn rewind(&mut self) {
         self.has_lost_progress = false;
-        for ((topic, partition), offset) in std::mem::take(&mut self.in_progress) {
+        for ((topic, partition), offset) in std::mem::take(&mut self.first_unfinished_offsets) {
             self.consumer.seek(&topic, partition, offset);
         }
     }
@@ -377,7 +379,7 @@ impl GroupConsumer {
             self.has_announced_revocation = false;
         } else if self.revocation.is_none() {
             if !self.has_announced_revocation
-                && revoked.iter().any(|partition| self.is_unfinished(*partition))
+                && revoked.iter().any(|partition| self.has_unfinished_records(*partition))
             {
                 self.has_announced_revocation = true;
                 return Ok(true);
@@ -393,7 +395,7 @@ impl GroupConsumer {
     }
 
     /// Whether records of a partition were handed out that the application is not done with.
-    fn is_unfinished(&self, id: PartitionId) -> bool {
+    fn has_unfinished_records(&self, id: PartitionId) -> bool {
         let Some(topic) = self.held.get(&id) else { return false };
         let position = self.consumer.position(topic, id.partition.0);
         let state = self.shared.lock();
@@ -416,13 +418,13 @@ impl GroupConsumer {
     fn stop_reading(&mut self, partitions: &Assignment) {
         for id in partitions {
             let Some(topic) = self.held.get(id) else { continue };
-            if let (Some(ending), Some((offset, _))) =
-                (&mut self.ending, self.consumer.position(topic, id.partition.0))
+            if let (Some(tracker), Some((offset, _))) =
+                (&mut self.end_tracker, self.consumer.position(topic, id.partition.0))
             {
-                ending.record_read(topic, id.partition.0, offset);
+                tracker.record_read(topic, id.partition.0, offset);
             }
             self.has_lost_progress |=
-                self.in_progress.remove(&(topic.clone(), id.partition.0)).is_some();
+                self.first_unfinished_offsets.remove(&(topic.clone(), id.partition.0)).is_some();
             self.consumer.unassign(topic, id.partition.0);
         }
     }
@@ -474,7 +476,7 @@ impl GroupConsumer {
         let is_retry = self.lookup_failing_since.is_some();
         self.start_lookup = Some(Box::pin(async move {
             if is_retry {
-                tokio::time::sleep(RETRY_AFTER).await;
+                tokio::time::sleep(START_LOOKUP_RETRY_PAUSE).await;
             }
             start::find(coordinator, identity, added, policy).await
         }));
@@ -520,7 +522,7 @@ impl GroupConsumer {
                 offset,
             );
             if let Some(end) =
-                self.ending.as_ref().and_then(|ending| ending.end_of(&topic_partition))
+                self.end_tracker.as_ref().and_then(|tracker| tracker.end_of(&topic_partition))
             {
                 self.consumer.stop_at(&topic_partition.topic, topic_partition.partition, end);
             }
@@ -571,7 +573,7 @@ impl GroupConsumer {
             let info = cluster.require_topic(topic).await?;
             partition_counts.insert(info.id, info.partitions.len());
         }
-        let ending = match options.exit_at_end {
+        let end_tracker = match options.exit_at_end {
             true => Some(EndTracker::at_ends_of(&cluster, &options).await?),
             false => None,
         };
@@ -601,18 +603,19 @@ impl GroupConsumer {
             has_announced_revocation: false,
             start_lookup: None,
             lookup_failing_since: None,
-            in_progress: BTreeMap::new(),
+            first_unfinished_offsets: BTreeMap::new(),
             has_lost_progress: false,
-            ending,
+            end_tracker,
             partition_counts: Arc::new(partition_counts),
             options,
             _stop: stop,
         })
     }
 
-    /// As [`Self::done`], but in some partitions only below the offset of an unfinished record.
+    /// As [`Self::done`], except for the partitions in `unfinished`. In those, only the records
+    /// below the given offset are done.
     pub fn done_except(&mut self, unfinished: &BTreeMap<AssignedPartition, Offset>) {
-        self.in_progress.clone_from(unfinished);
+        self.first_unfinished_offsets.clone_from(unfinished);
         self.has_lost_progress = false;
         let mut state = self.shared.lock();
         for (id, topic) in &self.held {

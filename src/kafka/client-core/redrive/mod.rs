@@ -1,10 +1,12 @@
 //! Redrives a share group's dead letters: sends the records that the group gave up on back to their
 //! source partitions, each once.
 //!
-//! For each batch, a run stores an *intent* that describes the batch, writes the batch, and saves
-//! its letters as *done*, so that no run sends them again. If a run is interrupted, the next one
-//! first completes its intent. The records are in no transaction, because a `read_uncommitted`
-//! group would also process those of an aborted transaction.
+//! A run sends each batch in three steps. It stores a description of the batch (the *intent*),
+//! writes the batch, and marks the batch's letters as *done*, so that no run sends them again. If a
+//! run is interrupted, the next one first completes the stored intent.
+//!
+//! The records are not sent in a transaction, because a `read_uncommitted` group would also process
+//! those of an aborted transaction.
 
 mod batch;
 mod ledger;
@@ -55,8 +57,8 @@ pub struct Options {
     pub discards: bool,
     /// When to leave the rest to the next run.
     pub deadline: Option<Instant>,
-    /// Where to start: the last run's [`Report::rest`], so that this one does not spend its time on
-    /// the same skipped letters.
+    /// Where to start. Pass the last run's [`Report::rest`], so that this run does not spend its
+    /// time on the same skipped letters.
     pub from: Option<Position>,
 }
 
@@ -97,7 +99,8 @@ pub struct Row {
 pub struct Report {
     /// The counts for each source partition.
     pub rows: BTreeMap<TopicPartition, Row>,
-    /// The number of letters for each source topic that the group does not consume.
+    /// The letters that name a source topic which the group does not consume, counted by that
+    /// topic. They are not sent.
     pub foreign: BTreeMap<String, usize>,
     /// Why the first refused record was refused.
     pub refusal: Option<Error>,

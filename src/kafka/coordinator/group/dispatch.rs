@@ -4,7 +4,7 @@
 //! A member of the classic protocol may be in a classic group or in a consumer group, and a group
 //! of any kind can be deleted. "Consumer group" means one of the KIP-848 protocol.
 //!
-//! A `Step` collects the records and responses that one call of the coordinator produces. A
+//! A `Step` is one call of the coordinator. It collects the resulting log records and responses. A
 //! `Ticket` identifies a request, so that it can be answered in a later step.
 
 use super::Groups;
@@ -24,10 +24,10 @@ use purlin_base::protocol::messages::sync_group::SyncGroupRequest;
 use purlin_base::protocol::{ErrorCode, Str};
 
 /// From this version on, SyncGroup must name the member's protocol (KIP-559).
-const PROTOCOL_REQUIRED_FROM: i16 = 5;
+const SYNC_PROTOCOL_REQUIRED_VERSION_MIN: i16 = 5;
 
 /// From this version on several members can leave at once, each with its own error.
-const BATCHED_LEAVE_FROM: i16 = 3;
+const BATCHED_LEAVE_VERSION_MIN: i16 = 3;
 
 impl Groups {
     /// Handles JoinGroup. Returns `None` if the response must wait for other members.
@@ -73,7 +73,7 @@ impl Groups {
             let error_code = ErrorCode::InvalidGroupId;
             return Response::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() });
         }
-        if caller.version < BATCHED_LEAVE_FROM {
+        if caller.version < BATCHED_LEAVE_VERSION_MIN {
             let member_id = std::mem::take(&mut request.member_id);
             request.members = vec![LeavingMember { member_id, ..Default::default() }];
         }
@@ -85,7 +85,7 @@ impl Groups {
         Response::LeaveGroup(LeaveGroupResponse {
             // The old versions do not encode `members`, so they carry the one member's error here.
             error_code: match members.first() {
-                Some(member) if caller.version < BATCHED_LEAVE_FROM => member.error_code,
+                Some(member) if caller.version < BATCHED_LEAVE_VERSION_MIN => member.error_code,
                 _ => ErrorCode::None,
             },
             members,
@@ -123,7 +123,7 @@ impl Groups {
         caller: &Caller,
         request: SyncGroupRequest,
     ) -> Option<Response> {
-        if caller.version >= PROTOCOL_REQUIRED_FROM
+        if caller.version >= SYNC_PROTOCOL_REQUIRED_VERSION_MIN
             && (request.protocol_type.is_none() || request.protocol_name.is_none())
         {
             return Some(sync_error_response(ErrorCode::InconsistentGroupProtocol));

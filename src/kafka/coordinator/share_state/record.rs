@@ -2,11 +2,13 @@
 //!
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
 //!
-//! A share-partition is stored as a snapshot and later updates, whose keys are numbered by *slot*,
-//! the update's position after the snapshot. Its owner is the partition leader that holds the
-//! latest fencing token. Its job index has the key hashes and delivery times of waiting records.
-//! Dead letters are the records that the group has given up on, and a receipt is the token with
-//! which an HTTP caller acknowledges a record.
+//! A share-partition is stored as a snapshot and later updates. An update's key has a *slot*, which
+//! is its position after the snapshot. The share-partition's *owner* is the partition leader that
+//! holds the latest fencing token.
+//!
+//! The *job index* stores the key hashes and delivery times of the records that wait for delivery.
+//! Dead letters are the records that the group has given up on. A receipt is the token with which
+//! an HTTP caller acknowledges a record.
 
 use super::api::{DeadLetterMark, Key, Range, RecordState};
 use crate::machine::{EncodedRecord, versioned};
@@ -17,7 +19,7 @@ use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 /// The kind of the record with the last fencing token that was issued.
 pub(crate) const TOKENS: i16 = 100;
-/// The kind of the record with a topic's partition count when the group first read it.
+/// The kind of the record that stores how many partitions a topic had when the group first read it.
 pub(crate) const TOPIC: i16 = 101;
 /// The kind of the record with a share-partition's whole state.
 pub(crate) const SNAPSHOT: i16 = 102;

@@ -32,21 +32,20 @@ const SCRUB_PAUSE_MS_MIN: u64 = 15_000;
 /// The pause after a scrub pass, as a multiple of the time that the pass took.
 const SCRUB_PAUSE_FACTOR: u32 = 10;
 
-/// Spaces out the pruning of removed partitions from `durable-offsets` on large nodes. The file is
-/// synced once per round, and pruned at most once in N rounds, where N is the number of partitions
-/// divided by this.
+/// Removed partitions are pruned from `durable-offsets` less often on large nodes. For every this
+/// many partitions, one more sync of that file must pass between two prunings.
 const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
 
 /// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have reserved
 /// but not used. The count runs sooner if that space may exceed its limit.
-const UNUSED_COUNT_ROUNDS: u64 = 120;
+const UNUSED_SPACE_CHECK_ROUNDS: u64 = 120;
 
 const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
 /// How often a throttled repair checks whether it may continue.
 const THROTTLE_POLL: Duration = Duration::from_millis(20);
 
 /// How many repair intervals to wait after checking this many partitions.
-fn intervals_after(partitions: usize) -> u32 {
+fn intervals_to_wait(partitions: usize) -> u32 {
     (partitions / REPAIR_PARTITIONS_PER_INTERVAL).max(1) as u32
 }
 
@@ -59,8 +58,8 @@ pub(super) async fn guard(
     tokio::join!(
         scrub(&reconciler, shutdown.clone()),
         repair(&reconciler, &metadata, shutdown.clone()),
-        resume(&reconciler, &metadata, shutdown.clone()),
-        sync_evidence(&reconciler, &metadata, shutdown),
+        release_space_and_retry(&reconciler, &metadata, shutdown.clone()),
+        keep_durable_offsets_synced(&reconciler, &metadata, shutdown),
     );
 }
 
@@ -97,7 +96,7 @@ async fn repair(
     let mut intervals = 1;
     while sleep(REPAIR_INTERVAL * intervals, &mut shutdown).await {
         let partitions = reconciler.table.sweep(&mut sweep);
-        intervals = intervals_after(partitions.len());
+        intervals = intervals_to_wait(partitions.len());
         let reconciler = Arc::clone(reconciler);
         let metadata = metadata.clone();
         let stopping = shutdown.clone();
@@ -182,7 +181,7 @@ fn repair_one(
 
 /// Releases the disk space that logs have reserved but not used, retries postponed flushes, and
 /// reopens replicas that stopped although their disk works.
-async fn resume(
+async fn release_space_and_retry(
     reconciler: &Arc<Reconciler>,
     metadata: &purlin_metadata::Handle,
     mut shutdown: Shutdown,
@@ -195,12 +194,12 @@ async fn resume(
         let mut partitions = Vec::new();
         if round >= next_check {
             partitions = reconciler.table.active();
-            next_check = round + u64::from(intervals_after(partitions.len()));
+            next_check = round + u64::from(intervals_to_wait(partitions.len()));
         }
         let reconciler = Arc::clone(reconciler);
         let metadata = metadata.clone();
         spawn::blocking("resume", move || {
-            if round.is_multiple_of(UNUSED_COUNT_ROUNDS)
+            if round.is_multiple_of(UNUSED_SPACE_CHECK_ROUNDS)
                 || reconciler.shared.may_exceed_unused_limit()
             {
                 reconciler.release_unused();
@@ -218,7 +217,7 @@ async fn resume(
 }
 
 /// Periodically syncs `durable-offsets`, and prunes partitions that this node no longer has.
-async fn sync_evidence(
+async fn keep_durable_offsets_synced(
     reconciler: &Arc<Reconciler>,
     metadata: &purlin_metadata::Handle,
     mut shutdown: Shutdown,

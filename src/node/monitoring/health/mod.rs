@@ -67,12 +67,12 @@ pub(crate) struct Health {
 impl Health {
     /// All findings, including those about single partitions.
     pub(crate) async fn findings(self: &Arc<Self>) -> Vec<Finding> {
-        self.assess().await.0
+        self.findings_and_stalled_partitions().await.0
     }
 
-    /// All findings, and the names of the partitions led here whose writes have waited too long to
-    /// commit.
-    async fn assess(self: &Arc<Self>) -> (Vec<Finding>, Vec<String>) {
+    /// Returns all findings, and the names of the stalled partitions. A partition that this node
+    /// leads is stalled if its writes have waited too long to commit.
+    async fn findings_and_stalled_partitions(self: &Arc<Self>) -> (Vec<Finding>, Vec<String>) {
         let Readiness { vitals, metadata, reconciler, broker, .. } = &*self.readiness;
         let mut findings = self.readiness.findings();
         let mut stalled = Vec::new();
@@ -143,7 +143,7 @@ impl Health {
 
     /// The report for `cluster health`, `node list`, `quorum` and `cluster upgrade`.
     async fn full_report(self: Arc<Self>) -> Report {
-        let (findings, stalled) = self.assess().await;
+        let (findings, stalled) = self.findings_and_stalled_partitions().await;
         let image = self.handles.metadata.image();
         let state = image.state();
         let versions = state.nodes().filter(|node| !node.removed).map(|node| {

@@ -16,7 +16,8 @@ use std::sync::{Arc, OnceLock};
 /// The state of the checkpoint writer.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
-    /// Held while gathering and writing, so that older offsets never replace newer ones.
+    /// Held while the offsets are gathered and written, so that older offsets never replace newer
+    /// ones.
     writing: Mutex<()>,
     /// This process's registration; set once the checksummed file may be written.
     registration: OnceLock<(ClusterId, BrokerEpoch)>,
@@ -41,7 +42,8 @@ impl Checkpoints {
 }
 
 impl<F: Fetchers> Reconciler<F> {
-    /// Enables the checksummed file, which names this process's registration.
+    /// Starts to include `replica-checkpoint` in the writes. That file holds this process's broker
+    /// epoch, so it cannot be written before the registration.
     pub(super) fn enable_replica_checkpoint(&self, image: &Image) {
         if let Some(broker) = image.broker(self.node) {
             self.checkpoints.registration.get_or_init(|| (image.cluster_id(), broker.epoch));
@@ -86,25 +88,25 @@ impl<F: Fetchers> Reconciler<F> {
     /// Replaces the checkpoint files with the current offsets. When that fails, they stay as they
     /// are.
     pub(crate) fn write_checkpoints(&self) {
-        self.write_capped(false);
+        self.gather_and_write_checkpoints(false);
     }
 
     /// As [`Self::write_checkpoints`], before a truncation. Every recovery point is capped at its
     /// high watermark, so that one write serves all the logs that truncate after a failover.
     pub(crate) fn write_checkpoints_for_truncation(&self) {
-        self.write_capped(true);
+        self.gather_and_write_checkpoints(true);
     }
 
-    /// Gathers the offsets and writes the files. With `committed_only`, no recovery point is
-    /// written above its partition's high watermark.
-    fn write_capped(&self, committed_only: bool) {
+    /// Gathers the offsets and writes the files. With `caps_at_high_watermark`, no recovery point
+    /// is written above its partition's high watermark.
+    fn gather_and_write_checkpoints(&self, caps_at_high_watermark: bool) {
         let _write_guard = self.checkpoints.writing.lock();
         let mut offsets = BTreeMap::new();
         let mut capped = Vec::new();
         for partition in self.table.all() {
             // A partition that was deleted meanwhile has no checkpoint.
             let Some(mut checkpoint) = partition.checkpoints().checkpoint() else { continue };
-            if committed_only && checkpoint.high_watermark < checkpoint.flushed {
+            if caps_at_high_watermark && checkpoint.high_watermark < checkpoint.flushed {
                 checkpoint.flushed = checkpoint.high_watermark;
                 capped.push((Arc::clone(&partition), checkpoint.flushed));
             }

@@ -25,7 +25,7 @@ pub(crate) const ROUTINE: &str = "routine";
 pub(crate) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
 /// The `cause` of a finding in which the consumer group stalled.
-const READERS: &str = "readers";
+const READERS_CAUSE: &str = "readers";
 
 /// The words by which a warning in a log speaks of loss, corruption, a bad disk or a wrong clock.
 const ALARM_WORDS: [&str; 10] = [
@@ -136,9 +136,10 @@ struct RoutineChecker<'a> {
     opened_ns: u64,
     /// The history entry in which each flow last advanced. The map is empty while no progress is
     /// required.
-    latest: BTreeMap<Flow, &'a Op>,
-    /// The same for the writes that [`Event::Owed`] names.
-    required_writes: BTreeMap<Flow, &'a Op>,
+    last_progress: BTreeMap<Flow, &'a Op>,
+    /// For each key that [`Event::Owed`] names, the history entry in which its writes last
+    /// advanced.
+    last_owed_write: BTreeMap<Flow, &'a Op>,
     pending_findings: Vec<PendingFinding<'a>>,
 }
 
@@ -156,7 +157,7 @@ struct PendingFinding<'a> {
     wait: Option<OverdueWait>,
 }
 
-/// Whether an alarm is one that a node raises by a timer, and so also when it gets no CPU.
+/// Whether a node raises this alarm after a timeout. A lack of CPU can then cause it too.
 fn is_timer_alarm(alarm: &str) -> bool {
     ["disk_hung", "disk_slow", "the disk cannot take writes"].contains(&alarm)
 }
@@ -165,7 +166,7 @@ impl<'a> RoutineChecker<'a> {
     fn report(&mut self, kind: &'static str, cause: &str, ops: &[&Op], text: &str) {
         let wait = match ops {
             _ if ["alarm", "warning"].contains(&kind) && !is_timer_alarm(cause) => None,
-            [from, to] if cause == READERS => {
+            [from, to] if cause == READERS_CAUSE => {
                 Some(OverdueWait::between(from, to, self.stall_max + REBALANCE_MAX))
             }
             [from, to] => Some(OverdueWait::between(from, to, self.stall_max)),
@@ -182,9 +183,9 @@ impl<'a> RoutineChecker<'a> {
     }
 
     /// Whether an `Open` period is in progress, and every flow has advanced since it began.
-    fn is_serving(&self) -> bool {
-        !self.latest.is_empty()
-            && self.latest.values().all(|op| !matches!(op.action, Action::Fault(_)))
+    fn have_all_flows_advanced(&self) -> bool {
+        !self.last_progress.is_empty()
+            && self.last_progress.values().all(|op| !matches!(op.action, Action::Fault(_)))
     }
 
     /// Reports a stall if `flow` made no progress for too long between the entries `from` and `to`.
@@ -192,7 +193,7 @@ impl<'a> RoutineChecker<'a> {
         let gap = Duration::from_nanos(to.time_ns.saturating_sub(from.time_ns));
         let (subject, grace) = match flow {
             Flow::Writes(_) | Flow::Transactions => ("writers", Duration::ZERO),
-            Flow::Reads(_) | Flow::Commits => (READERS, REBALANCE_MAX),
+            Flow::Reads(_) | Flow::Commits => (READERS_CAUSE, REBALANCE_MAX),
         };
         if gap <= self.stall_max + grace {
             return;
@@ -213,18 +214,18 @@ impl<'a> RoutineChecker<'a> {
             Event::Open { keys, stall_ms_max } => {
                 self.stall_max = Duration::from_millis(stall_ms_max);
                 self.opened_ns = op.time_ns;
-                self.latest = Flow::all(keys).map(|flow| (flow, op)).collect_tree();
+                self.last_progress = Flow::all(keys).map(|flow| (flow, op)).collect_tree();
             }
             Event::Closed => {
-                for (flow, from) in std::mem::take(&mut self.latest) {
+                for (flow, from) in std::mem::take(&mut self.last_progress) {
                     self.check_gap(flow, from, op);
                 }
             }
             Event::Owed { keys, stall_ms_max } => {
                 self.stall_max = Duration::from_millis(stall_ms_max);
-                let mut before = std::mem::take(&mut self.required_writes);
+                let mut before = std::mem::take(&mut self.last_owed_write);
                 for flow in keys.into_iter().map(Key).map(Flow::Writes) {
-                    self.required_writes.insert(flow, before.remove(&flow).unwrap_or(op));
+                    self.last_owed_write.insert(flow, before.remove(&flow).unwrap_or(op));
                 }
                 for (flow, from) in before {
                     self.check_gap(flow, from, op);
@@ -233,7 +234,7 @@ impl<'a> RoutineChecker<'a> {
             Event::Error { role, retriable: false, text } => {
                 self.report("error", &role, ops, &format!("the {role} gave up: {text}"));
             }
-            Event::PassedOn { role, text } if self.is_serving() => {
+            Event::PassedOn { role, text } if self.have_all_flows_advanced() => {
                 self.report("error", &role, ops, &format!("the {role} did not retry: {text}"));
             }
             Event::Finding { node, code, .. }
@@ -248,7 +249,7 @@ impl<'a> RoutineChecker<'a> {
             }
             Event::Waited { role, waited } => {
                 let open = Duration::from_nanos(op.time_ns.saturating_sub(self.opened_ns));
-                if !self.latest.is_empty() && waited.min(open) > self.stall_max {
+                if !self.last_progress.is_empty() && waited.min(open) > self.stall_max {
                     let text = format!("the {role} waited for {} ms", waited.as_millis());
                     self.report("stall", &role, ops, &text);
                 }
@@ -278,10 +279,10 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResu
                 Ok(event) => checker.observe(op, event),
                 Err(error) => results.caveats.push(format!("entry {}: {error}", op.index)),
             }
-        } else if !checker.latest.is_empty() || !checker.required_writes.is_empty() {
+        } else if !checker.last_progress.is_empty() || !checker.last_owed_write.is_empty() {
             for flow in Flow::advanced_by(op) {
                 if let Some(latest) =
-                    checker.latest.get_mut(&flow).or(checker.required_writes.get_mut(&flow))
+                    checker.last_progress.get_mut(&flow).or(checker.last_owed_write.get_mut(&flow))
                 {
                     let from = std::mem::replace(latest, op);
                     checker.check_gap(flow, from, op);

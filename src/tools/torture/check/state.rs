@@ -1,10 +1,12 @@
 //! Checks the torture workload `state`, which tests compaction, transactions, deletion and backups.
 //! Its history entries are replayed into the reference model, which knows what a reader may see.
 //!
-//! An incarnation tells a re-created topic from the earlier ones of its name. A reading, or view,
-//! is what one replica or restored backup showed of a partition, and its observer is the name of
-//! that reader. This file also counts rare states: unusual situations that a run records when it
-//! reaches them, so that the report shows what was tested.
+//! An incarnation tells a re-created topic from the earlier ones of its name. A `Reading` is what
+//! one replica or restored backup showed of a partition, and a `View` is the model's form of it.
+//! Its observer is the name of that reader.
+//!
+//! This file also counts rare states, which are unusual situations that a run has reached. The
+//! counts show in the report what was tested.
 
 use super::events::{Event, PartitionIncarnation, REACHED, Reading, Row, STATE, Source, TIERED};
 use super::results::{Anomaly, CheckResults};
@@ -19,7 +21,7 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rare states that are listed even if a run never reaches them.
-const EXPECTED: [&str; 21] = [
+const RARE_STATES: [&str; 21] = [
     "aborted records skipped",
     "audit passed",
     "backup interrupted",
@@ -44,7 +46,7 @@ const EXPECTED: [&str; 21] = [
 ];
 
 /// Further rare states that are listed in a run with tiered storage.
-const EXPECTED_TIERED: [&str; 22] = [
+const RARE_TIERED_STATES: [&str; 22] = [
     "bucket fault hit a DELETE",
     "bucket fault hit a GET",
     "bucket fault hit a LIST",
@@ -70,7 +72,7 @@ const EXPECTED_TIERED: [&str; 22] = [
 ];
 
 /// The anomalies that readings can show.
-const COVERED: [Anomaly; 9] = [
+const DETECTABLE_ANOMALIES: [Anomaly; 9] = [
     Anomaly::LostWrite,
     Anomaly::Unseen,
     Anomaly::InconsistentOffsets,
@@ -110,7 +112,7 @@ pub(super) fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&
     })
 }
 
-fn partition(topic_partition: &PartitionIncarnation) -> Partition {
+fn model_partition(topic_partition: &PartitionIncarnation) -> Partition {
     Partition {
         topic: topic_partition.topic.clone(),
         incarnation: topic_partition.incarnation,
@@ -119,7 +121,7 @@ fn partition(topic_partition: &PartitionIncarnation) -> Partition {
 }
 
 /// The facts about a write that the totals and the check for torn transactions need.
-struct WriteInfo {
+struct SentWrite {
     topic_partition: PartitionIncarnation,
     transaction: Option<u64>,
     offset: Option<i64>,
@@ -129,25 +131,25 @@ struct WriteInfo {
 #[derive(Default)]
 struct Replay {
     model: Model,
-    writes: BTreeMap<u64, WriteInfo>,
+    writes: BTreeMap<u64, SentWrite>,
     /// The readings that show only committed records.
     views: Vec<View>,
     /// The observations of groups' committed offsets.
     offset_reads: Vec<OffsetRead>,
     /// The readings that were made with `read_uncommitted`.
-    uncommitted: Vec<View>,
+    uncommitted_views: Vec<View>,
     /// The observations of the offsets that bound a tiered partition's local and remote parts.
     tier_reads: Vec<TierRead>,
     /// The look-ups of a record by its timestamp.
     seeks: Vec<Seek>,
     /// The log start offsets of restored topics and of mirrored copies.
-    copies: Vec<CopyStart>,
+    copy_starts: Vec<CopyStart>,
     /// For each observer, the index of its history entry, and the kind of replica or backup that it
     /// read.
     observers: BTreeMap<String, (u64, Source)>,
     /// The restored snapshots that claim to hold only whole transactions. Each has its entry's
     /// index, its readings, and the ids of the records that are visible after the readings' ends.
-    atomic: Vec<(u64, Vec<Reading>, Vec<u64>)>,
+    atomic_restores: Vec<(u64, Vec<Reading>, Vec<u64>)>,
 }
 
 /// Checks the entries, and adds them to the totals. Returns the anomalies that it looked for.
@@ -164,7 +166,7 @@ pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> &'static [Anomaly
     results.totals.acknowledged += acknowledged as u64;
     results.totals.unknown += (replay.writes.len() - acknowledged) as u64;
     results.totals.read += replay.views.iter().map(|view| view.records.len() as u64).sum::<u64>();
-    let covered: &[Anomaly] = if replay.views.is_empty() { &[] } else { &COVERED };
+    let covered: &[Anomaly] = if replay.views.is_empty() { &[] } else { &DETECTABLE_ANOMALIES };
     replay.validate(results);
     covered
 }
@@ -180,12 +182,12 @@ impl Replay {
                 retention_ms: retention,
             } => {
                 let policy = Policy { compaction, retention, ..Policy::default() };
-                model.create(&partition(&topic_partition), policy);
+                model.create(&model_partition(&topic_partition), policy);
             }
             Event::Sent { place: topic_partition, id, key, tombstone, transaction } => {
                 let write = Write { id, key, tombstone, transaction, sent: now, timestamp: now };
-                model.sent(&partition(&topic_partition), write);
-                self.writes.insert(id, WriteInfo { topic_partition, transaction, offset: None });
+                model.sent(&model_partition(&topic_partition), write);
+                self.writes.insert(id, SentWrite { topic_partition, transaction, offset: None });
             }
             Event::Acknowledged { id, offset } => {
                 model.acknowledged(id, offset, now);
@@ -195,10 +197,10 @@ impl Replay {
             Event::Committed(transaction) => model.committed(transaction, now),
             Event::Aborted(transaction) => model.aborted(transaction),
             Event::Deleting { place: topic_partition, offset } => {
-                model.deletion_sent(&partition(&topic_partition), offset, now);
+                model.deletion_sent(&model_partition(&topic_partition), offset, now);
             }
             Event::Starts { place: topic_partition, offset } => {
-                model.start_reported(&partition(&topic_partition), offset, now);
+                model.start_reported(&model_partition(&topic_partition), offset, now);
             }
             Event::CopyStarts {
                 observer,
@@ -210,10 +212,10 @@ impl Replay {
             } => {
                 // The copy is registered as a backup, so that its findings are not dropped as
                 // repeats of those about the source topic.
-                let observer = self.observer(op, &observer, Source::Backup);
-                self.copies.push(CopyStart {
+                let observer = self.register_observer(op, &observer, Source::Backup);
+                self.copy_starts.push(CopyStart {
                     observer,
-                    partition: partition(&topic_partition),
+                    partition: model_partition(&topic_partition),
                     start: offset,
                     at: now,
                     follows_until,
@@ -222,25 +224,25 @@ impl Replay {
                 });
             }
             Event::OffsetSent { id, group, place: topic_partition, offset, transaction } => {
-                let partition = partition(&topic_partition);
+                let partition = model_partition(&topic_partition);
                 model.offset_sent(id, Commit { group, partition, offset, transaction, sent: now });
             }
             Event::OffsetAcknowledged(id) => model.offset_outcome(id, Outcome::Acknowledged(now)),
             Event::OffsetRead { observer, group, place: topic_partition, began, ended, offset } => {
-                let observer = self.observer(op, &observer, Source::Leader);
-                let partition = partition(&topic_partition);
+                let observer = self.register_observer(op, &observer, Source::Leader);
+                let partition = model_partition(&topic_partition);
                 let read = OffsetRead { observer, group, partition, began, ended, offset };
                 self.offset_reads.push(read);
             }
-            Event::Read(reading) => self.add_view(op, &reading),
+            Event::Read(reading) => self.add_committed_view(op, &reading),
             Event::ReadUncommitted(reading) => {
                 let view = self.view(op, &reading);
-                self.uncommitted.push(view);
+                self.uncommitted_views.push(view);
             }
             Event::Tier(offsets) => {
                 let read = TierRead {
-                    observer: self.observer(op, &format!("node {}", offsets.node), Source::Leader),
-                    partition: partition(&offsets.place),
+                    observer: self.register_observer(op, &format!("node {}", offsets.node), Source::Leader),
+                    partition: model_partition(&offsets.place),
                     leader_epoch: offsets.leader_epoch,
                     began: offsets.began,
                     log_start: offsets.log_start,
@@ -254,25 +256,25 @@ impl Replay {
                 self.tier_reads.push(read);
             }
             Event::Sought { place: topic_partition, timestamp, found, records } => {
-                let observer = self.observer(op, "the leader", Source::Leader);
-                let partition = partition(&topic_partition);
+                let observer = self.register_observer(op, "the leader", Source::Leader);
+                let partition = model_partition(&topic_partition);
                 self.seeks.push(Seek { observer, partition, timestamp, found, records });
             }
             Event::Restored { atomic, readings, later } => {
-                readings.iter().for_each(|reading| self.add_view(op, reading));
-                self.atomic.extend(atomic.then_some((op.index, readings, later)));
+                readings.iter().for_each(|reading| self.add_committed_view(op, reading));
+                self.atomic_restores.extend(atomic.then_some((op.index, readings, later)));
             }
         }
     }
 
     /// Registers a unique observer name, which maps the model's findings back to this entry.
-    fn observer(&mut self, op: &Op, name: &str, source: Source) -> String {
+    fn register_observer(&mut self, op: &Op, name: &str, source: Source) -> String {
         let name = format!("{name} in entry {}", op.index);
         self.observers.insert(name.clone(), (op.index, source));
         name
     }
 
-    fn add_view(&mut self, op: &Op, reading: &Reading) {
+    fn add_committed_view(&mut self, op: &Op, reading: &Reading) {
         let view = self.view(op, reading);
         self.views.push(view);
     }
@@ -289,8 +291,8 @@ impl Replay {
             Source::Backup => (Reach::Stable, true),
         };
         View {
-            observer: self.observer(op, &reading.observer, reading.source),
-            partition: partition(&reading.place),
+            observer: self.register_observer(op, &reading.observer, reading.source),
+            partition: model_partition(&reading.place),
             began: reading.began,
             ended: reading.ended,
             start: reading.start,
@@ -302,7 +304,7 @@ impl Replay {
     }
 
     fn validate(mut self, results: &mut CheckResults) {
-        for (entry, readings, later) in &self.atomic {
+        for (entry, readings, later) in &self.atomic_restores {
             if let Some(what) = self.find_torn_transaction(readings, later) {
                 results.add_finding(Anomaly::LostWrite, &[*entry], || what);
             }
@@ -317,9 +319,9 @@ impl Replay {
         }
         let mut all = self.model.check_all();
         all.extend(
-            self.uncommitted.iter().filter_map(|view| self.model.validate_uncommitted(view)),
+            self.uncommitted_views.iter().filter_map(|view| self.model.validate_uncommitted(view)),
         );
-        all.extend(self.copies.iter().filter_map(|copy| self.model.validate_copy(copy)));
+        all.extend(self.copy_starts.iter().filter_map(|copy| self.model.validate_copy(copy)));
         all.extend(self.seeks.iter().filter_map(Seek::validate));
         for (index, read) in self.tier_reads.iter().enumerate() {
             all.extend(self.model.validate_tier(read, &self.tier_reads[..index]));
@@ -363,7 +365,7 @@ impl Replay {
 /// Lists how often the run reached each rare state. The text is empty if no workload counts them.
 pub fn rare_states(ops: &[Op]) -> String {
     let workloads = [
-        (STATE, &EXPECTED[..]),
+        (STATE, &RARE_STATES[..]),
         (share::SHARE, &share::EXPECTED[..]),
         (super::http::HTTP, &super::http::EXPECTED[..]),
     ];
@@ -371,7 +373,7 @@ pub fn rare_states(ops: &[Op]) -> String {
     let mut counts: BTreeMap<&str, usize> =
         expected.flat_map(|(_, states)| states).map(|name| (*name, 0)).collect_tree();
     if marks(ops, REACHED).any(|(_, name)| name == TIERED) {
-        counts.extend(EXPECTED_TIERED.map(|name| (name, 0)));
+        counts.extend(RARE_TIERED_STATES.map(|name| (name, 0)));
     }
     if counts.is_empty() {
         return String::new();

@@ -20,7 +20,7 @@ pub(super) struct Content {
     /// The bytes that are sure to survive a power cut.
     durable: Vec<u8>,
     /// What was done since the last sync, oldest first.
-    pending: Vec<Change>,
+    unsynced: Vec<Change>,
 }
 
 impl Content {
@@ -30,16 +30,16 @@ impl Content {
 
     pub(super) fn write(&mut self, at: usize, bytes: &[u8]) {
         overwrite(&mut self.current, at, bytes);
-        self.pending.push(Change::Write { at, bytes: bytes.to_vec() });
+        self.unsynced.push(Change::Write { at, bytes: bytes.to_vec() });
     }
 
     pub(super) fn set_len(&mut self, length: usize) {
         self.current.resize(length, 0);
-        self.pending.push(Change::SetLen(length));
+        self.unsynced.push(Change::SetLen(length));
     }
 
     pub(super) fn sync(&mut self) {
-        for change in self.pending.drain(..) {
+        for change in self.unsynced.drain(..) {
             match change {
                 Change::Write { at, bytes } => overwrite(&mut self.durable, at, &bytes),
                 Change::SetLen(length) => self.durable.resize(length, 0),
@@ -49,7 +49,7 @@ impl Content {
 
     /// Simulates a failed sync: the pages count as clean from now on, but are not durable.
     pub(super) fn sync_failed(&mut self) {
-        self.pending.clear();
+        self.unsynced.clear();
     }
 
     /// Simulates corruption of one bit, in the visible bytes, the durable ones and unsynced writes.
@@ -58,7 +58,7 @@ impl Content {
         if let Some(stored) = self.durable.get_mut(byte) {
             *stored ^= 1 << bit;
         }
-        for change in &mut self.pending {
+        for change in &mut self.unsynced {
             if let Change::Write { at, bytes } = change
                 && let Some(written) = byte.checked_sub(*at).and_then(|index| bytes.get_mut(index))
             {
@@ -67,17 +67,17 @@ impl Content {
         }
     }
 
-    /// Keeps what was synced, and a random part of the rest.
+    /// Simulates a power cut, which keeps what was synced and a random part of the rest.
     pub(super) fn crash(&mut self, rng: &mut Seeded) {
-        let pending = std::mem::take(&mut self.pending);
-        let count = pending.len();
+        let unsynced = std::mem::take(&mut self.unsynced);
+        let count = unsynced.len();
         match rng.below(5) {
             0 => {}
-            1 => pending.into_iter().for_each(|change| self.persist(change)),
+            1 => unsynced.into_iter().for_each(|change| self.persist(change)),
             2 => {
                 // The first changes survive, and the one after them is torn.
                 let intact_count = rng.below(count as u64 + 1) as usize;
-                for (index, change) in pending.into_iter().enumerate().take(intact_count + 1) {
+                for (index, change) in unsynced.into_iter().enumerate().take(intact_count + 1) {
                     if index < intact_count {
                         self.persist(change);
                     } else {
@@ -86,14 +86,14 @@ impl Content {
                 }
             }
             3 => {
-                for change in pending {
+                for change in unsynced {
                     if rng.chance(50) {
                         self.persist(change);
                     }
                 }
             }
             _ => {
-                for change in pending {
+                for change in unsynced {
                     match rng.below(3) {
                         0 => {}
                         1 => self.persist(change),

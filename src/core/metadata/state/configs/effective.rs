@@ -80,8 +80,8 @@ pub struct ConfigLayers<'a> {
     pub broker_default: Option<&'a ConfigMap>,
     /// The settings of the process.
     pub statics: &'a StaticConfigs,
-    /// The topic's replication factor, or the default for a new topic if no topic is concerned. The
-    /// default of `min.insync.replicas` depends on it.
+    /// The topic's replication factor. Without a topic, it is the factor that a new topic gets by
+    /// default. The default of `min.insync.replicas` depends on it.
     pub replicas: usize,
     /// The number of registered brokers. The default of `default.replication.factor` depends on it.
     pub brokers: usize,
@@ -103,7 +103,7 @@ impl<'a> ConfigLayers<'a> {
             // A more specific layer wins, whichever synonym it sets. Within a layer the first
             // synonym wins, which the stable sort preserves.
             synonyms.sort_dyn_by_key(|synonym| synonym.source);
-            entry(row, self.topic_value_and_source(row), synonyms)
+            build_entry(row, self.topic_value_and_source(row), synonyms)
         };
         let is_shown =
             |row: &&Setting| row.listed == Visibility::Always || self.topic_override(row).is_some();
@@ -116,7 +116,7 @@ impl<'a> ConfigLayers<'a> {
         let describe = |row: &Setting| {
             let synonyms = self.broker_synonyms(row, self.brokers);
             let first = synonyms.first().map(|synonym| (synonym.value.clone(), synonym.source));
-            entry(row, first.unwrap_or((None, ConfigSource::Default)), synonyms)
+            build_entry(row, first.unwrap_or((None, ConfigSource::Default)), synonyms)
         };
         purlin_settings::listed(purlin_settings::BROKER).map(describe).collect()
     }
@@ -128,7 +128,7 @@ impl<'a> ConfigLayers<'a> {
     pub fn broker_value(&self, name: &str) -> Option<String> {
         let row = purlin_settings::broker(name).filter(|row| row.listed == Visibility::Always)?;
         self.configured_broker_value(row)
-            .or_else(|| self.default_of(row, self.brokers))
+            .or_else(|| self.default_value(row, self.brokers))
             .map(Cow::into_owned)
     }
 
@@ -156,9 +156,9 @@ impl<'a> ConfigLayers<'a> {
         self.topic?.get(row.name()).map(String::as_str)
     }
 
-    /// The layers of broker configs that apply to this config. A value on which all nodes must
-    /// agree is not taken from one node. If an upgrade stored the cluster-wide value automatically,
-    /// a static setting of the node overrides it.
+    /// The layers of broker configs that apply to this config. If all nodes must agree on the
+    /// config, the node's own layers are left out. The cluster-wide layer is left out if an upgrade
+    /// stored its value automatically, and the node has a static setting.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
         let is_per_node = purlin_settings::owner(name) != Owner::TopicOrCluster;
         let static_wins =
@@ -171,7 +171,7 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The value of a config that is set nowhere.
-    fn default_of(&self, row: &Setting, replicas: usize) -> Option<Cow<'static, str>> {
+    fn default_value(&self, row: &Setting, replicas: usize) -> Option<Cow<'static, str>> {
         let is_single_node = self.brokers <= 1;
         Some(Cow::from(match row.unset {
             UnsetValue::InsyncMin => insync_min_of(None, replicas).to_string(),
@@ -186,7 +186,7 @@ impl<'a> ConfigLayers<'a> {
 
     fn topic_value_and_source(&self, row: &Setting) -> (Option<String>, ConfigSource) {
         let (value, source) = self.configured_topic_value(row).unzip();
-        let value = value.or_else(|| self.default_of(row, self.replicas));
+        let value = value.or_else(|| self.default_value(row, self.replicas));
         (value.map(Cow::into_owned), source.unwrap_or(ConfigSource::Default))
     }
 
@@ -226,7 +226,7 @@ impl<'a> ConfigLayers<'a> {
         let layers = self.broker_layers(row.name()).into_iter();
         let set =
             layers.filter_map(|(map, source)| Some(synonym(row, map?.get(row.name())?, source)));
-        let default = self.default_of(row, replicas);
+        let default = self.default_value(row, replicas);
         set.chain(default.map(|value| synonym(row, &value, ConfigSource::Default))).collect()
     }
 }
@@ -243,7 +243,7 @@ impl<S: BrokerScope> Source<S> for ConfigLayers<'_> {
     }
 
     fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
-        self.default_of(row, self.brokers)
+        self.default_value(row, self.brokers)
     }
 }
 
@@ -253,7 +253,7 @@ impl Source<purlin_settings::Topic> for ConfigLayers<'_> {
     }
 
     fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
-        self.default_of(row, self.replicas)
+        self.default_value(row, self.replicas)
     }
 }
 
@@ -261,7 +261,7 @@ fn synonym(row: &Setting, value: &str, source: ConfigSource) -> ConfigSynonymVal
     ConfigSynonymValue { name: row.name(), value: Some(value.to_owned()), source }
 }
 
-fn entry(
+fn build_entry(
     definition: &Setting,
     (value, source): (Option<String>, ConfigSource),
     mut synonyms: Vec<ConfigSynonymValue>,

@@ -1,7 +1,7 @@
 //! The effective settings of a share group, and the checks of its configs.
 //!
-//! A dead letter is a record that the group rejects or fails to process within the delivery limit,
-//! and that is written to another topic.
+//! The group gives up on a record if it rejects it, or fails to process it within the delivery
+//! limit. The record that is then written to another topic is called a dead letter.
 
 use super::ConfigResource;
 use super::effective::ConfigLayers;
@@ -15,7 +15,7 @@ use purlin_settings::broker::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX, GROUP_SHAR
 use purlin_settings::group::{self, DEAD_LETTER_TOPIC, SHARE_AUTO_OFFSET_RESET};
 use purlin_settings::topic::DEAD_LETTER_TOPIC_FLAG;
 
-/// The hidden group config that names the user with whose rights dead letters are written.
+/// A hidden group config that names a user. Dead letters are written with that user's rights.
 pub const DEAD_LETTER_AUTHOR: &str = "purlin.share.dead.letters.author";
 
 /// The settings in force for one share group.
@@ -38,7 +38,7 @@ pub struct ShareSettings {
     pub key_order: bool,
     /// Whether a record with the header `purlin-deliver-at` waits until that time.
     pub delays: bool,
-    /// Whether the group itself has turned delays on or off.
+    /// Whether the group's own config sets `delays`, as opposed to inheriting it.
     pub has_delay_config: bool,
     pub dead_letters: Option<DeadLetters>,
     pub session_timeout_ms: i32,
@@ -65,7 +65,7 @@ pub struct DeadLetters {
     pub topic: String,
     /// Whether a dead letter carries the record's key, value and headers.
     pub copies_record: bool,
-    /// The prefix that the cluster requires of such topics.
+    /// The prefix with which the name of every dead-letter topic must start.
     pub(crate) prefix: String,
     /// Whether the topic is created if it does not exist.
     pub auto_create: bool,

@@ -5,10 +5,10 @@
 //! segment, and on a follower that write bypasses the page cache (a direct write).
 //!
 //! Invariants:
-//! - Disk space is reserved before a batch is queued, so a full disk rejects it in time. The
-//!   exception is a few bytes for a file that is not open, while space is ample. Those bytes wait
-//!   for the next checkpoint of the write-ahead log, so that a small append opens and closes no
-//!   file.
+//! - Disk space is reserved before a batch is queued, so a full disk rejects it in time. As an
+//!   exception, a few bytes for a file that is not open need no reservation while space is ample.
+//!   They wait for the next checkpoint of the write-ahead log, so that a small append opens and
+//!   closes no file.
 //! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
 //! - A batch is acknowledged only after the kernel has it, in its segment or in the write-ahead
 //!   log. Queued bytes are only in this process's memory, so a batch that is acknowledged without a
@@ -29,9 +29,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How long the background writer waits, so that several appends share one write to the segment.
-const STAGE_MS_MAX: u64 = 1_000;
-/// The background writer waits `STAGE_MS_MAX` once for each this many files in its backlog.
-const STAGE_FILES_PER_WAIT: u64 = 2_000;
+const WRITER_WAIT_MS: u64 = 1_000;
+/// A large backlog makes the background writer wait longer: `WRITER_WAIT_MS` for every this many
+/// files.
+const BACKLOG_FILES_PER_WAIT: u64 = 2_000;
 /// The most bytes of segment write buffers that are pooled while there is load.
 const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
 
@@ -42,7 +43,7 @@ pub(crate) struct Stage {
     bytes: AtomicU64,
     bytes_max: u64,
     /// Whether a background writer is used.
-    is_threaded: bool,
+    has_background_writer: bool,
     /// Whether direct writes are allowed, for a leader's appends and for a follower's.
     allows_direct: [AtomicBool; 2],
     /// The pool of buffers for segment writes.
@@ -62,14 +63,14 @@ struct Backlog {
 }
 
 impl Stage {
-    /// Creates a stage that queues at most `bytes_max` bytes. Unless `is_threaded`, there is no
-    /// background writer: queued bytes wait for a sync or another change of their file.
-    pub(crate) fn new(bytes_max: u64, is_threaded: bool) -> Arc<Self> {
+    /// Creates a stage that queues at most `bytes_max` bytes. Unless `has_background_writer`, there
+    /// is no background writer: queued bytes wait for a sync or another change of their file.
+    pub(crate) fn new(bytes_max: u64, has_background_writer: bool) -> Arc<Self> {
         let allows = |is_follower| AtomicBool::new(DirectWrites::default().includes(is_follower));
         Arc::new(Self {
             bytes: AtomicU64::new(0),
             bytes_max,
-            is_threaded,
+            has_background_writer,
             allows_direct: [false, true].map(allows),
             buffers: Buffers::new(STAGE_BUFFERS_BYTES_MAX),
             backlog: Mutex::default(),
@@ -123,7 +124,7 @@ impl Stage {
 
     /// Has the background writer visit `file`.
     fn schedule_write(self: &Arc<Self>, file: Weak<StagedFile>) {
-        if !self.is_threaded {
+        if !self.has_background_writer {
             return;
         }
         let mut backlog = self.backlog.lock();
@@ -138,7 +139,7 @@ impl Stage {
     }
 
     fn run_writer(self: &Arc<Self>) {
-        while let Some(files) = self.next_round() {
+        while let Some(files) = self.wait_for_backlog() {
             spawn::in_parallel("segment-writer", 1, files, |file| {
                 file.upgrade().inspect(|file| file.write_in_background(self));
             });
@@ -148,12 +149,12 @@ impl Stage {
 
     /// Waits until the backlog is old or large enough. Returns its files, or `None` if there are
     /// none, which ends the writer.
-    fn next_round(&self) -> Option<Vec<Weak<StagedFile>>> {
+    fn wait_for_backlog(&self) -> Option<Vec<Weak<StagedFile>>> {
         let can_wait =
             |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_half_full(self.bytes());
         let mut backlog = self.backlog.lock();
-        let waits = (backlog.files.len() as u64 / STAGE_FILES_PER_WAIT).max(1);
-        let wait = Duration::from_millis(STAGE_MS_MAX * waits);
+        let waits = (backlog.files.len() as u64 / BACKLOG_FILES_PER_WAIT).max(1);
+        let wait = Duration::from_millis(WRITER_WAIT_MS * waits);
         self.half_full.wait_while_for(&mut backlog, can_wait, wait);
         backlog.has_writer = !backlog.files.is_empty();
         backlog.has_writer.then(|| std::mem::take(&mut backlog.files))

@@ -1,10 +1,12 @@
 //! Decides which records of a share-partition a ShareFetch gets.
 //!
 //! *Active* records are tracked in `Runs`, and only they can be acquired. *Waiting* records are
-//! kept in a compact set until they are activated. A *repeat* is a retry, or the next record of a
-//! *busy key*: one whose previous record has just finished, under key order. A *poison* record
-//! fails on every delivery. A *run* is a range of consecutive offsets with the same state. *Key
-//! order* is the mode in which the records of one key are delivered one at a time.
+//! kept in a compact set until they are activated. A *run* is a range of consecutive offsets with
+//! the same state. A *poison* record fails on every delivery.
+//!
+//! Under *key order*, the records of one key are delivered one at a time, so each becomes ready
+//! when the previous one has finished. Such a record is a *repeat*, and so is a retry. All others
+//! are *fresh*.
 //!
 //! The caller asks what to read ([`SharePartition::next_read_range`]), reads without the state's
 //! lock, and offers the batches ([`SharePartition::acquire`]), which decides again from the current
@@ -19,8 +21,8 @@ use std::ops::Range;
 
 /// When waiting records are activated for a fetch, this many are activated beyond what it asks for.
 const READY_RECORDS_SPARE: i64 = 256;
-/// Fetches in a row that may get only retries and the next records of busy keys.
-const REPEAT_FETCHES_MAX: u8 = 8;
+/// After this many fetches in a row without a fresh record, the next one skips the repeats.
+const FETCHES_WITHOUT_FRESH_RECORDS_MAX: u8 = 8;
 
 /// A stored batch.
 #[derive(Debug)]
@@ -48,34 +50,33 @@ pub(crate) struct Acquisition {
     /// Whether the fetch's record limit holds within a batch too (KIP-1206).
     is_exact: bool,
     /// Whether the response has no records of other partitions.
-    is_first: bool,
+    is_first_in_response: bool,
     /// The offsets below this one were offered already.
     cursor: Offset,
     /// The offsets below this one cannot be read now.
     readable_from: Offset,
     /// The delivery count that all records of this fetch must have, if they are suspected to be
     /// poison.
-    suspect: Option<u16>,
+    suspect_delivery_count: Option<u16>,
     /// Whether the fetch has a suspected poison record on its last allowed delivery.
     is_last_attempt: bool,
-    /// Whether the fetch skips retries and the next records of busy keys, so that others get a
-    /// turn.
+    /// Whether the fetch skips the repeats, so that fresh records get a turn.
     skips_repeats: bool,
-    /// Whether the fetch got a record that is neither a retry nor the next of a busy key.
+    /// Whether the fetch got a fresh record.
     has_fresh: bool,
     acquired: Vec<Acquired>,
 }
 
 impl Acquisition {
-    pub(crate) fn new(owner: Owner, records_max: i64, is_exact: bool, is_first: bool) -> Self {
+    pub(crate) fn new(owner: Owner, records_max: i64, is_exact: bool, is_first_in_response: bool) -> Self {
         Self {
             owner,
             records_left: records_max,
             is_exact,
-            is_first,
+            is_first_in_response,
             cursor: Offset::ZERO,
             readable_from: Offset::ZERO,
-            suspect: None,
+            suspect_delivery_count: None,
             is_last_attempt: false,
             skips_repeats: false,
             has_fresh: false,
@@ -123,11 +124,11 @@ impl Acquisition {
         picks: &mut Vec<(Range<Offset>, ())>,
     ) {
         for (ready, run) in runs.ready(offsets, self.skips_repeats) {
-            if !self.admits(policy, run) {
+            if !self.try_admit(policy, run) {
                 self.records_left = 0;
                 return;
             }
-            let is_exact = self.is_exact || self.suspect.is_some() || policy.scans();
+            let is_exact = self.is_exact || self.suspect_delivery_count.is_some() || policy.scans();
             let quota = if is_exact { self.records_left.min(capacity.locks) } else { i64::MAX };
             let count = len(&ready).min(quota);
             if count <= 0 {
@@ -141,26 +142,27 @@ impl Acquisition {
         }
     }
 
-    /// Whether this fetch may take records of `run`. The rule isolates a poison record: from half
-    /// the delivery limit on, each delivery is half as large as the one before and holds no other
-    /// records, and the last attempt is alone.
-    fn admits(&mut self, policy: &Policy, run: &Run) -> bool {
+    /// Returns whether this fetch may take records of `run`, and lowers the fetch's limit if they
+    /// may be poison. This isolates a poison record. From half the delivery limit on, each delivery
+    /// is half as large as the one before and holds no other records, and the last attempt is
+    /// alone.
+    fn try_admit(&mut self, policy: &Policy, run: &Run) -> bool {
         let limit = policy.delivery_limit;
         let is_suspect = limit > 2 && run.deliveries >= limit.div_ceil(2);
-        let suspect = is_suspect.then_some(run.deliveries);
+        let suspect_delivery_count = is_suspect.then_some(run.deliveries);
         if !self.acquired.is_empty() {
-            return self.suspect == suspect;
+            return self.suspect_delivery_count == suspect_delivery_count;
         }
         if is_suspect {
             let is_last = run.deliveries >= limit - 1;
-            if is_last && !self.is_first {
+            if is_last && !self.is_first_in_response {
                 return false;
             }
             let previous_size =
                 if run.last_delivery_size == 0 { run.len() } else { run.last_delivery_size.into() };
             let allowed = if is_last { 1 } else { (previous_size / 2).max(1) };
             self.records_left = self.records_left.min(allowed);
-            (self.suspect, self.is_last_attempt) = (suspect, is_last);
+            (self.suspect_delivery_count, self.is_last_attempt) = (suspect_delivery_count, is_last);
         }
         true
     }
@@ -182,9 +184,9 @@ struct Capacity {
     /// Records that may be locked.
     locks: i64,
     /// Offsets that may be added to the tracked ones.
-    window: i64,
-    /// The same as `window`, but for a fetch that rounds up to the end of a batch.
-    window_max: i64,
+    trackable: i64,
+    /// The same as `trackable`, but for a fetch that rounds up to the end of a batch.
+    trackable_if_rounding_up: i64,
 }
 
 impl Capacity {
@@ -192,21 +194,21 @@ impl Capacity {
     fn track(&mut self, runs: &mut Runs, acquisition: &Acquisition, batch: &Batch) {
         let end = runs.end();
         let untracked = batch.offsets.end.since(runs.end());
-        if untracked > 0 && self.window > 0 {
+        if untracked > 0 && self.trackable > 0 {
             let allowed = if acquisition.is_exact {
-                self.window.min(acquisition.records_left)
+                self.trackable.min(acquisition.records_left)
             } else {
-                self.window_max
+                self.trackable_if_rounding_up
             };
             let added = untracked.min(allowed);
             runs.extend_to(end.plus(added));
-            self.window -= added;
-            self.window_max -= added;
+            self.trackable -= added;
+            self.trackable_if_rounding_up -= added;
         }
     }
 }
 
-const END: Offset = Offset(i64::MAX);
+const OFFSET_MAX: Offset = Offset(i64::MAX);
 
 /// The classes of waiting records that a fetch may take.
 fn ready_classes(skips_repeats: bool) -> &'static [WaitClass] {
@@ -217,7 +219,7 @@ impl SharePartition {
     /// Makes records ready for a fetch.
     pub(crate) fn begin(&mut self, acquisition: &mut Acquisition) {
         acquisition.skips_repeats =
-            self.repeat_fetches >= REPEAT_FETCHES_MAX && self.policy.lets_records_wait();
+            self.repeat_fetches >= FETCHES_WITHOUT_FRESH_RECORDS_MAX && self.policy.lets_records_wait();
         if acquisition.skips_repeats {
             self.repeat_fetches = 0;
         }
@@ -320,16 +322,16 @@ impl SharePartition {
         }
         // If the group scans records for keys or delivery times first, the scan starts to track
         // them, so the fetch may track none.
-        let window_max = if self.policy.scans() {
+        let trackable_if_rounding_up = if self.policy.scans() {
             0
         } else {
             (ACTIVE_RECORDS_MAX - active).min(self.tracking_capacity())
         };
         if self.policy.lets_records_wait() {
-            Capacity { locks: self.policy.locks_max - busy, window: window_max, window_max }
+            Capacity { locks: self.policy.locks_max - busy, trackable: trackable_if_rounding_up, trackable_if_rounding_up }
         } else {
-            let window = self.policy.locks_max - self.runs.end().since(first);
-            Capacity { locks: i64::MAX, window: window.min(window_max), window_max }
+            let trackable = self.policy.locks_max - self.runs.end().since(first);
+            Capacity { locks: i64::MAX, trackable: trackable.min(trackable_if_rounding_up), trackable_if_rounding_up }
         }
     }
 
@@ -341,12 +343,12 @@ impl SharePartition {
             return None;
         }
         let untracked = self.runs.end();
-        let count = left.min(capacity.window);
+        let count = left.min(capacity.trackable);
         let untracked = (count > 0 && acquisition.cursor <= untracked)
             .then(|| untracked..untracked.plus(count));
         let from = acquisition.cursor.max(self.log_start);
         let ready =
-            self.runs.ready(from..END, acquisition.skips_repeats).map(|(offsets, _)| offsets);
+            self.runs.ready(from..OFFSET_MAX, acquisition.skips_repeats).map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
         for offsets in ready.chain(untracked) {
             let is_far =
@@ -378,14 +380,14 @@ impl SharePartition {
             if batch.offsets.end <= at {
                 continue;
             }
-            // The loop stops once a limit has left offsets untracked, because `skip` would take
-            // them for a gap and finish them.
+            // The loop stops once a limit has left offsets untracked, because
+            // `finish_undeliverable` would take them for a gap and finish them.
             if at > self.runs.end() {
                 break;
             }
             let first = if batch.is_deliverable { batch.offsets.start } else { batch.offsets.end };
-            self.skip(at..batch.offsets.start, true);
-            self.skip(at.max(batch.offsets.start)..first, false);
+            self.finish_undeliverable(at..batch.offsets.start, true);
+            self.finish_undeliverable(at.max(batch.offsets.start)..first, false);
             at = at.max(first);
             if batch.is_deliverable {
                 if acquisition.records_left <= 0 || capacity.locks <= 0 {
@@ -414,7 +416,7 @@ impl SharePartition {
     /// Finishes offsets without a deliverable record, except locked ones, which their member
     /// acknowledges. `is_gap` means that the log has no batch there, so records that were known
     /// there count as lost. Otherwise the batch is not deliverable, as when it was aborted.
-    fn skip(&mut self, offsets: Range<Offset>, is_gap: bool) {
+    fn finish_undeliverable(&mut self, offsets: Range<Offset>, is_gap: bool) {
         if offsets.is_empty() {
             return;
         }

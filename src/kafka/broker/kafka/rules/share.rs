@@ -1,9 +1,9 @@
 //! Authorisation rules of the APIs that a share group's coordinator serves, and what the audit log
 //! says about their requests. A rule runs before its API's handler, and may filter the response.
 //!
-//! `AuthDecision::then` lets the handler run, and then amends its response. `take_refused` removes
-//! the denied items from a request, and returns their error rows. `denies` checks a right on a
-//! group.
+//! Most rules remove the denied items from the request with `take_refused`, which returns their
+//! error rows. They add those rows to the handler's response with `AuthDecision::then`. `denies`
+//! checks a right on a group.
 
 use super::groups::denies;
 use super::{AuthDecision, message, take_refused};
@@ -79,14 +79,14 @@ pub(in crate::kafka) fn describe(
     });
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut ShareGroupDescribeResponse| {
-        response.groups.iter_mut().for_each(|group| hide_topics(&access, group));
+        response.groups.iter_mut().for_each(|group| hide_forbidden_topics(&access, group));
         response.groups.extend(refused);
     })
 }
 
 /// Replaces the description with an error if the group is assigned a topic that the caller may not
 /// describe. Otherwise it removes such topics from the members' subscriptions.
-fn hide_topics(access: &Access, group: &mut DescribedShareGroup) {
+fn hide_forbidden_topics(access: &Access, group: &mut DescribedShareGroup) {
     let sees_all = (group.members.iter())
         .flat_map(|member| &member.assignment.topic_partitions)
         .all(|topic| access.may_list_topic(&topic.topic_name));
@@ -201,18 +201,18 @@ pub(in crate::kafka) fn delete_offsets(
 
 impl Audited for AlterShareGroupOffsetsRequest {
     fn subjects(&self) -> Vec<String> {
-        subjects(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
+        audit_subjects(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
     }
 }
 
 impl Audited for DeleteShareGroupOffsetsRequest {
     fn subjects(&self) -> Vec<String> {
-        subjects(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
+        audit_subjects(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
     }
 }
 
 /// Describes a request for the audit log: one text per topic, up to `CHANGES_PER_REQUEST_MAX`.
-fn subjects<'a>(group: &str, mut topics: impl Iterator<Item = &'a Str>) -> Vec<String> {
+fn audit_subjects<'a>(group: &str, mut topics: impl Iterator<Item = &'a Str>) -> Vec<String> {
     let first = topics.by_ref().take(CHANGES_PER_REQUEST_MAX);
     let mut listed: Vec<String> =
         first.map(|topic| format!("group {group}: topic {topic}")).collect();

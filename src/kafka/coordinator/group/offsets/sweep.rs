@@ -4,10 +4,10 @@
 //! A sweep scans the groups in order, a bounded part in each tick. A sweep for expired offsets
 //! begins once every check interval, and one for deleted topics begins at once.
 //!
-//! An offset expires when nobody has read its topic for the retention time: its group was empty for
-//! that long (KIP-211), or the group's members do not subscribe to the topic. The offsets of a
-//! pipeline (a connector that Purlin runs) never expire: they record its progress, which lasts
-//! until the pipeline is deleted.
+//! An offset expires when nobody has read its topic for the retention time. That happens if its
+//! group was empty for that long (KIP-211), or if the members do not subscribe to the topic. The
+//! offsets of a pipeline (a connector that Purlin runs) never expire, because its progress must
+//! last until the pipeline is deleted.
 //!
 //! A *shard* is the coordinator's state for one partition of the offsets topic. A *step* is one
 //! call of the shard's state machine, whose records are appended together.
@@ -38,7 +38,8 @@ pub(super) struct Sweeps {
     deleted: Option<BTreeSet<Str>>,
     /// When the next sweep for expired offsets is due, on the monotonic clock.
     expiry_due_ms: i64,
-    /// A lower bound for the retention: the longest offset retention that any node is set to.
+    /// The longest offset retention that any node is set to. Offsets are kept at least this long,
+    /// even if this node's setting is shorter.
     retention_ms_min: i64,
     /// Whether no offsets may expire for now, because the wall clock is not trusted.
     is_expiry_suspended: bool,
@@ -52,7 +53,7 @@ struct Sweep {
     /// The last offset of that group that was looked at.
     after: Option<(Str, PartitionIndex)>,
     /// Whether to look for expired offsets, too.
-    expires: bool,
+    removes_expired: bool,
     /// The names of the deleted topics for which this sweep was requested.
     deleted: BTreeSet<Str>,
 }
@@ -103,16 +104,16 @@ impl Groups {
         let check_ms = self.config.offsets_retention_check_ms;
         let sweeps = &mut self.table.offsets.sweeps;
         let mut sweep = sweeps.current.take().unwrap_or_else(|| {
-            let expires = now_ms >= sweeps.expiry_due_ms;
-            if expires {
+            let removes_expired = now_ms >= sweeps.expiry_due_ms;
+            if removes_expired {
                 sweeps.expiry_due_ms = now_ms.saturating_add(check_ms);
             }
             let deleted = sweeps.deleted.take().unwrap_or_default();
-            Sweep { expires, deleted, ..Default::default() }
+            Sweep { removes_expired, deleted, ..Default::default() }
         });
-        sweep.expires &= !sweeps.is_expiry_suspended;
+        sweep.removes_expired &= !sweeps.is_expiry_suspended;
         self.table.offsets.recreated.expire(step.now);
-        let is_done = self.sweep(step, &mut sweep);
+        let is_done = self.advance_sweep(step, &mut sweep);
         let sweeps = &mut self.table.offsets.sweeps;
         let due_ms = if is_done && sweeps.deleted.is_none() {
             sweeps.expiry_due_ms
@@ -125,7 +126,7 @@ impl Groups {
     }
 
     /// Runs one step of a sweep. Returns whether the sweep is complete.
-    fn sweep(&mut self, step: &mut Step<'_>, sweep: &mut Sweep) -> bool {
+    fn advance_sweep(&mut self, step: &mut Step<'_>, sweep: &mut Sweep) -> bool {
         let mut budget = GROUP_SWEEP_OFFSETS_PER_STEP;
         while budget > 0 && !step.should_yield() {
             let from = (Bound::Included(sweep.group.as_str()), Bound::Unbounded);
@@ -140,7 +141,7 @@ impl Groups {
             budget -= 1;
             let is_group_done = self.sweep_group(step, sweep, &mut budget);
             if is_group_done {
-                if sweep.expires && self.table.has_no_members_or_offsets(&name) {
+                if sweep.removes_expired && self.table.has_no_members_or_offsets(&name) {
                     self.write_group_tombstones(step, &name);
                 }
                 // Appending a zero byte gives the smallest string that sorts after the name.
@@ -155,8 +156,8 @@ impl Groups {
     fn sweep_group(&mut self, step: &mut Step<'_>, sweep: &mut Sweep, budget: &mut usize) -> bool {
         let name = sweep.group.clone();
         let Some(group) = self.table.groups.get(&name) else { return true };
-        let expires = sweep.expires && !name.starts_with(PIPELINE_GROUP_PREFIX);
-        let offset_expiry_start = if expires { group.offset_expiry_start() } else { None };
+        let removes_expired = sweep.removes_expired && !name.starts_with(PIPELINE_GROUP_PREFIX);
+        let offset_expiry_start = if removes_expired { group.offset_expiry_start() } else { None };
         let retention_ms =
             self.config.offsets_retention_ms.max(self.table.offsets.sweeps.retention_ms_min);
         let mut to_delete = Vec::new();
@@ -183,7 +184,7 @@ impl Groups {
                 });
             // A group that is "empty and convertible" has no members. `recreated` remembers the
             // offsets of deleted topics to which members still subscribe.
-            if state.is_gone(committed) && state.is_subscribed && !group.is_empty_and_convertible()
+            if state.is_of_deleted_topic(committed) && state.is_subscribed && !group.is_empty_and_convertible()
             {
                 self.table.offsets.recreated.note(
                     step.now,
@@ -193,7 +194,7 @@ impl Groups {
                     committed,
                 );
             }
-            if is_expired || state.is_gone(committed) {
+            if is_expired || state.is_of_deleted_topic(committed) {
                 to_delete.push((name.clone(), partition));
             }
             topic = Some(state);
@@ -236,7 +237,7 @@ struct TopicState {
     /// The id that it has now.
     id: Option<TopicId>,
     /// Whether a topic of this name was deleted, even if it has been created again.
-    is_deleted: bool,
+    was_name_deleted: bool,
     /// Whether the group's members subscribe to the topic.
     is_subscribed: bool,
 }
@@ -246,16 +247,16 @@ impl TopicState {
         Self {
             name: name.clone(),
             id: step.topics.by_name(name).map(|topic| topic.id),
-            is_deleted: sweep.deleted.contains(name),
+            was_name_deleted: sweep.deleted.contains(name),
             is_subscribed: group.is_subscribed(name),
         }
     }
 
     /// Whether the offset's topic was deleted. An offset without a topic id is removed when any
     /// topic of that name is deleted.
-    fn is_gone(&self, committed: &StoredOffset) -> bool {
+    fn is_of_deleted_topic(&self, committed: &StoredOffset) -> bool {
         let is_same = self.id.is_some_and(|id| may_be_same_topic(id, committed.topic_id()));
-        !is_same || (self.is_deleted && committed.topic_id().is_zero())
+        !is_same || (self.was_name_deleted && committed.topic_id().is_zero())
     }
 }
 

@@ -1,8 +1,8 @@
 //! The records that describe share groups and their members in `__consumer_offsets`, in Kafka's
 //! formats.
 //!
-//! A member with `has_receipts` is one that a node runs on behalf of its HTTP callers. Each record
-//! that it hands out comes with a receipt, the token with which a caller acknowledges it.
+//! A node joins a group on behalf of its HTTP callers, as a member with `has_receipts`. That member
+//! hands out a receipt with each message. The caller uses the receipt to acknowledge the message.
 
 use super::layout::{GroupKey, GroupMemberKey, VersionedValue};
 use super::{
@@ -13,11 +13,11 @@ use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
 
 // The key versions, which identify the type of a record. Each matches a `ShareRecord` variant.
-const MEMBER: i16 = 10;
-const GROUP: i16 = 11;
-const TARGET: i16 = 12;
-const TARGET_MEMBER: i16 = 13;
-const CURRENT_MEMBER: i16 = 14;
+const MEMBER_KEY_VERSION: i16 = 10;
+const GROUP_KEY_VERSION: i16 = 11;
+const TARGET_KEY_VERSION: i16 = 12;
+const TARGET_MEMBER_KEY_VERSION: i16 = 13;
+const CURRENT_MEMBER_KEY_VERSION: i16 = 14;
 
 /// A record of one group. Without a value it is a tombstone. A `Str` is a member id.
 #[derive(Debug)]
@@ -104,11 +104,11 @@ impl ShareRecord {
 
     pub(crate) fn encode(&self, group: &Str) -> EncodedRecord {
         let (kind, member, value) = match self {
-            Self::Group(stored) => (GROUP, None, value(stored.as_ref())),
-            Self::Target(stored) => (TARGET, None, value(stored.as_ref())),
-            Self::Member(id, stored) => (MEMBER, Some(id), value(stored.as_ref())),
-            Self::TargetMember(id, stored) => (TARGET_MEMBER, Some(id), value(stored.as_ref())),
-            Self::CurrentMember(id, stored) => (CURRENT_MEMBER, Some(id), value(stored.as_ref())),
+            Self::Group(stored) => (GROUP_KEY_VERSION, None, value(stored.as_ref())),
+            Self::Target(stored) => (TARGET_KEY_VERSION, None, value(stored.as_ref())),
+            Self::Member(id, stored) => (MEMBER_KEY_VERSION, Some(id), value(stored.as_ref())),
+            Self::TargetMember(id, stored) => (TARGET_MEMBER_KEY_VERSION, Some(id), value(stored.as_ref())),
+            Self::CurrentMember(id, stored) => (CURRENT_MEMBER_KEY_VERSION, Some(id), value(stored.as_ref())),
         };
         EncodedRecord { key: key(kind, group, member), value }
     }
@@ -121,14 +121,14 @@ impl ShareRecord {
         let mut reader = Reader::new(key);
         let kind = i16::from_be_bytes(reader.array()?);
         Ok(Some(match kind {
-            GROUP => (GroupKey::decode(&mut reader, kind)?.group, Self::Group(read(value)?)),
-            TARGET => (GroupKey::decode(&mut reader, kind)?.group, Self::Target(read(value)?)),
-            MEMBER | TARGET_MEMBER | CURRENT_MEMBER => {
+            GROUP_KEY_VERSION => (GroupKey::decode(&mut reader, kind)?.group, Self::Group(read(value)?)),
+            TARGET_KEY_VERSION => (GroupKey::decode(&mut reader, kind)?.group, Self::Target(read(value)?)),
+            MEMBER_KEY_VERSION | TARGET_MEMBER_KEY_VERSION | CURRENT_MEMBER_KEY_VERSION => {
                 let GroupMemberKey { group, member, .. } =
                     GroupMemberKey::decode(&mut reader, kind)?;
                 let record = match kind {
-                    MEMBER => Self::Member(member, read(value)?),
-                    TARGET_MEMBER => Self::TargetMember(member, read(value)?),
+                    MEMBER_KEY_VERSION => Self::Member(member, read(value)?),
+                    TARGET_MEMBER_KEY_VERSION => Self::TargetMember(member, read(value)?),
                     _ => Self::CurrentMember(member, read(value)?),
                 };
                 (group, record)
