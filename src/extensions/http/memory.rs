@@ -59,7 +59,7 @@ pub struct Memory {
 pub(crate) struct BodyReservation {
     lease: Option<Lease>,
     /// Whether the lease is from the `reserve` pool, and so already covers the body's maximum size.
-    is_reserved: bool,
+    is_from_reserve_pool: bool,
     has_waited: bool,
 }
 
@@ -74,15 +74,15 @@ impl BodyReservation {
         self.has_waited
     }
 
-    fn add(&mut self, arrived: Lease) {
+    fn add_arrived_lease(&mut self, arrived: Lease) {
         match &mut self.lease {
             Some(held) => held.merge(arrived),
             None => self.lease = Some(arrived),
         }
     }
 
-    fn replace(&mut self, reserved: Lease) {
-        (self.lease, self.is_reserved) = (Some(reserved), true);
+    fn switch_to_reserve_lease(&mut self, reserved: Lease) {
+        (self.lease, self.is_from_reserve_pool) = (Some(reserved), true);
     }
 
     /// Keeps `bytes` reserved for as long as a slice of `body` lives.
@@ -94,7 +94,7 @@ impl BodyReservation {
 }
 
 /// Leases `bytes` from `pool`. Returns `None` if they do not become free within `WAIT_MAX`.
-async fn take(pool: &Budget, bytes: usize) -> Option<Lease> {
+async fn take_with_timeout(pool: &Budget, bytes: usize) -> Option<Lease> {
     match pool.try_take(bytes) {
         None => Box::pin(timeout(WAIT_MAX, pool.take(bytes))).await.ok(),
         lease => lease,
@@ -123,7 +123,7 @@ impl Memory {
 
     /// Reserves memory for a whole body of at most [`SMALL_BYTES`].
     pub(crate) async fn for_small_body(&self, bytes: usize) -> Result<Lease, Error> {
-        take(&self.small_bodies, bytes).await.ok_or_else(|| self.refuse_body())
+        take_with_timeout(&self.small_bodies, bytes).await.ok_or_else(|| self.refuse_body())
     }
 
     /// Grows `reservation` to `bytes`, for a body that will never need more than `bytes_max`.
@@ -135,26 +135,26 @@ impl Memory {
         deadline: Instant,
     ) -> Result<(), Error> {
         let missing = bytes.saturating_sub(reservation.lease.as_ref().map_or(0, Lease::bytes));
-        if missing == 0 || reservation.is_reserved {
+        if missing == 0 || reservation.is_from_reserve_pool {
             return Ok(());
         }
         // A body that is larger than the `arrived` pool skips it. It would otherwise wait for
         // memory that it holds itself, and block the queue.
         let fits = bytes <= self.arrived.bytes();
         if let Some(lease) = fits.then(|| self.arrived.try_take(missing)).flatten() {
-            reservation.add(lease);
+            reservation.add_arrived_lease(lease);
             return Ok(());
         }
         if let Some(lease) = self.reserve.try_take(bytes_max) {
-            reservation.replace(lease);
+            reservation.switch_to_reserve_lease(lease);
             return Ok(());
         }
         reservation.has_waited = true;
         let either = async {
             tokio::select! {
                 biased;
-                lease = self.reserve.take(bytes_max) => reservation.replace(lease),
-                lease = self.arrived.take(missing), if fits => reservation.add(lease),
+                lease = self.reserve.take(bytes_max) => reservation.switch_to_reserve_lease(lease),
+                lease = self.arrived.take(missing), if fits => reservation.add_arrived_lease(lease),
             }
         };
         Box::pin(timeout_at(deadline, either)).await.map_err(|_| self.refuse_body())
@@ -173,7 +173,7 @@ impl Memory {
     /// size and attach it to the bytes. While a request waits here, clients that have stopped
     /// reading are disconnected.
     pub async fn for_response(&self, bytes: usize) -> Result<Lease, Error> {
-        take(&self.responses, bytes).await.ok_or_else(|| self.refuse_response())
+        take_with_timeout(&self.responses, bytes).await.ok_or_else(|| self.refuse_response())
     }
 
     /// Reserves memory for the records of a write or a reader, from the pool of responses. If it
@@ -213,7 +213,8 @@ impl Memory {
         &self.responses
     }
 
-    /// The size at which a response should now end, if it can leave records for the next one.
+    /// The current size limit for a response that can leave records for the next one. It shrinks as
+    /// unsent output grows.
     pub(crate) fn output_bytes_max(&self) -> usize {
         let free_bytes = (self.unsent.bytes() / 2).saturating_sub(self.unsent.held());
         (free_bytes / 2).max(OUTPUT_BYTES_MIN)

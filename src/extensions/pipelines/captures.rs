@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// The notes are stored as the positions `TOPIC/PIPELINE/TABLE` of a pipeline with this name, which
 /// no real pipeline can have.
-const NOTES: &str = "_captures";
+const NOTES_PIPELINE: &str = "_captures";
 
 /// The prefix of a position that asks a source for a new copy. A table's name or [`ALL_TABLES`]
 /// follows it.
@@ -53,7 +53,7 @@ struct Note {
     is_current: bool,
 }
 
-/// Whose events a table's topic has received before a source starts.
+/// Says who has written a table's events to its topic, before a source starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CaptureHistory {
     /// The topic has had only this source's events of the table, or no events at all.
@@ -82,7 +82,7 @@ impl Captures {
     }
 
     /// The key of this pipeline's note for `table`.
-    fn capture(&self, table: &str) -> Capture {
+    fn capture_of(&self, table: &str) -> Capture {
         Capture {
             topic: self.topic.replace(TABLE_PLACEHOLDER, &topic_part(table)),
             pipeline: self.pipeline.clone(),
@@ -96,10 +96,10 @@ impl Captures {
         tables: &[String],
         generation: &str,
     ) -> Result<Vec<CaptureHistory>, Error> {
-        let notes = load(&self.cluster).await?;
+        let notes = load_notes(&self.cluster).await?;
         let mut histories = Vec::new();
         for table in tables {
-            histories.push(self.history(&notes, &self.capture(table), generation).await?);
+            histories.push(self.history(&notes, &self.capture_of(table), generation).await?);
         }
         Ok(histories)
     }
@@ -132,7 +132,7 @@ impl Captures {
         {
             if capture != target
                 && note.is_current
-                && exists(&self.cluster, &capture.pipeline).await?
+                && pipeline_exists(&self.cluster, &capture.pipeline).await?
             {
                 return Ok(CaptureHistory::CompetingWriter(capture.pipeline.clone()));
             }
@@ -174,11 +174,11 @@ impl Captures {
 
     /// Notes that the source with this `generation` now captures exactly these `tables`.
     pub(super) async fn note(&self, tables: &[String], generation: &str) -> Result<(), Error> {
-        let mut stored = load(&self.cluster).await?;
+        let mut stored = load_notes(&self.cluster).await?;
         stored.retain(|capture, _| capture.pipeline == self.pipeline);
         let mut notes = stored.clone();
         notes.values_mut().for_each(|note| note.is_current = false);
-        for capture in tables.iter().map(|table| self.capture(table)) {
+        for capture in tables.iter().map(|table| self.capture_of(table)) {
             let topic_id = self.cluster.topic(&capture.topic).map(|info| info.id.to_string());
             // The stored id is kept if the present one is unknown, as when the source stops before
             // it has opened the topic.
@@ -188,7 +188,7 @@ impl Captures {
         }
         notes.retain(|capture, note| stored.get(capture) != Some(note));
         let records = notes.iter().map(|(Capture { topic, pipeline, table }, note)| {
-            store::set(NOTES, Entry::Position(&format!("{topic}/{pipeline}/{table}")), note)
+            store::set(NOTES_PIPELINE, Entry::Position(&format!("{topic}/{pipeline}/{table}")), note)
         });
         let records = Vec::from_iter(records);
         store::write(&self.cluster, records).await
@@ -203,7 +203,7 @@ impl Captures {
     pub(super) async fn await_new_topic(&self, tables: &[String]) -> String {
         let mut topic_ids = BTreeMap::new();
         for table in tables {
-            let topic = self.capture(table).topic;
+            let topic = self.capture_of(table).topic;
             if let Some(info) = self.cluster.topic(&topic) {
                 topic_ids.insert(topic, info.id);
             }
@@ -223,9 +223,9 @@ impl Captures {
 }
 
 /// Reads the notes of all pipelines.
-async fn load(cluster: &Arc<Cluster>) -> Result<BTreeMap<Capture, Note>, Error> {
+async fn load_notes(cluster: &Arc<Cluster>) -> Result<BTreeMap<Capture, Note>, Error> {
     let mut notes = BTreeMap::new();
-    for (key, json) in store::load(cluster, NOTES, View::Uncommitted).await?.positions {
+    for (key, json) in store::load(cluster, NOTES_PIPELINE, View::Uncommitted).await?.positions {
         let mut parts = key.splitn(3, '/').map(str::to_owned);
         if let (Some(topic), Some(pipeline), Some(table)) =
             (parts.next(), parts.next(), parts.next())
@@ -238,7 +238,7 @@ async fn load(cluster: &Arc<Cluster>) -> Result<BTreeMap<Capture, Note>, Error> 
 }
 
 /// Whether the pipeline exists, which is so if it has stored positions.
-async fn exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool, Error> {
+async fn pipeline_exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool, Error> {
     Ok(!store::load(cluster, pipeline, View::Uncommitted).await?.positions.is_empty())
 }
 
@@ -246,12 +246,12 @@ async fn exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool, Error> {
 pub(super) async fn in_topic(cluster: &Arc<Cluster>, topic: &str) -> Result<Vec<Capture>, Error> {
     let mut current = Vec::new();
     let mut existing = BTreeMap::new();
-    for (capture, note) in load(cluster).await? {
+    for (capture, note) in load_notes(cluster).await? {
         if capture.topic != topic || !note.is_current {
             continue;
         }
         if !existing.contains_key(&capture.pipeline) {
-            existing.insert(capture.pipeline.clone(), exists(cluster, &capture.pipeline).await?);
+            existing.insert(capture.pipeline.clone(), pipeline_exists(cluster, &capture.pipeline).await?);
         }
         if existing[&capture.pipeline] {
             current.push(capture);

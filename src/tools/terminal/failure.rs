@@ -63,11 +63,12 @@ impl Failure {
         }
     }
 
-    /// If the command uses a context (a saved cluster address and login), replaces the advice to
-    /// create a first node with advice to start that cluster's nodes, since the cluster exists.
+    /// A context is a saved cluster address and login, so a command that uses one has a cluster
+    /// already. This replaces the advice to create a first node with advice to start that cluster's
+    /// nodes.
     pub(super) fn in_context(self, context: Option<&str>) -> Self {
         match (self, context) {
-            (Self::Failed { cause, next: Some(next) }, Some(name)) if next == NO_NODE_YET => {
+            (Self::Failed { cause, next: Some(next) }, Some(name)) if next == NO_NODE_ADVICE => {
                 Self::new(
                     cause,
                     format!(
@@ -225,7 +226,7 @@ impl From<Error> for Failure {
 }
 
 /// The advice when nothing listens at the bootstrap addresses.
-const NO_NODE_YET: &str = "purlin node init --data-dir ./data, if no node runs yet; \
+const NO_NODE_ADVICE: &str = "purlin node init --data-dir ./data, if no node runs yet; \
     or name its address with --bootstrap HOST:PORT (or PURLIN_BOOTSTRAP)";
 
 /// Advice on what to try after this client error, if there is any.
@@ -247,7 +248,7 @@ fn next_step(error: &Error) -> Option<String> {
                 "check the port and security.protocol: something listens there, but closes the \
                  connection; brokers listen on 9092 by default"
             } else {
-                NO_NODE_YET
+                NO_NODE_ADVICE
             }
         }
         Error::UnknownTopic { topic, .. } => {
@@ -274,14 +275,14 @@ fn next_step(error: &Error) -> Option<String> {
         | Error::Timeout { .. }
         | Error::Stalled { .. }
         | Error::DeliveryTimeout { .. } => "purlin cluster health",
-        Error::Refused { code, .. } => return next_step_for(*code).map(str::to_owned),
+        Error::Refused { code, .. } => return next_step_for_code(*code).map(str::to_owned),
         _ => return None,
     };
     Some(text.to_owned())
 }
 
 /// Advice on what to try after a broker returned this error code, if there is any.
-fn next_step_for(code: ErrorCode) -> Option<&'static str> {
+fn next_step_for_code(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::TopicAlreadyExists => "purlin topic describe, to see it; or add --if-not-exists",
         ErrorCode::UnknownTopicOrPartition => "purlin topic list",

@@ -21,9 +21,9 @@ const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 4] = [
     0x794c_7630, // overlayfs
 ];
 
-/// The descriptors for direct writes, oldest first, each with the descriptor of the file that it
-/// belongs to. Opening one for each write would add a fifth to the write's CPU time.
-/// `None` records that the file system has no direct writes.
+/// Caches the descriptors for direct writes, oldest first. Each is keyed by its file's ordinary
+/// descriptor. Opening one for each write would add a fifth to the write's CPU time. `None` records
+/// that the file system has no direct writes.
 static DIRECT_FILES: Mutex<VecDeque<(RawFd, Option<Arc<fs::File>>)>> = Mutex::new(VecDeque::new());
 
 /// Allocates disk blocks for `bytes`, without changing the file's length.

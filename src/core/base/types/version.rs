@@ -25,14 +25,14 @@ pub struct MetadataVersion(pub i16);
 pub enum Feature {
     /// A partition move can have a throttle, which ends when the move ends.
     MoveThrottles,
-    /// No leader directs consumers to a follower that is about to leave, so that follower can send
-    /// them back to the leader.
+    /// Leaders do not direct consumers to a follower that is about to leave. Such a follower can
+    /// therefore send its consumers back to the leader.
     FitFollowers,
-    /// A mirrored topic that is protected against deletion refuses those configs of its source that
-    /// would shorten its retention.
+    /// If a mirrored topic is protected against deletion, its source's configs cannot shorten its
+    /// retention.
     ProtectedCopies,
-    /// The metadata can store the host names by which HTTP ports that need no login may be
-    /// addressed.
+    /// The metadata can store a list of allowed host names. It applies to the HTTP ports that need
+    /// no login.
     AllowedHosts,
     /// The metadata stores the number of voters, and an operator can move a voter's role to another
     /// node.
@@ -46,8 +46,8 @@ pub enum Feature {
     /// Every share group obeys the delivery delays in record headers unless it opts out, and
     /// leaders refuse records whose delay cannot be obeyed.
     DelaysByDefault,
-    /// Records are written to a dead-letter topic with the rights of the user who configured that
-    /// topic, whose name is stored even for a super user.
+    /// Writes to a dead-letter topic use the rights of the user who configured it. That user's name
+    /// is stored even for a super user.
     NamedAuthors,
     /// A log with corrupt ranges stores the offset up to which its leader epochs are known to be
     /// right.

@@ -106,7 +106,7 @@ enum JobResult {
     /// A probe of a suspected broker has ended.
     Probed { node_id: NodeId, broker_epoch: BrokerEpoch, outcome: ProbeOutcome },
     /// The proposal of fencing changes has ended, with or without success.
-    Fenced,
+    FencingProposalEnded,
     /// A registration had to wait, and must now be accepted or refused. It comes with what a probe
     /// has found, if one was made.
     Undecided(Box<PendingRegistration>, Option<Probe>),
@@ -121,7 +121,7 @@ impl EventLoop {
     pub(super) async fn run(mut self) {
         let mut roles = self.proposer.raft.role_changes();
         loop {
-            let term = self.term();
+            let term = self.led_term();
             if let Some(term) = term {
                 if self.lead(term).await == StopReason::EngineStopped {
                     return;
@@ -141,7 +141,7 @@ impl EventLoop {
     }
 
     /// The term that this node leads, if it does.
-    fn term(&self) -> Option<u64> {
+    fn led_term(&self) -> Option<u64> {
         let leads = self.proposer.leads();
         leads.then(|| self.proposer.raft.roles().vote.leader_id().term)
     }
@@ -192,7 +192,7 @@ impl EventLoop {
                 biased;
                 changed = roles.changed() => match changed {
                     Err(_) => break StopReason::EngineStopped,
-                    Ok(()) if self.term() != Some(term) => break StopReason::LeadershipLost,
+                    Ok(()) if self.led_term() != Some(term) => break StopReason::LeadershipLost,
                     Ok(()) => {}
                 },
                 change = changes.next() => match change {
@@ -201,7 +201,7 @@ impl EventLoop {
                 },
                 Some(job_result) = term_state.jobs.next() => term_state.job_finished(job_result),
                 _ = ticks.tick() => {
-                    if self.term() != Some(term) {
+                    if self.led_term() != Some(term) {
                         break StopReason::LeadershipLost;
                     }
                     if sees_disconnections {
@@ -210,7 +210,7 @@ impl EventLoop {
                         silent.send_replace(term_state.silent_nodes(&self.rebalancer));
                     }
                 }
-                _ = rebalance.tick(), if self.options.auto_leader_rebalance => term_state.rebalance(),
+                _ = rebalance.tick(), if self.options.auto_leader_rebalance => term_state.rebalance_leaders(),
                 message = self.messages.recv() => match message {
                     None => break StopReason::EngineStopped,
                     Some(message) => term_state.handle_message(message),
@@ -233,7 +233,7 @@ impl EventLoop {
                     purlin_base::debug!(%error, term, "the controller waits for a quorum");
                 }
             }
-            if self.term() != Some(term) {
+            if self.led_term() != Some(term) {
                 return Some(StopReason::LeadershipLost);
             }
             tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
@@ -249,7 +249,7 @@ struct TermState {
     session_ms: u64,
     auto_leader_rebalance: bool,
     /// The origin of the times that `liveness` gets.
-    began: RunningInstant,
+    term_began: RunningInstant,
     liveness: Liveness,
     /// Which brokers have stopped applying metadata, or report a bad disk.
     fitness: Fitness,
@@ -260,9 +260,9 @@ struct TermState {
     /// The newest applied metadata that this loop has seen.
     image: Arc<Image>,
     /// The fencing changes for the next proposal.
-    fencing: BTreeMap<NodeId, FencingChange>,
+    pending_fencing: BTreeMap<NodeId, FencingChange>,
     /// Whether a proposal of fencing changes is in flight.
-    proposing: bool,
+    is_proposing_fencing: bool,
     /// Dropping this sender makes the proposal in flight stop waiting for leaders to drain.
     cancel_drain: Option<oneshot::Sender<()>>,
     /// After an outage, the brokers that are not yet known to run or to have stopped. Fencing waits
@@ -304,14 +304,14 @@ impl TermState {
             peers: Arc::clone(&event_loop.peers),
             session_ms: options.session_timeout_ms,
             auto_leader_rebalance: options.auto_leader_rebalance,
-            began: RunningInstant::now(),
+            term_began: RunningInstant::now(),
             liveness: Liveness::new(config),
             fitness: Fitness::default(),
             voter_timeout: VoterTimeout::new(options.session_timeout_ms, is_after_outage),
             links: LinkWatch::new(Arc::clone(&event_loop.contacts)),
             image: Arc::clone(image),
-            fencing: BTreeMap::new(),
-            proposing: false,
+            pending_fencing: BTreeMap::new(),
+            is_proposing_fencing: false,
             cancel_drain: None,
             unconfirmed: UnconfirmedBrokers::default(),
             deferred_registrations: BTreeMap::new(),
@@ -327,9 +327,9 @@ impl TermState {
         }
         if let Some((predecessor, silence)) = predecessor {
             // The previous controller gets a shorter first session, so that it is fenced sooner. It
-            // may still rely on a full session from an earlier controller. Only `silence`, the time
-            // since it was last heard from, has certainly elapsed of that session, so the reduction
-            // is no larger.
+            // may still rely on a full session from an earlier controller. `silence` is the time
+            // since it was last heard from. Only that much of the session has certainly elapsed, so
+            // the reduction is no larger.
             let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
             this.liveness.shorten(predecessor, reduction_ms.min(silence.as_millis() as u64));
         }
@@ -342,7 +342,7 @@ impl TermState {
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.term_began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Passes an input to `liveness`, and carries out its outputs.
@@ -358,13 +358,13 @@ impl TermState {
                         purlin_base::info!(node = %node_id, ?reason, "fencing a broker");
                     }
                     self.unconfirmed.confirm(node_id);
-                    self.fence(node_id, broker_epoch, |change| change.fenced = true);
+                    self.edit_fencing_change(node_id, broker_epoch, |change| change.fenced = true);
                 }
                 Output::Unfence { node_id, broker_epoch } => {
-                    self.fence(node_id, broker_epoch, |change| change.fenced = false);
+                    self.edit_fencing_change(node_id, broker_epoch, |change| change.fenced = false);
                 }
                 Output::GrantShutdown { node_id, broker_epoch } => {
-                    self.fence(node_id, broker_epoch, |change| {
+                    self.edit_fencing_change(node_id, broker_epoch, |change| {
                         change.in_controlled_shutdown = true;
                     });
                 }
@@ -376,7 +376,7 @@ impl TermState {
 
     /// Edits the broker's pending fencing change, which may fence it, unfence it, or begin or end
     /// its controlled shutdown.
-    fn fence(
+    fn edit_fencing_change(
         &mut self,
         node_id: NodeId,
         broker_epoch: BrokerEpoch,
@@ -389,7 +389,7 @@ impl TermState {
             fenced: broker.fenced,
             in_controlled_shutdown: broker.in_controlled_shutdown,
         };
-        let pending = self.fencing.entry(node_id).or_insert_with(|| now.clone());
+        let pending = self.pending_fencing.entry(node_id).or_insert_with(|| now.clone());
         if pending.broker_epoch != broker_epoch {
             *pending = now;
         }
@@ -402,26 +402,26 @@ impl TermState {
         // The proposal waits for leaders to drain only if all of its changes are requested
         // shutdowns. A fenced or demoted broker may be unable to drain, and its partitions are
         // stalled already.
-        let only_stops = (self.fencing.values())
+        let only_stops = (self.pending_fencing.values())
             .all(|change| !change.fenced && self.liveness.wants_shutdown(change.node_id));
-        if self.fencing.values().any(|change| change.fenced) {
+        if self.pending_fencing.values().any(|change| change.fenced) {
             // The drain in flight is cancelled, because it may be waiting for a broker that is
             // about to be fenced.
             self.cancel_drain = None;
         }
-        if self.proposing || self.unconfirmed.is_waiting() {
+        if self.is_proposing_fencing || self.unconfirmed.is_waiting() {
             return;
         }
-        if self.fencing.is_empty() {
+        if self.pending_fencing.is_empty() {
             for (command, reply) in std::mem::take(&mut self.deferred_registrations).into_values() {
                 self.register(command, reply);
             }
             return;
         }
-        self.proposing = true;
+        self.is_proposing_fencing = true;
         let (cancel_drain, interrupted) = oneshot::channel();
         self.cancel_drain = only_stops.then_some(cancel_drain);
-        let changes = std::mem::take(&mut self.fencing).into_values().collect();
+        let changes = std::mem::take(&mut self.pending_fencing).into_values().collect();
         let proposer = Arc::clone(&self.proposer);
         self.jobs.push(Box::pin(async move {
             let command = Proposal::from(Command::ChangeFencing(ChangeFencing { changes }));
@@ -444,7 +444,7 @@ impl TermState {
                 }
                 Err(error) => purlin_base::info!(%error, "brokers were not fenced or unfenced yet"),
             }
-            JobResult::Fenced
+            JobResult::FencingProposalEnded
         }));
     }
 
@@ -482,8 +482,8 @@ impl TermState {
                 }
                 self.step(Input::Probed { node_id, broker_epoch, outcome });
             }
-            JobResult::Fenced => {
-                self.proposing = false;
+            JobResult::FencingProposalEnded => {
+                self.is_proposing_fencing = false;
                 self.propose_fencing();
             }
             JobResult::Undecided(pending_registration, probe) => {
@@ -542,7 +542,7 @@ impl TermState {
         if !self.registrations.may_renew(process) {
             return BrokerHeartbeatResponse::RegisterAgain;
         }
-        let demoted = self.handle_heartbeat(SessionHeartbeat {
+        let demoted = self.update_session_and_demotion(SessionHeartbeat {
             node_id,
             broker_epoch,
             incarnation: heartbeat.incarnation,
@@ -561,7 +561,7 @@ impl TermState {
     }
 
     /// Passes a heartbeat to `fitness` and `liveness`. Returns whether the broker is demoted.
-    fn handle_heartbeat(&mut self, mut beat: SessionHeartbeat) -> bool {
+    fn update_session_and_demotion(&mut self, mut beat: SessionHeartbeat) -> bool {
         let node = beat.node_id;
         let image = Arc::clone(&self.image);
         let current = image.broker(node).filter(|broker| broker.epoch == beat.broker_epoch);
@@ -582,11 +582,11 @@ impl TermState {
         }
         // The demotion is not updated while a proposal is in flight, because a change that is built
         // on the current image would undo that proposal.
-        if !broker.fenced && !self.proposing {
+        if !broker.fenced && !self.is_proposing_fencing {
             let demoted = self.fitness.demotes(image.state(), node);
             if demoted != broker.in_controlled_shutdown {
                 purlin_base::info!(%node, demoted, "the disk condition of a broker changed");
-                self.fence(node, broker.epoch, |change| change.in_controlled_shutdown = demoted);
+                self.edit_fencing_change(node, broker.epoch, |change| change.in_controlled_shutdown = demoted);
                 self.propose_fencing();
             }
         }
@@ -594,7 +594,7 @@ impl TermState {
     }
 
     /// Lets preferred replicas lead again where they can.
-    fn rebalance(&mut self) {
+    fn rebalance_leaders(&mut self) {
         let partitions = plan_preferred_leaders(
             self.image.state(),
             LEADER_IMBALANCE_PERCENT,
@@ -630,7 +630,7 @@ impl TermState {
             self.deferred_registrations.keys().any(|id| *id != self.proposer.node_id);
         for id in self.unconfirmed.take_remaining().into_iter().filter(|_| is_reachable) {
             if let Some(epoch) = self.image.broker(id).map(|broker| broker.epoch) {
-                self.fence(id, epoch, |change| change.fenced = true);
+                self.edit_fencing_change(id, epoch, |change| change.fenced = true);
             }
         }
         self.propose_fencing();
@@ -672,6 +672,6 @@ impl TermState {
     }
 }
 
-/// Share of a broker's preferred partitions that others may lead before it gets them back
+/// The percentage of a broker's preferred partitions that others may lead before it gets them back
 /// (`leader.imbalance.per.broker.percentage`).
 const LEADER_IMBALANCE_PERCENT: u32 = 10;

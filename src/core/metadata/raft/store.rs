@@ -32,7 +32,7 @@ const METADATA_STORE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
 const STATE_STORE_FREE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 
 /// The format version of the value under `META_KEY`.
-const VERSION: u8 = 1;
+const META_FORMAT_VERSION: u8 = 1;
 const META_KEY: &[u8] = b"m";
 const RECORD_PREFIX: u8 = b'r';
 
@@ -143,7 +143,7 @@ impl Store {
             let corrupted = |what: String| StoreError::Corrupt(what);
             let Some(meta) = db.get(META_KEY)? else { return Ok(None) };
             let meta: Meta =
-                codec::decode(VERSION, &meta).map_err(|error| corrupted(error.to_string()))?;
+                codec::decode(META_FORMAT_VERSION, &meta).map_err(|error| corrupted(error.to_string()))?;
             if meta.owner != owner {
                 return Err(StoreError::Foreign(meta.owner));
             }
@@ -212,7 +212,7 @@ impl Store {
             membership: applied.membership.clone(),
             records,
         };
-        batch.insert(META_KEY, codec::encode(VERSION, &meta));
+        batch.insert(META_KEY, codec::encode(META_FORMAT_VERSION, &meta));
         let db = &self.db;
         catch_sled_panic(|| Ok(db.apply_batch(batch)?))?;
         self.records = records;
@@ -297,7 +297,8 @@ impl StoreWriter {
     }
 }
 
-/// An open store that is to be brought in line with the log before it is used.
+/// A store that is open, but has no writer thread yet. Its state must first be compared with the
+/// log.
 #[derive(Debug)]
 pub(super) struct OpenStore {
     store: Store,
@@ -341,8 +342,8 @@ pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner>
     ))
 }
 
-/// The content of the store in `dir`, or its owner if that is another. Reads a temporary copy,
-/// because sled rewrites the files that it opens.
+/// Reads the store in `dir` without changing it. The inner error is the actual owner, if that is
+/// not `owner`. It opens a temporary copy, because sled rewrites the files that it opens.
 pub(super) fn peek(dir: &Path, owner: Owner) -> io::Result<Result<Option<AppliedState>, Owner>> {
     if RealDisk.list(dir).is_err() {
         return Ok(Ok(None));
@@ -452,7 +453,7 @@ mod tests {
         let meta = Meta { owner, last, membership: Membership::default(), records };
         let id = r"\x07".repeat(16);
         assert_eq!(
-            codec::encode(VERSION, &meta).escape_ascii().to_string(),
+            codec::encode(META_FORMAT_VERSION, &meta).escape_ascii().to_string(),
             format!(r"\x01{id}\x06\x01\x04\x03\xfb,\x01\x00\x00\x00\x02\t")
         );
     }

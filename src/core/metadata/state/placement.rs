@@ -7,9 +7,9 @@
 //! one partition do not all land on the same broker.
 //!
 //! Two cases replace that rotation. [`WeightedPlacement`] chooses the brokers if the disks differ
-//! in size, or some have passed their usage threshold. Otherwise [`EvenPlacement`], which evens out
-//! the brokers' counts of replicas and leaders, chooses them if the cluster has several racks and
-//! is at metadata version 12 or later.
+//! in size, or some have passed their usage threshold. Otherwise [`EvenPlacement`] chooses them if
+//! the cluster has several racks and is at metadata version 12 or later. It evens out the brokers'
+//! counts of replicas and leaders.
 //!
 //! Invariant: the same brokers, counts and seed give the same placement on every node.
 
@@ -81,7 +81,7 @@ pub(super) fn place(
     let ring = |active: bool, draining: bool| {
         let has_status =
             |broker: &&Candidate| broker.active == active && broker.draining == draining;
-        interleave(candidates.iter().filter(has_status))
+        interleave_racks(candidates.iter().filter(has_status))
     };
     let mut active = ring(true, false);
     let mut draining = ring(true, true);
@@ -178,7 +178,8 @@ impl<'a> WeightedPlacement<'a> {
     }
 }
 
-/// Up to `count` of the candidates: always the first whose rack was used least so far.
+/// Picks up to `count` candidates. Each pick is the first candidate whose rack was used least so
+/// far.
 fn spread(mut candidates: Vec<&Candidate>, count: usize) -> Vec<NodeId> {
     let mut used: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let mut chosen = Vec::with_capacity(count.min(candidates.len()));
@@ -203,8 +204,9 @@ fn rotation<'a>(ring: &[&'a Candidate], start: usize, shift: usize) -> Vec<&'a C
     (0..len).map(|step| ring[(start + step_to(step)) % len]).collect()
 }
 
-/// One broker of each rack in turn, until all are placed. Brokers without a rack count as one rack.
-fn interleave<'a>(candidates: impl Iterator<Item = &'a Candidate>) -> Vec<&'a Candidate> {
+/// Orders the brokers by taking one from each rack in turn. Brokers without a rack count as one
+/// rack.
+fn interleave_racks<'a>(candidates: impl Iterator<Item = &'a Candidate>) -> Vec<&'a Candidate> {
     let mut racks: BTreeMap<Option<&str>, Vec<&Candidate>> = BTreeMap::new();
     for candidate in candidates {
         racks.entry(candidate.rack.as_deref()).or_default().push(candidate);

@@ -38,7 +38,7 @@ impl Topic {
 
     /// Whether a reassignment of the partition may be adding replicas to reach the topic's target.
     pub(super) fn may_grow(&self, partition: &Partition, version: MetadataVersion) -> bool {
-        if keeps_targets(version) {
+        if keeps_reached_targets(version) {
             self.is_below_target(partition)
         } else {
             self.replenish_to.is_some()
@@ -52,7 +52,7 @@ impl Topic {
             !partition.is_reassigning() && !self.is_below_target(partition)
         };
         if self.replenish_to.is_some()
-            && !keeps_targets(version)
+            && !keeps_reached_targets(version)
             && self.partitions().all(has_reached_target)
         {
             self.replenish_to = None;
@@ -67,7 +67,7 @@ impl Topic {
 }
 
 /// Whether a target stays after every partition has reached it.
-fn keeps_targets(version: MetadataVersion) -> bool {
+fn keeps_reached_targets(version: MetadataVersion) -> bool {
     version.supports(Feature::GrowingReplication) && !Mutant::ReachedTargetForgotten.is_active()
 }
 
@@ -128,14 +128,14 @@ pub(super) fn note_assigned(
     }
 }
 
-/// Reassignments toward the topics' targets, as far as the active brokers allow. Together with the
-/// reassignments that are under way, there are at most `moving_max`.
+/// Plans reassignments that move topics toward their targets, as far as the active brokers allow.
+/// Together with the reassignments that are under way, there are at most `moving_max`.
 pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
     let brokers = state.brokers().filter(|broker| state.takes_replicas(broker.id)).count();
     let is_short = |partition: &Partition, factor: usize| {
         partition.leader.is_some() && partition.replicas.len() < factor
     };
-    let due = |topic: &Topic| {
+    let due_factor = |topic: &Topic| {
         let factor = usize::try_from(topic.target_factor()?).ok()?.min(brokers);
         let partitions = || topic.partitions().map(|(_, partition)| partition);
         let is_due = factor > 1
@@ -143,9 +143,9 @@ pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
             && !partitions().any(Partition::is_reassigning);
         is_due.then_some(factor)
     };
-    let Some(factor) = state.topics().find_map(due) else { return Vec::new() };
+    let Some(factor) = state.topics().find_map(due_factor) else { return Vec::new() };
     let count_max = moving_max.saturating_sub(state.reassignments().count());
-    let topics = state.topics().filter(|topic| due(topic) == Some(factor)).take(count_max);
+    let topics = state.topics().filter(|topic| due_factor(topic) == Some(factor)).take(count_max);
     let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
     if names.is_empty() {
         return Vec::new();

@@ -65,7 +65,7 @@ struct PemContents {
 impl Acceptor {
     /// Reads the files. `name` identifies the port in logs and metrics.
     pub fn load(name: &str, files: ServerFiles) -> Result<Self, Error> {
-        let loaded = files.build(&files.read()?)?;
+        let loaded = files.build_config(&files.read()?)?;
         report_expiry(name, &loaded.leaf);
         Ok(Self { name: name.to_owned(), files, loaded: Mutex::new(loaded) })
     }
@@ -87,7 +87,7 @@ impl Acceptor {
     pub fn refresh(&self) {
         let digest = self.loaded.lock().digest.clone();
         let changed = self.files.read().and_then(|content| {
-            (content.digest() != digest).then(|| self.files.build(&content)).transpose()
+            (content.digest() != digest).then(|| self.files.build_config(&content)).transpose()
         });
         let mut loaded = self.loaded.lock();
         match changed {
@@ -147,7 +147,7 @@ impl ServerFiles {
         Ok(PemContents { chain, key, ca: ca.map(pem::read_file).transpose()? })
     }
 
-    fn build(&self, content: &PemContents) -> Result<LoadedConfig, Error> {
+    fn build_config(&self, content: &PemContents) -> Result<LoadedConfig, Error> {
         let mut source = self.certificate.display().to_string();
         if self.key != self.certificate {
             source = format!("{source} with {}", self.key.display());

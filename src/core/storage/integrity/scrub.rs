@@ -44,7 +44,7 @@ pub struct ScrubJob {
     /// The offset in this segment at which a read reported corruption, if any.
     reported: Option<Offset>,
     /// Whether to drop the segment's pages from the page cache once they are read.
-    evicts: bool,
+    releases_pages: bool,
     /// The holes that the run has found.
     holes: Vec<Hole>,
     file: FileState,
@@ -55,9 +55,9 @@ pub struct ScrubJob {
     gap_index: Option<NewGapIndex>,
 }
 
-/// The temporary file in which an incomplete gap index is rebuilt. A gap index has a row with the
-/// base offset of each batch next to a gap from compaction, because a batch's checksum does not
-/// cover its base offset.
+/// The temporary file in which an incomplete gap index is rebuilt. Compaction leaves gaps in the
+/// offsets. A gap index stores the base offset of each batch next to such a gap, because a batch's
+/// checksum does not cover its base offset.
 #[derive(Debug)]
 struct NewGapIndex {
     disk: Arc<dyn Disk>,
@@ -130,7 +130,7 @@ impl ScrubJob {
         let mut next = self.extent.base;
         let mut lacks_rows = false;
         let mut indexes = IndexCheck::load(&self.files, self.extent);
-        let mut paced = 0;
+        let mut paced_position = 0;
         while let Some(item) = walker.step().map_err(Error::io(&path))? {
             indexes.observe(&item);
             match item {
@@ -142,13 +142,13 @@ impl ScrubJob {
             }
             let position;
             (position, next) = walker.cursor();
-            if position - paced >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
-                if self.evicts {
+            if position - paced_position >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
+                if self.releases_pages {
                     // The pages are dropped so that the next scrub reads from the device, and so
                     // that they do not push readers' data out of the cache.
-                    self.files.release_pages(paced..position);
+                    self.files.release_pages(paced_position..position);
                 }
-                if !pace(position - std::mem::replace(&mut paced, position)) {
+                if !pace(position - std::mem::replace(&mut paced_position, position)) {
                     return Err(Error::Cancelled);
                 }
             }
@@ -196,7 +196,7 @@ impl Repairer<'_> {
                 .corruption
                 .reported()
                 .filter(|from| self.segments.index_of(*from) == segment_index),
-            evicts: segment_index + 1 < self.segments.len()
+            releases_pages: segment_index + 1 < self.segments.len()
                 && self.segments[segment_index].files.is_cold(self.dir.clock.now()),
             holes: Vec::new(),
             file: FileState::Present,
@@ -209,8 +209,8 @@ impl Repairer<'_> {
         }
     }
 
-    /// Isolates the holes that a completed job found. Holes that were recorded for its segment
-    /// earlier, and that it did not find again, are forgotten.
+    /// Isolates the holes that a completed job found. An earlier hole in its segment is forgotten
+    /// if the job did not find it again.
     ///
     /// # Errors
     /// [`Error::Moved`] if the segment changed in the meantime, and I/O errors.
@@ -251,7 +251,7 @@ impl Repairer<'_> {
             !scrubbed.contains(&from) || job.holes.iter().any(|hole| hole.offsets.start == from)
         });
         let was_corrupt = had_holes || !job.files.bad_blocks.is_empty();
-        self.check_derived(segment_index, job, was_corrupt && job.holes.is_empty())?;
+        self.rebuild_derived_state(segment_index, job, was_corrupt && job.holes.is_empty())?;
         self.corruption.clear_report(job.reported);
         self.editor().prune_corruption_ledger()
     }
@@ -259,7 +259,7 @@ impl Repairer<'_> {
     /// Rebuilds the indexes and producer state of a scrubbed segment where they are wrong. If an
     /// earlier error has gone (`is_readable_again`), they may all lack the batches that could not
     /// be read.
-    fn check_derived(
+    fn rebuild_derived_state(
         &mut self,
         segment_index: usize,
         job: &ScrubJob,

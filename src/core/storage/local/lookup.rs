@@ -63,7 +63,7 @@ impl TimeLookup<'_> {
         Ok(None)
     }
 
-    /// The first record before `upto` that has the largest timestamp of all before `upto`.
+    /// Finds the record with the largest timestamp before `upto`, and the first of them in a tie.
     /// As in Kafka, that can be a transaction's marker.
     ///
     /// # Errors
@@ -80,7 +80,7 @@ impl TimeLookup<'_> {
             if segment.base() < self.segments.start() {
                 // The largest timestamp may lie below the log start, so the remaining records are
                 // read.
-                max = self.max_from_start(segment, upto)?;
+                max = self.scan_max_timestamp(segment, upto)?;
             } else if segment.max()?.offset >= upto {
                 max = segment.max_before(upto)?.timestamp;
             }
@@ -98,7 +98,7 @@ impl TimeLookup<'_> {
             // No record has that timestamp. It came from the header of a batch whose records
             // compaction has removed. The segment is queued again with the true maximum of its
             // records.
-            let lower = self.max_from_start(segment, upto)?;
+            let lower = self.scan_max_timestamp(segment, upto)?;
             bounds.extend((lower < max).then_some((lower, Reverse(segment_index))));
         }
         Ok(None)
@@ -106,9 +106,9 @@ impl TimeLookup<'_> {
 
     /// The largest timestamp of the segment's records from the log start up to `upto`. It reads
     /// them all.
-    fn max_from_start(&self, segment: &Segment, upto: Offset) -> Result<TimestampMs, Error> {
+    fn scan_max_timestamp(&self, segment: &Segment, upto: Offset) -> Result<TimestampMs, Error> {
         let mut max = TimestampMs::NONE;
-        self.each_batch(segment, 0, upto, |header, batch| {
+        self.find_in_batches(segment, 0, upto, |header, batch| {
             records::for_each_record(header, batch, self.segments.start()..upto, |_, time| {
                 max = max.max(time)
             })
@@ -118,8 +118,8 @@ impl TimeLookup<'_> {
         Ok(max)
     }
 
-    /// The segment's first record from position `start` on, and before `upto`, whose batch header
-    /// and timestamp satisfy `predicate`.
+    /// Finds the first record whose batch header and timestamp satisfy `predicate`. The search runs
+    /// from the byte position `start` to the offset `upto`.
     fn first_record(
         &self,
         segment: &Segment,
@@ -127,7 +127,7 @@ impl TimeLookup<'_> {
         upto: Offset,
         predicate: impl Fn(&BatchHeader, TimestampMs) -> bool,
     ) -> Result<Option<TimestampedOffset>, Error> {
-        self.each_batch(segment, start, upto, |header, batch| {
+        self.find_in_batches(segment, start, upto, |header, batch| {
             let record = records::find(header, batch, self.segments.start(), upto, |time| {
                 predicate(header, time)
             })
@@ -142,7 +142,7 @@ impl TimeLookup<'_> {
 
     /// Goes through the batches that reach beyond the log start and begin before `upto`, until
     /// `visit` finds something. Each batch is verified.
-    fn each_batch<T>(
+    fn find_in_batches<T>(
         &self,
         segment: &Segment,
         start: u64,

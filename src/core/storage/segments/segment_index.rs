@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 /// The most entries that one index buffers before it writes them.
-const INDEX_PENDING_ENTRIES_MAX: usize = 64;
+const BUFFERED_ENTRIES_MAX: usize = 64;
 
 /// The entries of one index: those in its file, followed by the buffered ones.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl<E: Entry> SegmentIndex<E> {
     pub(crate) fn append(&mut self, files: &SegmentFiles, entry: E) {
         self.last = Some(entry);
         self.buffered.push(entry);
-        if self.buffered.len() >= INDEX_PENDING_ENTRIES_MAX {
+        if self.buffered.len() >= BUFFERED_ENTRIES_MAX {
             spawn::in_place(|| self.write_buffered(files));
         }
     }

@@ -82,7 +82,7 @@ pub(super) fn member_row(member: &GroupMember, partitions: usize) -> Value {
 }
 
 /// The committed offsets of each group whose coordinator responds.
-async fn committed(
+async fn fetch_committed_offsets(
     call: &Call<'_>,
     session: &Session,
     groups: &[GroupListing],
@@ -121,14 +121,14 @@ struct Progress {
 }
 
 impl Progress {
-    async fn of(
+    async fn fetch(
         call: &Call<'_>,
         session: &Session,
         snapshot: &Snapshot,
         groups: &[GroupListing],
         extra_partitions: &[TopicPartition],
     ) -> Self {
-        let committed = committed(call, session, groups).await;
+        let committed = fetch_committed_offsets(call, session, groups).await;
         let topic_partitions = committed.values().flat_map(BTreeMap::keys).chain(extra_partitions);
         let topic_partitions =
             topic_partitions.map(|(topic, partition)| (topic.as_str(), *partition)).collect();
@@ -140,9 +140,9 @@ impl Progress {
         self.bounds.get(topic, *number).copied().unwrap_or_default()
     }
 
-    /// The group's lag in offsets and in time, and the offsets that were deleted before it read
-    /// them, over all of its partitions.
-    fn total(&self, group: &str) -> GroupPosition {
+    /// Combines the group's partitions into one position. It has the lag in offsets and in time,
+    /// and the number of offsets that were deleted unread.
+    fn total_position(&self, group: &str) -> GroupPosition {
         let offsets = self.committed.get(group).into_iter().flatten();
         GroupPosition::total(offsets.map(|(topic_partition, (at, detail))| {
             self.bounds(topic_partition).position(*at, *detail)
@@ -152,7 +152,7 @@ impl Progress {
     /// One group as JSON, with its total lag. `members` is its member count, if that is known.
     fn summary(&self, group: &GroupListing, members: Option<usize>) -> Value {
         let offsets = self.committed.get(&group.group).into_iter().flat_map(BTreeMap::keys);
-        let position = self.total(&group.group);
+        let position = self.total_position(&group.group);
         json!({
             "id": group.group,
             "type": group.kind,
@@ -182,14 +182,14 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
             let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be sorted by lag");
             return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
         }
-        let progress = Progress::of(call, &session, &snapshot, &groups, &[]).await;
-        groups.sort_by_cached_key(|listed_group| Reverse(progress.total(&listed_group.group).lag));
+        let progress = Progress::fetch(call, &session, &snapshot, &groups, &[]).await;
+        groups.sort_by_cached_key(|listed_group| Reverse(progress.total_position(&listed_group.group).lag));
         progress_of_all = Some(progress);
     }
     let page = params.page(groups)?;
     let progress = match progress_of_all {
         Some(progress) => progress,
-        None => Progress::of(call, &session, &snapshot, &page.items, &[]).await,
+        None => Progress::fetch(call, &session, &snapshot, &page.items, &[]).await,
     };
     let members =
         join_all(page.items.iter().map(|listed_group| member_count(&session, listed_group, None)))
@@ -210,7 +210,7 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
         let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be checked for this topic");
         return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
     }
-    let mut committed = committed(call, &session, &groups).await;
+    let mut committed = fetch_committed_offsets(call, &session, &groups).await;
     committed.values_mut().for_each(|offsets| offsets.retain(|(name, _), _| name == topic));
     let topic_partitions =
         committed.values().flat_map(BTreeMap::keys).map(|(_, number)| (topic, *number));
@@ -229,7 +229,7 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
                 .get(&listed_group.group)
                 .is_some_and(|offsets| !offsets.is_empty())
     });
-    rows.sort_by_cached_key(|(listed_group, _)| Reverse(progress.total(&listed_group.group).lag));
+    rows.sort_by_cached_key(|(listed_group, _)| Reverse(progress.total_position(&listed_group.group).lag));
     let page =
         params.page(rows)?.map(|(listed_group, members)| progress.summary(listed_group, members));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
@@ -270,7 +270,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let assigned: Vec<TopicPartition> =
         owners.keys().map(|topic_partition| (*topic_partition).clone()).collect();
     let listed = [listed];
-    let progress = Progress::of(call, &session, &snapshot, &listed, &assigned).await;
+    let progress = Progress::fetch(call, &session, &snapshot, &listed, &assigned).await;
     let no_offsets = Offsets::new();
     let offsets = progress.committed.get(id).unwrap_or(&no_offsets);
     let topic_partitions: BTreeSet<&TopicPartition> =

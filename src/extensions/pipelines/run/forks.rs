@@ -1,8 +1,8 @@
 //! Checks a sink's offsets against the logs, at the start and after each change of leader.
 //!
-//! A mirror's failover or failback keeps a topic's id, but gives the offsets from the *fork* on to
-//! other records. So does an election that loses records. The leader reports the fork as the end of
-//! an earlier leader epoch (KIP-320).
+//! A mirror's failover or failback keeps a topic's id, but can replace its newest records with
+//! others. So can an election that loses records. The *fork* is the first offset that is replaced.
+//! The leader reports the fork as the end of an earlier leader epoch (KIP-320).
 
 use super::attempt::Attempt;
 use super::reader::explain;
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 /// The end that a mirror reports for a leader epoch of its source cluster, while it is still
 /// copying.
-const NO_LIMIT: Offset = Offset(i64::MAX);
+const UNBOUNDED_END: Offset = Offset(i64::MAX);
 
 /// A sink's offset in a partition, with the evidence that the offset is still valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl SinkPosition {
     fn resume_action(self, log: LogState, skips_deleted: bool) -> ResumeAction {
         let is_past_end = log.end.is_some_and(|end| self.offset > end);
         match log.fork {
-            Some(NO_LIMIT) if is_past_end => ResumeAction::Wait,
+            Some(UNBOUNDED_END) if is_past_end => ResumeAction::Wait,
             Some(fork)
                 if fork < self.offset
                     && self.evidence == OffsetEvidence::Missing
@@ -109,7 +109,7 @@ impl SinkPosition {
     /// Returns the epoch to store with the offset. It keeps the stored epoch if `current` is
     /// slightly lower, because the client's metadata may lag. An epoch before that of the last
     /// record would later show a false fork.
-    fn next_epoch(self, current: LeaderEpoch) -> LeaderEpoch {
+    fn epoch_to_store(self, current: LeaderEpoch) -> LeaderEpoch {
         match self.evidence {
             OffsetEvidence::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => {
                 epoch.max(current)
@@ -158,8 +158,8 @@ pub(super) fn current_epoch(cluster: &Cluster, partition: &Partition) -> Option<
 }
 
 /// Checks the sink's positions in `topic` against the logs. Returns where to continue in each
-/// partition, and the leader epoch for which that holds. Leaves out those whose leaders are
-/// changing.
+/// partition, and the leader epoch for which that holds. Leaves out the partitions whose leaders
+/// are changing.
 pub(super) async fn validate_positions(
     attempt: &Attempt<'_>,
     source: &TopicSource,
@@ -168,7 +168,7 @@ pub(super) async fn validate_positions(
 ) -> Result<BTreeMap<i32, (SinkPosition, LeaderEpoch)>, Error> {
     let mut results = BTreeMap::new();
     // The offsets that the pipeline has committed to its consumer group, fetched on first use.
-    let mut published = None;
+    let mut group_offsets = None;
     for (index, log) in describe_logs(attempt.cluster, topic, positions).await? {
         let position = positions[&index];
         let mut offset = position.offset;
@@ -183,14 +183,14 @@ pub(super) async fn validate_positions(
                 offset = fork;
             }
             ResumeAction::Unverified(fork) => {
-                if published.is_none() {
+                if group_offsets.is_none() {
                     let group = store::client_name(&attempt.runner.pipeline.name);
-                    published = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
+                    group_offsets = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
                 }
                 // A mirror copies the group's offsets only up to the fork. So a group offset past
                 // the fork proves that the sink has committed since the failover.
                 let group_offset =
-                    published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
+                    group_offsets.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
                 if group_offset.is_none_or(|group_offset| group_offset.offset <= fork) {
                     let reason = format!(
                         "{topic}-{index} was cut over at offset {fork}, and the sink's offset has no \
@@ -211,12 +211,12 @@ pub(super) async fn validate_positions(
                     partition: index,
                     asked: offset,
                     earliest: log.start,
-                    latest: log.end.unwrap_or(NO_LIMIT),
+                    latest: log.end.unwrap_or(UNBOUNDED_END),
                 };
                 return Err(explain(attempt.cluster, error).await);
             }
         }
-        let epoch = position.next_epoch(log.epoch);
+        let epoch = position.epoch_to_store(log.epoch);
         if matches!(position.evidence, OffsetEvidence::Epoch(old) if old > epoch) {
             let reason = format!(
                 "the sink's offset for {topic}-{index} is from a mirror of this cluster; if that has \
@@ -244,7 +244,7 @@ async fn describe_logs(
     let led_partitions = lookup.by_leader(positions.keys().copied());
     let requests = led_partitions
         .iter()
-        .map(|(node, led_partitions)| best_effort(query(lookup, *node, led_partitions, positions)));
+        .map(|(node, led_partitions)| best_effort(query_leader(lookup, *node, led_partitions, positions)));
     let mut logs = BTreeMap::new();
     for results in join_all(requests).await.into_iter().flatten() {
         logs.extend(unless_transient(results)?.into_iter().flatten());
@@ -257,7 +257,7 @@ async fn describe_logs(
 
 /// Asks one leader for the start, the end and the fork of its partitions, and leaves out those with
 /// a transient error. The leader refuses any other epoch than the one in `led_partitions`.
-async fn query(
+async fn query_leader(
     lookup: Lookup<'_>,
     node: NodeId,
     led_partitions: &[(i32, LeaderEpoch)],
@@ -339,8 +339,8 @@ mod tests {
             (at(15, Some(0)), Some(10), 12, rewind()),
             (at(15, Some(0)), Some(10), 20, rewind()),
             (at(10, Some(0)), Some(10), 20, ResumeAction::Continue),
-            (at(15, Some(0)), Some(NO_LIMIT.0), 12, ResumeAction::Wait),
-            (at(15, Some(0)), Some(NO_LIMIT.0), 15, ResumeAction::Continue),
+            (at(15, Some(0)), Some(UNBOUNDED_END.0), 12, ResumeAction::Wait),
+            (at(15, Some(0)), Some(UNBOUNDED_END.0), 15, ResumeAction::Continue),
             (at(15, Some(0)), None, 12, ResumeAction::OutOfRange),
             (at(15, None), Some(10), 12, rewind()),
             (at(15, None), Some(10), 20, reason),
@@ -365,7 +365,7 @@ mod tests {
             [9, EPOCH_GAP].map(|current| requested(at(1, None), current)),
             [None, Some(EPOCH_JUMP)]
         );
-        let kept = [2, 5, EPOCH_GAP].map(|epoch| at(1, Some(epoch)).next_epoch(LeaderEpoch(4)).0);
+        let kept = [2, 5, EPOCH_GAP].map(|epoch| at(1, Some(epoch)).epoch_to_store(LeaderEpoch(4)).0);
         assert_eq!(kept, [4, 5, 4]);
         let old = [at(1, Some(3)), at(2, Some(3)), at(1, Some(EPOCH_GAP)), at(1, None)];
         assert_eq!(old.map(|old| at(1, Some(4)).supersedes(old)), [false, true, true, true]);

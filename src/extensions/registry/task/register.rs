@@ -46,12 +46,12 @@ struct SubmittedSchema {
 }
 
 /// The schema of a request, parsed.
-struct Candidate {
+struct ParsedSchema {
     /// The result of strict parsing. Only a schema that is new to the subject must pass it.
     schema: Result<Schema, Error>,
     /// The error if even lenient parsing fails. Lenient parsing is for schemas that a registry has
     /// accepted before.
-    unparsable: Option<Error>,
+    lenient_parse_error: Option<Error>,
     /// The spellings under which the schema may be stored already. A new version is stored with the
     /// first.
     forms: Vec<Form>,
@@ -67,20 +67,20 @@ struct Candidate {
 /// One spelling of a schema, such as its normalized one, with the GUID of that text.
 type Form = (Guid, Arc<Content>);
 
-fn invalid(cause: impl std::fmt::Display) -> Error {
+fn invalid_schema(cause: impl std::fmt::Display) -> Error {
     Error::new(code::INVALID_SCHEMA, format!("Invalid schema: {cause}"))
 }
 
 /// Converts a schema's `metadata` or `ruleSet` to compact JSON with sorted keys, or to `None` if it
 /// holds nothing.
-fn annotation(name: &str, json: Option<Box<RawValue>>) -> Result<Option<String>, Error> {
+fn normalize_annotation(name: &str, json: Option<Box<RawValue>>) -> Result<Option<String>, Error> {
     let Some(json) = json else { return Ok(None) };
     if json.get().len() > ANNOTATION_BYTES_MAX {
         let message = format!("{name} has more than {ANNOTATION_BYTES_MAX} bytes.");
         return Err(Error::new(code::TOO_LARGE, message));
     }
     let Ok(Value::Object(mut fields)) = serde_json::from_str(json.get()) else {
-        return Err(invalid(format!("{name} must be an object")));
+        return Err(invalid_schema(format!("{name} must be an object")));
     };
     fields.retain(|_, value| ![Value::Null, json!([]), json!({})].contains(value));
     let mut value = Some(fields).filter(|fields| !fields.is_empty()).map(Value::Object);
@@ -94,7 +94,7 @@ impl SubmittedSchema {
         let schema_type = match body.schema_type.as_deref() {
             None | Some("") => Format::Avro,
             Some(name) => Format::from_name(name)
-                .ok_or_else(|| invalid("schemaType must be AVRO, PROTOBUF or JSON"))?,
+                .ok_or_else(|| invalid_schema("schemaType must be AVRO, PROTOBUF or JSON"))?,
         };
         let schema = body.schema.filter(|text| !text.trim().is_empty());
         let references = body.references.unwrap_or_default();
@@ -104,10 +104,10 @@ impl SubmittedSchema {
         }
         let content = Content {
             schema_type,
-            schema: schema.ok_or_else(|| invalid("the field \"schema\" is empty"))?.into(),
+            schema: schema.ok_or_else(|| invalid_schema("the field \"schema\" is empty"))?.into(),
             references,
-            metadata: annotation("metadata", body.metadata)?,
-            rule_set: annotation("ruleSet", body.rule_set)?,
+            metadata: normalize_annotation("metadata", body.metadata)?,
+            rule_set: normalize_annotation("ruleSet", body.rule_set)?,
         };
         let id = body.id.filter(|id| *id >= 0);
         let version = body.version.filter(|version| *version > 0);
@@ -115,9 +115,9 @@ impl SubmittedSchema {
     }
 }
 
-impl Candidate {
+impl ParsedSchema {
     /// The versions of the subject that have this schema, newest first for each of its ids.
-    fn existing<'a>(
+    fn existing_versions<'a>(
         &self,
         store: &'a Store,
         subject: &'a Name,
@@ -169,15 +169,15 @@ impl RequestHandler<'_> {
         self.work.parsing.run(self.user, move || SubmittedSchema::read(&body)).await
     }
 
-    /// Resolves the references, and parses the schema. `is_known` says that a registry may have
-    /// accepted the schema before, as in a look-up or an import. It may then refer to soft-deleted
-    /// versions.
-    async fn candidate(
+    /// Resolves the references, and parses the schema. `may_be_registered` says that a registry may
+    /// have accepted the schema before, as in a look-up or an import. It may then refer to
+    /// soft-deleted versions.
+    async fn resolve_and_parse(
         &self,
         subject: &Name,
         submitted: &SubmittedSchema,
-        is_known: bool,
-    ) -> Result<Candidate, Error> {
+        may_be_registered: bool,
+    ) -> Result<ParsedSchema, Error> {
         let context = context_of(subject);
         for reference in &submitted.content.references {
             let name = qualify(context, &reference.subject);
@@ -190,9 +190,9 @@ impl RequestHandler<'_> {
                 let name = qualify(context, &reference.subject);
                 let target = match reference.version {
                     -1 => store.select(&name, Selector::Latest, false),
-                    number => store.select(&name, Selector::Number(number), is_known),
+                    number => store.select(&name, Selector::Number(number), may_be_registered),
                 };
-                if target.is_err() && is_known && self.route.flag("keepInvalid") {
+                if target.is_err() && may_be_registered && self.route.flag("keepInvalid") {
                     continue;
                 }
                 let target = target
@@ -205,7 +205,7 @@ impl RequestHandler<'_> {
         })?;
         // The subject's `normalize` setting is ignored for an import, because records can name the
         // schema by its GUID, which depends on the text.
-        let is_import = is_known && matches!(self.route.op, Op::Register(_));
+        let is_import = may_be_registered && matches!(self.route.op, Op::Register(_));
         let normalize = self.route.flag("normalize")
             || (!is_import && checked_state.config.normalize == Some(true));
         let view = self.view.clone();
@@ -229,7 +229,7 @@ impl RequestHandler<'_> {
                 // A text that is already normalized is looked for in both spellings, because its
                 // unnormalized spelling can differ: a proto2 schema gains a `syntax` line.
                 let is_normal = schema.stored(true) == bundle.content.source();
-                let first = normalize || (is_normal && is_known);
+                let first = normalize || (is_normal && may_be_registered);
                 for normalize in
                     [first, !first].into_iter().take(1 + usize::from(normalize || is_normal))
                 {
@@ -243,12 +243,13 @@ impl RequestHandler<'_> {
                 forms.push(form(bundle.content.source()));
                 forms.extend(equivalent_versions(&view, &subject, &bundle.content, deadline)?);
             }
-            Ok(Candidate { schema, unparsable: lenient.err(), forms, legacy_forms, checked_state })
+            Ok(ParsedSchema { schema, lenient_parse_error: lenient.err(), forms, legacy_forms, checked_state })
         };
         self.work.parsing.run(self.user, parse).await
     }
 
-    /// Why `new` may not follow these versions. Stops at the first one that it conflicts with.
+    /// Checks `new` for compatibility with `versions`. Returns the reasons why it conflicts with
+    /// the first incompatible one, or an empty list.
     async fn conflicts(
         &self,
         new: &Schema,
@@ -316,7 +317,7 @@ impl RequestHandler<'_> {
         // id.
         let id = submitted.id.filter(|id| *id > 0 || mode == Mode::Import);
         let allowed = check_mode(mode, subject, id.is_some());
-        let candidate = match self.candidate(subject, submitted, id.is_some()).await {
+        let candidate = match self.resolve_and_parse(subject, submitted, id.is_some()).await {
             Err(error) if error.status() < 500 => return allowed.and(Err(error)),
             other => other?,
         };
@@ -328,13 +329,13 @@ impl RequestHandler<'_> {
                     && submitted.version.is_none_or(|version| version == entry.version)
             };
             let existing = candidate
-                .existing(store, subject, mode != Mode::ReadWrite)
+                .existing_versions(store, subject, mode != Mode::ReadWrite)
                 .into_iter()
                 .find(is_match);
             // A schema that is stored in one of its `legacy_forms` needs no new compatibility
             // check.
             let is_stored =
-                candidate.existing(store, subject, true).iter().any(|version| !version.deleted);
+                candidate.existing_versions(store, subject, true).iter().any(|version| !version.deleted);
             let level = config.level.filter(|_| {
                 id.is_none()
                     && existing.is_none()
@@ -351,7 +352,7 @@ impl RequestHandler<'_> {
             return Ok(existing);
         }
         allowed?;
-        let conflicts = match (id, &candidate.unparsable) {
+        let conflicts = match (id, &candidate.lenient_parse_error) {
             (None, _) => self.conflicts(&candidate.schema.clone()?, predecessors, config).await?,
             (Some(_), Some(error)) if !self.route.flag("keepInvalid") => return Err(error.clone()),
             (Some(_), _) => Vec::new(),
@@ -365,7 +366,7 @@ impl RequestHandler<'_> {
             );
             return Err(Error::new(code::INCOMPATIBLE, message));
         }
-        let Candidate { mut forms, checked_state, .. } = candidate;
+        let ParsedSchema { mut forms, checked_state, .. } = candidate;
         let (guid, content) = forms.swap_remove(0);
         let is_nearly_full = self.view.read(|store| Ok(store.bytes() > STORE_BYTES_MAX / 4 * 3))?;
         // A user with restricted rights may add only a limited share of the registry's bytes.
@@ -402,15 +403,15 @@ impl RequestHandler<'_> {
         let deleted = self.route.flag("deleted");
         let submitted = self.read_body().await?;
         self.view.read(|store| store.select(subject, Selector::Latest, deleted).map(drop))?;
-        let candidate = self.candidate(subject, &submitted, true).await?;
+        let candidate = self.resolve_and_parse(subject, &submitted, true).await?;
         let item = self.view.read(|store| {
-            let all = candidate.existing(store, subject, true).into_iter();
+            let all = candidate.existing_versions(store, subject, true).into_iter();
             let best_match = all
                 .filter(|version| deleted || !version.deleted)
                 .min_by_key(|version| version.deleted);
             Item::of_version(
                 store,
-                best_match.ok_or_else(|| candidate.unparsable.clone().unwrap_or_else(no_schema))?,
+                best_match.ok_or_else(|| candidate.lenient_parse_error.clone().unwrap_or_else(no_schema))?,
             )
         })?;
         self.render(&item, context_of(subject), false).await
@@ -436,9 +437,9 @@ impl RequestHandler<'_> {
             };
             Ok((config, versions))
         })?;
-        let candidate = self.candidate(subject, &submitted, false).await?;
+        let candidate = self.resolve_and_parse(subject, &submitted, false).await?;
         let is_stored = |store: &Store| {
-            Ok(candidate.existing(store, subject, true).iter().any(|version| !version.deleted))
+            Ok(candidate.existing_versions(store, subject, true).iter().any(|version| !version.deleted))
         };
         let messages = match &candidate.schema {
             Ok(schema) => self.conflicts(schema, versions, config).await?,

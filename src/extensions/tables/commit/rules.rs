@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 /// The version of the JSON form of a position.
-const FORMAT: u64 = 1;
+const FORMAT_VERSION: u64 = 1;
 
 /// A pipeline's stored progress: the instance that writes, and the offsets that it has reached. The
 /// default, with epoch 0, stands for a pipeline that has never written.
@@ -86,12 +86,13 @@ impl Position {
         Some(Bookmark { offset: self.offset(partition)?, basis })
     }
 
-    /// The next epoch, without offsets or state.
+    /// Returns an empty position in the next epoch, without offsets or state.
     pub(super) fn restarted(&self, owner: u64, commit: i64) -> Self {
         Self { epoch: self.epoch + 1, owner, commit, ..Self::default() }
     }
 
-    /// Whether the writer that committed this position may continue, now that `stored` was read.
+    /// Compares this position, which the writer committed last, with the `stored` one. Fails if the
+    /// writer may not continue.
     pub(crate) fn check(&self, stored: &Self) -> Result<(), StopReason> {
         // `Bug` names deliberate bugs, which only tests can enable ("plant").
         if (stored.commit, &stored.topics) == (self.commit, &self.topics)
@@ -125,7 +126,7 @@ impl Position {
             );
         }
         json!({
-            "format": FORMAT,
+            "format": FORMAT_VERSION,
             "epoch": self.epoch,
             "owner": format!("{:016x}", self.owner),
             "commit": self.commit,
@@ -137,7 +138,7 @@ impl Position {
     /// Parses a stored position. Returns `None` if `json` is malformed, or has a newer format.
     pub(crate) fn from_json(json: &Value) -> Option<Self> {
         let mut topics = BTreeMap::new();
-        for (id, topic) in json["topics"].as_object().filter(|_| json["format"] == FORMAT)? {
+        for (id, topic) in json["topics"].as_object().filter(|_| json["format"] == FORMAT_VERSION)? {
             let mut offsets = BTreeMap::new();
             for (index, offset) in topic["offsets"].as_object()? {
                 offsets.insert(index.parse().ok()?, Offset(offset.as_i64()?));

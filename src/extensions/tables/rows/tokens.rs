@@ -65,7 +65,7 @@ impl Tokens {
         self.unescaped.clear();
         let at = text.len() - text_without_bom(text).len();
         let mut parser = Parser { text, bytes: json, at, depth: 0, tokens: self };
-        match (parser.value(), parser.peek()) {
+        match (parser.parse_value(), parser.peek()) {
             (Some(()), None) => Ok(Value { text, tokens: self, index: 0 }),
             _ if parser.depth > DEPTH_MAX => {
                 Err(format!("it is nested more than {DEPTH_MAX} deep"))
@@ -153,7 +153,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// The next byte that is no white space.
+    /// Skips white space, and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         loop {
             match *self.bytes.get(self.at)? {
@@ -181,11 +181,11 @@ impl Parser<'_> {
     }
 
     /// Consumes `word`, which must come next.
-    fn word(&mut self, word: &str) -> Option<()> {
+    fn expect_word(&mut self, word: &str) -> Option<()> {
         self.bytes[self.at..].starts_with(word.as_bytes()).then(|| self.at += word.len())
     }
 
-    /// Adds a token from `start` to the current position. For an array or object, `container`
+    /// Adds a token from `start` to the current position. For an array or object, `parse_container`
     /// corrects its `end` and `next` later.
     #[inline(always)]
     fn push(&mut self, kind: Kind, start: usize, unescaped: (u32, u32)) {
@@ -196,23 +196,23 @@ impl Parser<'_> {
     }
 
     #[inline(always)]
-    fn value(&mut self) -> Option<()> {
+    fn parse_value(&mut self) -> Option<()> {
         let first = self.peek()?;
         let start = self.at;
         let kind = match first {
-            b'"' => return self.string(),
-            b'{' => return self.container(Kind::Object, b'}'),
-            b'[' => return self.container(Kind::Array, b']'),
-            b't' => self.word("true").map(|()| Kind::Boolean)?,
-            b'f' => self.word("false").map(|()| Kind::Boolean)?,
-            b'n' => self.word("null").map(|()| Kind::Null)?,
-            _ => self.number().map(|()| Kind::Number)?,
+            b'"' => return self.parse_string(),
+            b'{' => return self.parse_container(Kind::Object, b'}'),
+            b'[' => return self.parse_container(Kind::Array, b']'),
+            b't' => self.expect_word("true").map(|()| Kind::Boolean)?,
+            b'f' => self.expect_word("false").map(|()| Kind::Boolean)?,
+            b'n' => self.expect_word("null").map(|()| Kind::Null)?,
+            _ => self.parse_number().map(|()| Kind::Number)?,
         };
         self.push(kind, start, (0, 0));
         Some(())
     }
 
-    fn container(&mut self, kind: Kind, close: u8) -> Option<()> {
+    fn parse_container(&mut self, kind: Kind, close: u8) -> Option<()> {
         let index = self.tokens.list.len();
         self.push(kind, self.at, (0, 0));
         self.at += 1;
@@ -224,10 +224,10 @@ impl Parser<'_> {
         while has_more {
             if kind == Kind::Object {
                 self.peek().filter(|byte| *byte == b'"')?;
-                self.string()?;
+                self.parse_string()?;
                 self.expect_byte(b':')?;
             }
-            self.value()?;
+            self.parse_value()?;
             has_more = self.expect_byte(b',').is_some();
         }
         self.depth -= 1;
@@ -238,22 +238,22 @@ impl Parser<'_> {
         Some(())
     }
 
-    fn number(&mut self) -> Option<()> {
+    fn parse_number(&mut self) -> Option<()> {
         self.skip(b'-');
         if !self.skip(b'0') {
-            self.digits()?;
+            self.skip_digits()?;
         }
         if self.skip(b'.') {
-            self.digits()?;
+            self.skip_digits()?;
         }
         if self.skip(b'e') || self.skip(b'E') {
             _ = self.skip(b'+') || self.skip(b'-');
-            self.digits()?;
+            self.skip_digits()?;
         }
         Some(())
     }
 
-    fn digits(&mut self) -> Option<()> {
+    fn skip_digits(&mut self) -> Option<()> {
         let start = self.at;
         while self.at < self.bytes.len() && self.bytes[self.at].is_ascii_digit() {
             self.at += 1;
@@ -262,9 +262,9 @@ impl Parser<'_> {
     }
 
     #[inline(always)]
-    fn string(&mut self) -> Option<()> {
+    fn parse_string(&mut self) -> Option<()> {
         let start = self.at;
-        self.at += 1 + plain_length(&self.bytes[start + 1..]);
+        self.at += 1 + plain_prefix_length(&self.bytes[start + 1..]);
         let unescaped = if self.skip(b'"') { (0, 0) } else { self.unescape(start + 1)? };
         self.push(Kind::String, start, unescaped);
         Some(())
@@ -277,24 +277,24 @@ impl Parser<'_> {
         let first = self.tokens.unescaped.len();
         loop {
             let start = self.at;
-            self.at += plain_length(&self.bytes[start..]);
+            self.at += plain_prefix_length(&self.bytes[start..]);
             let end = self.at;
             let is_last = self.skip(b'"');
             self.tokens.unescaped.push_str(&self.text[start..end]);
             if is_last {
                 return Some((first as u32, self.tokens.unescaped.len() as u32));
             }
-            let letter = self.escape()?;
+            let letter = self.parse_escape()?;
             self.tokens.unescaped.push(letter);
         }
     }
 
-    fn escape(&mut self) -> Option<char> {
+    fn parse_escape(&mut self) -> Option<char> {
         let letter = match self.bytes[self.at..].strip_prefix(b"\\")?.first()? {
             b'u' => {
-                let high = self.code_unit()?;
+                let high = self.parse_code_unit()?;
                 return char::from_u32(high.into())
-                    .or_else(|| char::decode_utf16([high, self.code_unit()?]).next()?.ok());
+                    .or_else(|| char::decode_utf16([high, self.parse_code_unit()?]).next()?.ok());
             }
             b'b' => '\u{8}',
             b'f' => '\u{c}',
@@ -309,8 +309,8 @@ impl Parser<'_> {
     }
 
     /// Reads one `\uXXXX` escape.
-    fn code_unit(&mut self) -> Option<u16> {
-        self.word("\\u")?;
+    fn parse_code_unit(&mut self) -> Option<u16> {
+        self.expect_word("\\u")?;
         let digits =
             self.text.get(self.at..self.at + 4).filter(|digits| !digits.starts_with('+'))?;
         self.at += 4;
@@ -320,7 +320,7 @@ impl Parser<'_> {
 
 /// The number of bytes before the first quote, backslash or control character.
 #[inline(always)]
-fn plain_length(bytes: &[u8]) -> usize {
+fn plain_prefix_length(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 0xff;
     let mut length = 0;
     while let Some(word) = bytes[length..].first_chunk() {

@@ -1,7 +1,7 @@
-//! Parses the batches that one read of the log returned for a share group. It finds the
-//! *deliverable* batches, which have records and are neither aborted nor control batches, and a
-//! *scan* lists their records' keys and delivery times. A producer sets a record's delivery time
-//! with the *delay header*, `DELIVER_AT`.
+//! Parses the batches that one read of the log returned for a share group. A batch is *deliverable*
+//! if it has records, and is neither aborted nor a control batch. A *scan* lists the keys and
+//! delivery times of the records in those batches. A producer sets a record's delivery time with
+//! the *delay header*, `DELIVER_AT`.
 
 use super::state::{Batch, KeyHash, Scan, ScannedRecord};
 use crate::limits::delivery::SCAN_RECORDS_MAX;
@@ -28,13 +28,13 @@ pub struct Read {
     aborted: Vec<(ProducerId, Offset)>,
 }
 
-/// Each batch, and where it lies in the read.
+/// The batches of a `Read`, and the byte range of each.
 pub(super) struct ParsedBatches {
     pub(super) batches: Vec<Batch>,
     pub(super) byte_ranges: Vec<Range<usize>>,
 }
 
-/// What a scan noticed about delivery times that health findings may have to report.
+/// The unusual delivery times that a scan has met. The health checks may report them.
 #[derive(Debug, Default)]
 pub(super) struct DelayAnomalies {
     /// The offset of the last record whose delay header could not be parsed.

@@ -5,9 +5,9 @@
 //! checked once per *step*, an interval of `FRAME_STEP_MS_MAX`. A *reader* is the client that
 //! receives a response, and to *evict* it is to disconnect it.
 //!
-//! Invariant: large batches queue among themselves for three quarters of the pool, however large
-//! they are. So other readers neither wait for them, nor cause their eviction. A batch that is
-//! cached, or fits the lease that its fetch got at once, does not count as large.
+//! Invariant: large batches together take at most three quarters of the pool, and have their own
+//! queue for it. So other readers neither wait for them, nor cause their eviction. A batch does not
+//! count as large if it is cached, or if it fits the lease that its fetch got without waiting.
 //!
 //! A response without records reserves its estimated size. A large estimate queues with the large
 //! batches, and a small one for another eighth of the pool. A response that had no estimate never
@@ -102,7 +102,8 @@ impl Responses {
         bytes <= (self.small.budget().bytes() / 4).min(SMALL_ESTIMATE_BYTES_MAX)
     }
 
-    /// The lease for a response that is encoded in `bytes`, unless it needs none.
+    /// Leases memory for an encoded response of `bytes` bytes, from its reservation if that
+    /// suffices. Returns `None` if the response is too small to need a lease.
     pub(super) fn lease_encoded(
         &self,
         reserved: Option<Reservation>,
@@ -131,13 +132,13 @@ impl Responses {
         let mut watch = Watch {
             responses: self,
             leased: 0,
-            has_large: false,
+            has_sub_pool_lease: false,
             credit: 0,
             unleased_bytes_lease: None,
         };
         for lease in leases {
             watch.leased += lease.bytes();
-            watch.has_large |= lease.is_joint();
+            watch.has_sub_pool_lease |= lease.is_joint();
         }
         watch
     }
@@ -149,7 +150,7 @@ pub(super) struct Watch<'a> {
     /// The bytes of the leases that the write holds.
     leased: usize,
     /// Whether a lease also holds part of a sub-pool, as that of a large batch does.
-    has_large: bool,
+    has_sub_pool_lease: bool,
     /// The bytes sent beyond the minimum rate in earlier steps, up to `CREDIT_BYTES_MAX`.
     credit: usize,
     /// A lease for the unwritten bytes that have none, such as small responses and the fields
@@ -159,7 +160,7 @@ pub(super) struct Watch<'a> {
 
 impl Watch<'_> {
     pub(super) fn has_large_batch(&self) -> bool {
-        self.has_large
+        self.has_sub_pool_lease
     }
 
     /// Whether a reader is too slow while others need its memory. It read `sent` bytes in the last
@@ -170,9 +171,9 @@ impl Watch<'_> {
         self.unleased_bytes_lease = None;
         self.unleased_bytes_lease =
             pool.try_take(left.max(queued).min(large.bytes()).saturating_sub(self.leased));
-        let is_needed =
+        let is_memory_needed =
             self.unleased_bytes_lease.is_none() || pool.has_waiters() || overdraft.held() > 0;
-        if self.has_large {
+        if self.has_sub_pool_lease {
             // A large batch has no deadline, only a minimum rate. An evicted reader fetches the
             // same batch again, and needs the same memory. With a deadline, two slow readers would
             // therefore evict each other for ever, and neither would get its batch.
@@ -180,10 +181,10 @@ impl Watch<'_> {
             self.credit = credit.saturating_sub(FRAME_STEP_BYTES);
             let is_slow = credit < FRAME_STEP_BYTES && left > sent * WRITE_STEPS_MAX;
             let blocks_small = self.responses.is_small(self.leased) && small.budget().has_waiters();
-            return is_slow && (is_needed || large.has_waiters() || blocks_small);
+            return is_slow && (is_memory_needed || large.has_waiters() || blocks_small);
         }
         let is_large = left.max(self.leased) > LARGE_RESPONSE_BYTES;
-        is_needed && (sent == 0 || (is_large && left > sent * WRITE_STEPS_MAX))
+        is_memory_needed && (sent == 0 || (is_large && left > sent * WRITE_STEPS_MAX))
     }
 }
 

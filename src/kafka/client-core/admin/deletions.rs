@@ -1,9 +1,9 @@
 //! Deletes topics and records, and reports which of those records the bucket lacks.
 //!
 //! The *bucket* is the cluster's object store. For a topic that uses it, a broker uploads (*saves*)
-//! the records before it deletes them, so that the deletion can be undone. Purlin's own tagged
-//! field `UNSAVED_TAG` asks a broker to refuse a deletion of unsaved records, and describes those
-//! records in the response.
+//! the records before it deletes them, so that the deletion can be undone. `UNSAVED_TAG` is
+//! Purlin's own tagged field. In a request, it asks the broker to refuse a deletion of unsaved
+//! records. In a response, it describes those records.
 
 use super::controller::{self, is_not_controller};
 use super::errors::{check, omitted_error};
@@ -62,8 +62,8 @@ impl<'a> Deletions<'a> {
         }
     }
 
-    /// Deletes the records before each offset, and returns the new log start offsets. Repeating that
-    /// is harmless, so retriable errors are retried until the request timeout.
+    /// Deletes the records before each offset, and returns the new log start offsets. Repeating
+    /// that is harmless, so retriable errors are retried until the request timeout.
     pub async fn delete_records(
         self,
         topic: &str,

@@ -49,12 +49,12 @@ use tokio::time::{Instant, timeout_at};
 /// Milliseconds that a request waits for the previous transaction's markers before it gets
 /// `CONCURRENT_TRANSACTIONS`.
 const BUSY_WAIT_MS: u64 = 1_000;
-/// An open transaction counts as hanging once it has outlasted the maximum time-out by at most this
-/// many milliseconds.
+/// The longest grace period that is added to the maximum transaction time-out. A transaction that
+/// is still open after both counts as hanging.
 const HANGING_GRACE_MS_MAX: i64 = 60_000;
 
 /// The first flexible version of TxnOffsetCommit. Its clients can be asked to repeat the request.
-const COMMIT_RETRIABLE_FROM: i16 = 3;
+const COMMIT_RETRIABLE_FROM_VERSION: i16 = 3;
 
 /// The transaction coordinator of this node.
 #[derive(Debug)]
@@ -195,9 +195,9 @@ impl Transactions {
         }
     }
 
-    /// Holds back transaction commits while the backup with the id `point` (a restore point) reads
-    /// its offsets. Returns whether the commits under way have completed, except for those that
-    /// write to a `lagging` topic, which the restore point leaves out.
+    /// Holds back transaction commits while a backup reads the offsets for the restore point with
+    /// the id `point`. Returns whether the commits under way have completed. Commits that write to
+    /// a `lagging` topic are ignored, because the restore point leaves those topics out.
     pub async fn pause_commits(
         &self,
         point: u64,
@@ -313,10 +313,10 @@ impl Transactions {
         // `trust_opening` keeps `screen` from comparing this commit with the write that opened the
         // transaction in this partition. The node that accepted that write has checked that it was
         // no delayed request of an earlier transaction.
-        if version >= COMMIT_RETRIABLE_FROM {
+        if version >= COMMIT_RETRIABLE_FROM_VERSION {
             guard.trust_opening();
         }
-        writer.screen(shard.partition(), &mut guard, &|stored| repeats(&request, stored)).map_err(
+        writer.screen(shard.partition(), &mut guard, &|stored| replaces_all_offsets(&request, stored)).map_err(
             |why| match why {
                 // Clients abort after this code, where INVALID_TXN_STATE would be fatal.
                 LateRequest::Contradicted => ErrorCode::IllegalGeneration,
@@ -434,7 +434,7 @@ async fn reset_refused_partitions(
 
 /// Whether a commit replaces every offset of a stored batch, so that the batch does no harm even if
 /// it came from a delayed request.
-fn repeats(request: &OffsetCommitRequest, stored: &Bytes) -> bool {
+fn replaces_all_offsets(request: &OffsetCommitRequest, stored: &Bytes) -> bool {
     let rows = request
         .topics
         .iter()

@@ -40,7 +40,7 @@ use tokio::sync::watch;
 pub(super) struct Assembled {
     /// The services and tasks that the running node keeps.
     pub(super) parts: Parts,
-    /// What the periodic tasks need, which a later stage starts.
+    /// The services that the periodic tasks need. A later stage starts those tasks.
     pub(super) periodic: PeriodicWork,
     /// Tells the Kafka port to stop serving.
     pub(super) clients: Trigger,

@@ -22,7 +22,7 @@ use purlin_broker::handles::Handles;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The handles of the work that begins once the node is ready.
+/// The services that the periodic tasks need. Those tasks begin once the node is ready.
 pub(super) struct PeriodicWork {
     /// What the node's services share, such as the metadata, the coordinators and the peers.
     pub(super) handles: Arc<Handles>,

@@ -1,6 +1,6 @@
-//! Runs Raft and nothing else on a node whose metadata version is too old to serve. It ends once
-//! the node has applied the Raft entry that raises the version (the migration), and has recorded
-//! the new version in its data directory.
+//! Runs Raft and nothing else on a node whose metadata version is too old to serve. The migration
+//! is the Raft entry that raises the version. The wait ends once the node has applied it, and has
+//! recorded the new version in its data directory.
 
 use super::decision::{Decision, VersionFacts};
 use super::peer_poll::{PAUSE, PeerPoll};
@@ -47,7 +47,8 @@ pub(crate) struct Migration<'a> {
 }
 
 impl Migration<'_> {
-    /// Returns once the broker may start, however long a quorum takes. Meanwhile `listener` serves Raft.
+    /// Returns once the broker may start, however long a quorum takes. Meanwhile `listener` serves
+    /// Raft.
     pub(crate) async fn run(&self, listener: &TcpListener) -> Result<(), Error> {
         // The replica server has no partitions, so followers get the responses of any starting
         // node.
@@ -64,8 +65,8 @@ impl Migration<'_> {
         let steps = async {
             tokio::select! {
                 biased;
-                outcome = self.await_entry() => outcome?,
-                outcome = self.drive() => outcome?,
+                outcome = self.await_migration() => outcome?,
+                outcome = self.poll_and_act() => outcome?,
             }
             self.finish().await
         };
@@ -75,15 +76,15 @@ impl Migration<'_> {
         }
     }
 
-    fn applied(&self) -> MetadataVersion {
+    fn applied_version(&self) -> MetadataVersion {
         self.metadata.image().state().metadata_version()
     }
 
-    /// Waits until the migration is applied. It runs beside `drive`, so that the wait ends at once
-    /// even if `drive` is waiting for a node that does not respond.
-    async fn await_entry(&self) -> Result<(), Error> {
+    /// Waits until the migration is applied. It runs beside `poll_and_act`, so that the wait ends
+    /// at once even if `poll_and_act` is waiting for a node that does not respond.
+    async fn await_migration(&self) -> Result<(), Error> {
         let mut changes = self.metadata.subscribe();
-        while self.applied().needs_migration() {
+        while self.applied_version().needs_migration() {
             changes.next().await.ok_or_else(|| Error::Metadata("it has stopped".to_owned()))?;
         }
         Ok(())
@@ -91,12 +92,12 @@ impl Migration<'_> {
 
     /// Polls the cluster and acts on each decision, until the decision is to serve, or to refuse to
     /// start.
-    async fn drive(&self) -> Result<(), Error> {
+    async fn poll_and_act(&self) -> Result<(), Error> {
         // `recorded` is the version that the data directory states, and `logged` the one in the
         // stored metadata log.
         let recorded = self.dir.version_gate().version();
         purlin_base::info!(
-            version = %self.applied(),
+            version = %self.applied_version(),
             "the metadata is too old to serve; only Raft runs until it is migrated or has caught up"
         );
         let log = self.read_log().await;
@@ -109,7 +110,7 @@ impl Migration<'_> {
             // The applied version is read after `leads_with_whole_log`, because only then is it
             // known to be the cluster's version.
             let has_whole_log = self.metadata.migration().leads_with_whole_log().await;
-            let applied = self.applied();
+            let applied = self.applied_version();
             let facts = VersionFacts {
                 applied,
                 has_whole_log,
@@ -126,7 +127,7 @@ impl Migration<'_> {
                 Decision::Migrate => {
                     self.pool.speak(Protocol::Migrating);
                     if has_whole_log {
-                        self.propose(applied).await;
+                        self.propose_migration(applied).await;
                     }
                 }
             }
@@ -145,9 +146,9 @@ impl Migration<'_> {
         spawn::blocking("stored addresses", move || read_log(&*disk, &root, &identity)).await?
     }
 
-    /// Proposes the migration. The old config defaults that it will store as explicit values are
+    /// Proposes the migration, which stores some old config defaults as explicit values. They are
     /// logged first, because `defaults_to_preserve` no longer lists them afterwards.
-    async fn propose(&self, from: MetadataVersion) {
+    async fn propose_migration(&self, from: MetadataVersion) {
         let to = MetadataVersion::LATEST;
         purlin_base::info!(%from, %to, "migrating the cluster; there is no rollback");
         for kept in defaults_to_preserve(self.metadata.image().state()) {
@@ -219,7 +220,7 @@ impl Migration<'_> {
     /// Makes the directory ready for the applied version, and resumes the metadata service, which
     /// was paused for the migration.
     async fn finish(&self) -> Result<(), Error> {
-        let version = self.applied();
+        let version = self.applied_version();
         purlin_base::info!(%version, "the metadata is up to date; preparing the directory");
         let recorder = Recorder::new(self.dir, Arc::clone(self.disk), self.metadata.clone());
         let recorded = spawn::blocking("metadata version", move || recorder.record()).await;

@@ -392,11 +392,11 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
     }
 }
 
-/// Runs a deletion that may include unsaved records: those that are not yet uploaded to the object
-/// storage bucket, so that their deletion cannot be undone. `delete` takes whether to keep unsaved
-/// records, and returns its outcome and a description of any that it found. A user at a terminal
-/// decides whether to delete them, unless `assessment`, which the user has reviewed, already warned
-/// of them. Otherwise they are deleted with a warning.
+/// Runs a deletion that may include unsaved records. Those are not yet uploaded to the bucket, so
+/// their deletion cannot be undone. A user at a terminal is asked first, unless the reviewed
+/// `assessment` already warned of them. Otherwise they are deleted with a warning. `delete(true)`
+/// refuses to delete unsaved records. `delete` returns its outcome, and describes any that it
+/// found.
 async fn delete_checking_unsaved<T>(
     confirm: &Confirm,
     assessment: &Assessment,

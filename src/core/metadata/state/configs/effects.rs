@@ -131,12 +131,12 @@ fn topic_changed(before: &State, state: &mut State, topic: &Topic, delta: &mut D
             let isr_now_suffices = (new_min..old_min).contains(&partition.isr.len());
             let excluded: Vec<NodeId> =
                 partition.elr.iter().copied().filter(|id| isr_now_suffices || down(id)).collect();
-            let raised = new_min > old_min;
+            let is_min_raised = new_min > old_min;
             let changed = election.settle(partition, &before, &excluded);
-            if raised && !changed {
+            if is_min_raised && !changed {
                 partition.partition_epoch = partition.partition_epoch.next();
             }
-            changed || raised
+            changed || is_min_raised
         },
     );
 }

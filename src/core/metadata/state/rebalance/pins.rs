@@ -26,7 +26,7 @@ enum PinStrength {
 impl PinStrength {
     /// The pin that a manual assignment gets. It follows from replicated state alone, so that
     /// every node applies a command alike.
-    fn of_assignments(state: &State) -> Self {
+    fn for_manual_assignments(state: &State) -> Self {
         let cluster = SingleLayer(state.configs(&ConfigResource::BrokerDefault));
         // If the setting is not given, its default depends on whether the cluster has the defaults
         // that came with metadata version 11.
@@ -70,7 +70,7 @@ fn pins_mut(state: &mut State, id: TopicId, strength: PinStrength) -> Option<&mu
 pub(in crate::state) fn pin_new(state: &mut State, id: TopicId, first: usize) {
     // Under an older metadata version's rule, such partitions get no pin.
     if !state.old_rules().has(OldRule::AssignmentsUnpinned) {
-        pin_from(state, id, first, PinStrength::of_assignments(state));
+        pin_from(state, id, first, PinStrength::for_manual_assignments(state));
     }
 }
 
@@ -112,7 +112,7 @@ pub(super) fn assign(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let previous = state.clone();
-    let chosen = PinStrength::of_assignments(state);
+    let chosen = PinStrength::for_manual_assignments(state);
     let results = reassignments::alter(state, command.clone(), delta);
     for (request, _) in command.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok())
     {

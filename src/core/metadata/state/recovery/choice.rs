@@ -1,15 +1,15 @@
 //! Chooses the leader of a partition whose ISR is empty, by ranking the logs that its replicas have
 //! reported. The ELR is the set of eligible leader replicas (KIP-966).
 //!
-//! An ELR member holds every committed record unless its storage is faulty. With one faulty node, a
-//! log that covers two members' logs is therefore complete (one log *covers* another if that one
-//! could follow it without truncating). A log is also complete if it covers the log of a member
-//! that stopped cleanly, because that stop shows that the member is not the faulty node.
+//! An ELR member holds every committed record unless its storage is faulty. Log A *covers* log B if
+//! B could follow A without truncating. With one faulty node, a log that covers two members' logs
+//! is complete. A log is also complete if it covers the log of a member that stopped cleanly,
+//! because that stop shows that the member is not the faulty node.
 //!
 //! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so a
 //! replica outside the ELR may hold a newer epoch that was never committed. So may a replica whose
-//! disk was rolled back. The [`Commit`] that the metadata records when a leader commits an earlier
-//! epoch's records exposes such a log.
+//! disk was rolled back. When a leader commits records of an earlier epoch, the metadata stores a
+//! [`Commit`]. That exposes such a log.
 //!
 //! A report *confirms* the chosen log if it shows no records that the log lacks. A replica is
 //! *retained* if it stays in the ELR after a controlled shutdown although the ISR still has its
@@ -88,7 +88,7 @@ pub(super) fn choose(
     // `Trust::Continuous` means that the reporting process has itself been in the ISR, so its log
     // cannot have been replaced by an older copy.
     let continuous = inputs
-        .active()
+        .active_candidates()
         .filter(|candidate| {
             candidate.log.trust == Trust::Continuous && partition.elr.contains(&candidate.node)
         })
@@ -102,7 +102,7 @@ pub(super) fn choose(
     if let Some(leader) = inputs.never_created() {
         return Some(inputs.choice(leader, Wait::None, None));
     }
-    let trusted = || inputs.active().filter(|candidate| inputs.is_trusted(candidate));
+    let trusted = || inputs.active_candidates().filter(|candidate| inputs.is_trusted(candidate));
     let intact = most_complete(trusted().filter(|candidate| candidate.log.corrupt == 0));
     match intact.or_else(|| most_complete(trusted())) {
         Some(base) => Some(inputs.choose_covering(base)),
@@ -125,25 +125,25 @@ struct ElectionInputs<'a> {
 
 impl<'a> ElectionInputs<'a> {
     /// The candidates that can lead now.
-    fn active(&self) -> impl Iterator<Item = Candidate<'a>> {
+    fn active_candidates(&self) -> impl Iterator<Item = Candidate<'a>> {
         self.reported.iter().copied().filter(|candidate| candidate.active)
     }
 
     /// Replicas with working storage that cannot be elected yet.
-    fn absent(&self) -> impl Iterator<Item = NodeId> {
+    fn absent_replicas(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
             !self.partition.offline.contains(id)
-                && !self.active().any(|candidate| candidate.node == *id)
+                && !self.active_candidates().any(|candidate| candidate.node == *id)
         })
     }
 
     /// Replicas whose node runs, but has yet to report them. That includes offline ones: a node may
     /// be reopening a replica that it has taken offline, and in the metadata that looks the same as
     /// a failed replica.
-    fn expected(&self) -> impl Iterator<Item = NodeId> {
+    fn awaited_on_running_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
             self.statuses.is_active(*id)
-                && !self.active().any(|candidate| candidate.node == *id)
+                && !self.active_candidates().any(|candidate| candidate.node == *id)
                 && !Mutant::ReopeningNotAwaited.is_active()
         })
     }
@@ -155,7 +155,7 @@ impl<'a> ElectionInputs<'a> {
         let last = self.partition.leader_last_known;
         let ignores_retained = self.policy.insync_min == 1
             && self
-                .active()
+                .active_candidates()
                 .any(|candidate| Some(candidate.node) == last && self.is_trusted(&candidate))
             && !Mutant::RetainedWitnessAwaited.is_active();
         let is_ignored = |id: &NodeId| ignores_retained && self.statuses.get(*id).stopping;
@@ -163,7 +163,7 @@ impl<'a> ElectionInputs<'a> {
     }
 
     /// The ELR or, once that is empty, the last leader.
-    fn eligible(&self) -> &[NodeId] {
+    fn eligible_replicas(&self) -> &[NodeId] {
         if self.partition.elr.is_empty() {
             self.partition.leader_last_known.as_slice()
         } else {
@@ -178,7 +178,7 @@ impl<'a> ElectionInputs<'a> {
 
     /// Whether the candidate is eligible, and reports no loss of its own.
     fn claims_completeness(&self, candidate: &Candidate<'_>) -> bool {
-        (self.eligible().contains(&candidate.node) || Mutant::IneligibleLogTrusted.is_active())
+        (self.eligible_replicas().contains(&candidate.node) || Mutant::IneligibleLogTrusted.is_active())
             && (candidate.log.trust != Trust::Incomplete || Mutant::KnownLossIgnored.is_active())
     }
 
@@ -201,10 +201,10 @@ impl<'a> ElectionInputs<'a> {
         })
     }
 
-    /// Handles a crash during the partition's creation. Returns the longest intact ELR member, if
-    /// one of three or more logs is corrupt, all others were missing, and no replica knows of a
-    /// commit. The corrupt one is on the faulty node, so the others crashed before they created the
-    /// log, and have lost nothing.
+    /// Handles a crash during the partition's creation. It applies if one of three or more logs is
+    /// corrupt, all others were missing, and no replica knows of a commit. It returns the intact
+    /// ELR member with the longest log. The corrupt log is on the faulty node, so the others
+    /// crashed before they created the log, and have lost nothing.
     ///
     /// The others may have fetched from the corrupt replica since. In that case this returns `None`
     /// while the corrupt replica is trusted, so that it leads and the others may repair it. Once it
@@ -212,7 +212,7 @@ impl<'a> ElectionInputs<'a> {
     /// range.
     fn never_created(&self) -> Option<Candidate<'a>> {
         let (intact, corrupt): (Vec<_>, Vec<_>) =
-            self.active().partition(|candidate| candidate.log.corrupt == 0);
+            self.active_candidates().partition(|candidate| candidate.log.corrupt == 0);
         let [faulty] = corrupt[..] else { return None };
         let are_empty = intact.iter().all(|candidate| candidate.log.end == Offset::ZERO);
         let are_copies = self.committed == Offset::ZERO
@@ -223,7 +223,7 @@ impl<'a> ElectionInputs<'a> {
         let applies = intact.len() >= 2
             && intact.len() + 1 == self.partition.replicas.len()
             && self.commit.is_none()
-            && self.active().all(|candidate| candidate.log.high_watermark == Offset::ZERO)
+            && self.active_candidates().all(|candidate| candidate.log.high_watermark == Offset::ZERO)
             && (are_empty || (are_copies && !self.is_trusted(&faulty)));
         intact
             .into_iter()
@@ -234,7 +234,7 @@ impl<'a> ElectionInputs<'a> {
     /// The longest log that covers the trusted `base`, in case `base` was silently truncated.
     fn longest_covering(&self, base: Candidate<'a>) -> Candidate<'a> {
         let covering = || {
-            self.active()
+            self.active_candidates()
                 .filter(|candidate| {
                     candidate.log.covers(base.log) && candidate.log.corrupt <= base.log.corrupt
                 })
@@ -271,15 +271,15 @@ impl<'a> ElectionInputs<'a> {
         let needed = if Mutant::OneWitnessConfirms.is_active() { 1 } else { elr.len().clamp(1, 2) };
         let confirmed = from_elr >= needed && compared().count() >= 2;
         let is_sole_elr_member =
-            self.active().filter(|candidate| elr.contains(&candidate.node)).count() < 2
-                && self.absent().any(|id| elr.contains(&id))
+            self.active_candidates().filter(|candidate| elr.contains(&candidate.node)).count() < 2
+                && self.absent_replicas().any(|id| elr.contains(&id))
                 && !Mutant::SoleWitnessLeads.is_active();
         // A report can confirm the end of a log, but only its replica can repair a corrupt range.
         let is_corrupt = leader.log.corrupt > 0
             || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
         let is_proven = self.is_proven_by_clean_stop(leader)
             && !(is_sole_elr_member && self.policy.insists_on_elr_member);
-        let (wait, risk) = match self.absent().next() {
+        let (wait, risk) = match self.absent_replicas().next() {
             None => (Wait::None, None),
             Some(_) if is_sole_elr_member && is_corrupt => {
                 (Wait::ForOperator, Some(Risk::Unconfirmed))
@@ -288,7 +288,7 @@ impl<'a> ElectionInputs<'a> {
             Some(_) if is_sole_elr_member => (Wait::ForElrMember, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
         };
-        let (wait, risk) = match self.expected().next() {
+        let (wait, risk) = match self.awaited_on_running_nodes().next() {
             None => (wait, risk),
             Some(_) if !confirmed && !is_proven => {
                 (wait.max(Wait::ForSecond), Some(Risk::Unconfirmed))
@@ -308,9 +308,9 @@ impl<'a> ElectionInputs<'a> {
     fn is_proven_by_clean_stop(&self, leader: Candidate<'_>) -> bool {
         let Partition { replicas, elr, leader_last_known, .. } = self.partition;
         let no_later_acks = self.policy.insync_min == 1
-            || 2 * self.active().count() > replicas.len()
+            || 2 * self.active_candidates().count() > replicas.len()
             || Mutant::StopVouchesAlone.is_active();
-        self.active().any(|candidate| {
+        self.active_candidates().any(|candidate| {
             candidate.log.trust == Trust::Stopped
                 && candidate.log.corrupt == 0
                 && elr.contains(&candidate.node)
@@ -322,33 +322,33 @@ impl<'a> ElectionInputs<'a> {
 
     /// Elects the replica that loses least, when no active one is known to be complete.
     fn choose_least_lossy(&self) -> Option<Choice> {
-        let leader = most_complete(self.active())?;
+        let leader = most_complete(self.active_candidates())?;
         let ruled_out = |id: &NodeId| {
             self.reported
                 .iter()
                 .any(|candidate| candidate.node == *id && !self.is_trusted(candidate))
         };
-        let wait = if !self.eligible().iter().all(ruled_out) {
+        let wait = if !self.eligible_replicas().iter().all(ruled_out) {
             Wait::ForOperator
-        } else if self.absent().next().is_none() {
+        } else if self.absent_replicas().next().is_none() {
             Wait::None
         } else if leader.log.trust == Trust::Incomplete || self.lacks_committed(&leader) {
             Wait::ForOperator
         } else {
             Wait::ForSecond
         };
-        let wait = if self.expected().next().is_some() { wait.max(Wait::ForSecond) } else { wait };
+        let wait = if self.awaited_on_running_nodes().next().is_some() { wait.max(Wait::ForSecond) } else { wait };
         // A crash during topic creation leaves every replica without a directory.
         let never_written = wait == Wait::None && leader.log.end == Offset::ZERO;
         Some(self.choice(leader, wait, (!never_written).then_some(Risk::NoEligibleLog)))
     }
 
     fn choice(&self, leader: Candidate<'_>, wait: Wait, risk: Option<Risk>) -> Choice {
-        let mut absent: Vec<NodeId> = self.absent().collect();
+        let mut absent: Vec<NodeId> = self.absent_replicas().collect();
         if risk.is_some() {
             // Offline replicas on running nodes are listed as absent too, so that they save what
             // they truncate when they return.
-            absent.extend(self.expected().filter(|id| self.partition.offline.contains(id)));
+            absent.extend(self.awaited_on_running_nodes().filter(|id| self.partition.offline.contains(id)));
         }
         Choice { leader: leader.node, wait, risk, absent }
     }
@@ -359,10 +359,10 @@ impl<'a> ElectionInputs<'a> {
 fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
     let all: Vec<_> = candidates.collect();
     // A log that retention has emptied has no epoch, yet it extends an older copy.
-    let extended = |log: &LogReport| {
+    let is_extended_by_another = |log: &LogReport| {
         all.iter().any(|candidate| candidate.log.end > log.end && candidate.log.covers(log))
     };
-    all.iter().copied().filter(|candidate| !extended(candidate.log)).min_by_key(|candidate| {
+    all.iter().copied().filter(|candidate| !is_extended_by_another(candidate.log)).min_by_key(|candidate| {
         let log = candidate.log;
         let incomplete = log.trust == Trust::Incomplete;
         (Reverse((log.last_epoch(), log.end)), log.corrupt, incomplete, candidate.draining)

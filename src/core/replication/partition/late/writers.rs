@@ -2,10 +2,10 @@
 //!
 //! A write is late if the network has delayed it behind later requests of its producer, so that it
 //! could join the wrong transaction. Writes on a connection older than the producer's newest are
-//! rejected. Where that cannot be known, the client is *challenged*: its write is refused until it
-//! repeats it, which it does only on a connection that it still uses. A `Moment` is a point in this
-//! process's order of events, and a connection is identified by the moment at which it was
-//! accepted.
+//! rejected. Where that cannot be known, the write is refused until the client repeats it. This
+//! *challenge* works because a client repeats a write only on a connection that it still uses. A
+//! `Moment` is a point in this process's order of events, and a connection is identified by the
+//! moment at which it was accepted.
 
 use super::{LateRequest, Moment, NewestConnection, RetryChallenge, Sender};
 use purlin_base::types::mutant::Mutant;
@@ -53,7 +53,7 @@ pub(in crate::partition) struct TxnWriters {
     since: Moment,
     by_id: BTreeMap<ProducerId, Writer>,
     /// The size of `by_id` at which idle producers are dropped next.
-    sweep_at: usize,
+    sweep_at_len: usize,
 }
 
 /// What the partition remembers of one producer.
@@ -66,11 +66,11 @@ struct Writer {
     challenge: RetryChallenge,
     /// The connection that opened the transaction, until the producer continues it on a newer one.
     /// A connection to an earlier leader counts as older than all.
-    opener: Option<Moment>,
+    opening_connection: Option<Moment>,
     /// When the producer's last transaction here was aborted. The next write clears it.
-    aborted: Option<Moment>,
+    aborted_at: Option<Moment>,
     /// When the entry was last used.
-    used_ms: i64,
+    last_used_ms: i64,
 }
 
 impl TxnWriters {
@@ -78,14 +78,14 @@ impl TxnWriters {
         Self { since: moment, ..Self::default() }
     }
 
-    /// Validates a write that the coordinator has verified. `differs` compares its contents with
-    /// those of the write that opened the transaction.
+    /// Validates a write that the coordinator has verified. `differs_from_opening` compares its
+    /// contents with those of the write that opened the transaction.
     pub(in crate::partition) fn check(
         &mut self,
         producer: (ProducerId, ProducerEpoch),
         write: Write,
         last_transaction: LastTransaction,
-        differs: impl FnOnce() -> bool,
+        differs_from_opening: impl FnOnce() -> bool,
         now_ms: i64,
     ) -> Result<(), LateRequest> {
         let Write { sender: Sender { opened, confirmed }, sequence } = write;
@@ -96,21 +96,21 @@ impl TxnWriters {
         let may_have_missed =
             follows_abort || (sequence.is_none() && last_transaction != LastTransaction::Nothing);
         let before = if may_have_missed { self.since } else { Moment::default() };
-        let writer = self.writer(producer, RetryChallenge::before(before), now_ms);
+        let writer = self.get_or_insert_writer(producer, RetryChallenge::before(before), now_ms);
         writer.newest.check(opened)?;
         // A late offset commit could not be recognised afterwards, so the first one after an abort
         // has to be repeated.
-        if let (Some(aborted), None) = (writer.aborted.take(), sequence) {
-            writer.challenge = RetryChallenge::before(aborted);
+        if let (Some(aborted_at), None) = (writer.aborted_at.take(), sequence) {
+            writer.challenge = RetryChallenge::before(aborted_at);
         }
-        let is_newer = writer.opener.is_some_and(|opener| opener < opened);
+        let is_newer = writer.opening_connection.is_some_and(|opening_connection| opening_connection < opened);
         // If a late batch opened the transaction, the producer's real first batch has the same
         // sequence, so their contents are compared. An offset commit has no sequence, so it is
         // compared if it comes on a newer connection.
         if let LastTransaction::Open { opening: Some(first) } = last_transaction
             && sequence.map_or(is_newer, |current| current == first)
             && !Mutant::LateRequestsTrusted.is_active()
-            && differs()
+            && differs_from_opening()
         {
             return Err(LateRequest::Contradicted);
         }
@@ -124,9 +124,9 @@ impl TxnWriters {
         }
         writer.challenge.check(opened, confirmed, sequence.map_or(0, |sequence| sequence.0))?;
         if !matches!(last_transaction, LastTransaction::Open { .. }) {
-            writer.opener = Some(opened);
+            writer.opening_connection = Some(opened);
         } else if is_newer {
-            writer.opener = None;
+            writer.opening_connection = None;
         }
         Ok(())
     }
@@ -138,7 +138,7 @@ impl TxnWriters {
         moment: Moment,
         now_ms: i64,
     ) {
-        self.writer(producer, RetryChallenge::before(self.since), now_ms).aborted = Some(moment);
+        self.get_or_insert_writer(producer, RetryChallenge::before(self.since), now_ms).aborted_at = Some(moment);
     }
 
     /// Notes the abort of a transaction that had added this partition, and whose write never
@@ -149,7 +149,7 @@ impl TxnWriters {
         moment: Moment,
         now_ms: i64,
     ) {
-        self.writer(producer, RetryChallenge::default(), now_ms).challenge =
+        self.get_or_insert_writer(producer, RetryChallenge::default(), now_ms).challenge =
             RetryChallenge::before(moment);
     }
 
@@ -165,29 +165,29 @@ impl TxnWriters {
     }
 
     /// The producer's entry. A new one starts with `challenge`.
-    fn writer(
+    fn get_or_insert_writer(
         &mut self,
         (id, epoch): (ProducerId, ProducerEpoch),
         challenge: RetryChallenge,
         now_ms: i64,
     ) -> &mut Writer {
-        if self.by_id.len() >= self.sweep_at && !self.by_id.contains_key(&id) {
+        if self.by_id.len() >= self.sweep_at_len && !self.by_id.contains_key(&id) {
             self.sweep(now_ms);
         }
-        let opener = Some(Moment::default());
+        let opening_connection = Some(Moment::default());
         let new_writer = || Writer {
             epoch,
             newest: NewestConnection::default(),
             challenge,
-            opener,
-            aborted: None,
-            used_ms: now_ms,
+            opening_connection,
+            aborted_at: None,
+            last_used_ms: now_ms,
         };
         let writer = self.by_id.entry(id).or_insert_with(new_writer);
         if writer.epoch != epoch {
             *writer = new_writer();
         }
-        writer.used_ms = now_ms;
+        writer.last_used_ms = now_ms;
         writer
     }
 
@@ -195,14 +195,14 @@ impl TxnWriters {
     /// remain.
     fn sweep(&mut self, now_ms: i64) {
         let mut recent: Vec<_> =
-            self.by_id.iter().map(|(id, writer)| (writer.used_ms, *id)).collect();
+            self.by_id.iter().map(|(id, writer)| (writer.last_used_ms, *id)).collect();
         recent.sort_unstable();
-        let idle = recent.partition_point(|(used_ms, _)| now_ms - used_ms > TXN_WRITER_IDLE_MS);
+        let idle = recent.partition_point(|(last_used_ms, _)| now_ms - last_used_ms > TXN_WRITER_IDLE_MS);
         let surplus = recent.len().saturating_sub(TXN_WRITERS_MAX / 2);
         for (_, id) in &recent[..idle.max(surplus)] {
             self.by_id.remove(id);
         }
-        self.sweep_at = 2 * self.by_id.len();
+        self.sweep_at_len = 2 * self.by_id.len();
     }
 
     #[cfg(test)]

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The key under which the position is stored among the pipeline's entries.
-const KEY: &str = "replication";
+const POSITION_KEY: &str = "replication";
 
 /// A position in the WAL, stored in PostgreSQL's notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub(super) struct Position {
     /// Every transaction that committed before this LSN has been published in full. It is `None`
     /// until the slot has been created.
     pub(super) lsn: Option<Lsn>,
-    /// The last published change of the next transaction, if that is published only in part.
+    /// If the transaction after `lsn` is published only in part, its last published change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) transaction: Option<Sequence>,
     /// The OIDs of the tables whose snapshot is complete.
@@ -64,7 +64,8 @@ pub(super) struct Position {
     /// The table whose snapshot is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) copying: Option<CopyProgress>,
-    /// The tables that the topic has had rows of, by `schema.table`, even if no longer captured.
+    /// Every table whose rows were ever published to the topic, by label. A table stays here when
+    /// it is no longer captured.
     #[serde(default)]
     pub(super) known: BTreeMap<String, PublishedTable>,
     /// A flag that only release 0.1.4 reads. It is still written, because after a downgrade that
@@ -81,7 +82,7 @@ pub(super) struct Position {
     pub(super) alterations: Alterations,
 }
 
-/// The OID and the publication entry that a table's name referred to when its rows were published.
+/// Identifies a table, and its place in the publication, as they were when its rows were published.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PublishedTable {
     /// The table's OID.
@@ -102,8 +103,8 @@ pub(super) struct PublicationTerms {
     pub(super) options: u32,
     /// The OID of the publication's owner.
     pub(super) owner: u32,
-    /// For a table that is published with its schema, a hash of the schema's entry in the
-    /// publication, and of the transaction that put the table there.
+    /// Set if the publication includes the table's whole schema. It hashes the schema's entry in
+    /// the publication, and the transaction that put the table in the schema.
     pub(super) schema: Option<i32>,
 }
 
@@ -147,7 +148,8 @@ pub(super) struct Sequence {
 pub(super) struct CopyProgress {
     /// The table's OID.
     pub(super) table: u32,
-    /// See [`Self::columns_of`].
+    /// The numbers of the key's columns. A table without a key has 0, and then the numbers of all
+    /// published columns.
     pub(super) columns: Vec<i16>,
     /// The key of the last copied row, or, for a table without a key, how far the copy has come (a
     /// `CopyCursor`). The field is never written, because the key is stored encrypted. It is still
@@ -208,7 +210,7 @@ impl Position {
         }
     }
 
-    /// `None` if nothing is stored.
+    /// Reads the position from the pipeline's stored entries. Returns `None` if nothing is stored.
     pub(super) fn stored(positions: &Positions) -> Result<Option<Self>, Error> {
         let foreign = || {
             Error::Fatal(
@@ -217,7 +219,7 @@ impl Position {
                     .to_owned(),
             )
         };
-        match positions.get(KEY) {
+        match positions.get(POSITION_KEY) {
             Some(value) => Ok(Some(Self {
                 alterations: Alterations::stored(positions).map_err(|_| foreign())?,
                 ..Self::deserialize(value).map_err(|_| foreign())?
@@ -229,14 +231,14 @@ impl Position {
 
     /// The LSN in `positions`; 0 if there is none.
     pub(super) fn stored_lsn(positions: &Positions) -> Lsn {
-        let lsn = positions.get(KEY).and_then(|position| position.get("lsn"));
+        let lsn = positions.get(POSITION_KEY).and_then(|position| position.get("lsn"));
         lsn.and_then(|lsn| Lsn::deserialize(lsn).ok()).unwrap_or_default()
     }
 
     /// The updates to the pipeline's stored entries that save this position.
     pub(super) fn changes(&self) -> PositionChanges {
         let value = serde_json::to_value(self).expect("invariant: a position has only text keys");
-        [(KEY.to_owned(), Some(value))].into()
+        [(POSITION_KEY.to_owned(), Some(value))].into()
     }
 
     /// Records that every transaction that committed before `lsn` is complete.

@@ -54,13 +54,13 @@ pub(super) fn print(
     imports.sort_by(|a, b| if normalize { a.cmp(b) } else { a.0.cmp(&b.0) });
     let extensions = printer.extensions(file.extensions(), &written.extension);
     let mut scope = Scope::new(file.messages().zip(&written.message_type), &extensions);
-    let extends = printer.extends(&extensions, &mut scope);
-    let enums = file.enums().zip(&written.enum_type).map(|(e, w)| printer.enumeration(&e, w));
+    let extends = printer.extend_blocks(&extensions, &mut scope);
+    let enums = file.enums().zip(&written.enum_type).map(|(e, w)| printer.enum_block(&e, w));
     let services = file.services().zip(&written.service).map(|(s, w)| printer.service(&s, w));
     out += &sections([
         imports.into_iter().map(|import| import.1).collect(),
-        printer.statements(&file.options(), written_options!(written)),
-        extends.early + &printer.remaining(scope) + &enums.collect::<String>(),
+        printer.option_statements(&file.options(), written_options!(written)),
+        extends.early + &printer.remaining_messages(scope) + &enums.collect::<String>(),
         extends.late,
         services.collect(),
     ]);
@@ -105,7 +105,7 @@ struct Member<'a> {
 
 impl Member<'_> {
     /// The message that a map or a group declares.
-    fn hidden(&self) -> Option<&MessageDescriptor> {
+    fn hidden_message(&self) -> Option<&MessageDescriptor> {
         self.kind.as_message().filter(|_| self.is_map || self.linked.r#type() == Type::Group)
     }
 }
@@ -124,7 +124,7 @@ impl<'a> Scope<'a> {
         messages: impl Iterator<Item = (MessageDescriptor, &'a DescriptorProto)>,
         members: impl IntoIterator<Item = &'m Member<'m>>,
     ) -> Scope<'a> {
-        let hidden = members.into_iter().filter_map(Member::hidden);
+        let hidden = members.into_iter().filter_map(Member::hidden_message);
         let names: BTreeSet<&str> = hidden.map(MessageDescriptor::full_name).collect();
         let mut scope = Scope { slots: VecDeque::new(), hidden: BTreeMap::new() };
         for (message, written) in messages {
@@ -150,7 +150,7 @@ struct Extends {
 
 impl Printer<'_> {
     /// Prints the options as `option` statements.
-    fn statements(&self, resolved: &DynamicMessage, written: &[UninterpretedOption]) -> String {
+    fn option_statements(&self, resolved: &DynamicMessage, written: &[UninterpretedOption]) -> String {
         let all = options(resolved, written, self.normalize);
         all.iter().flat_map(|option| ["option ", option, ";\n"]).collect()
     }
@@ -190,7 +190,7 @@ impl Printer<'_> {
             match field.linked.oneof_index.filter(|_| !field.linked.proto3_optional()) {
                 Some(index) => by_oneof.entry(index).or_default().push(field),
                 None => {
-                    plain += &self.preceding(field, &mut scope);
+                    plain += &self.messages_before(field, &mut scope);
                     plain += &self.field(field, &scope, true);
                 }
             }
@@ -203,8 +203,8 @@ impl Printer<'_> {
         }
         let mut oneofs = String::new();
         for ((oneof, written), members) in groups {
-            members.iter().for_each(|member| oneofs += &self.preceding(member, &mut scope));
-            let options = self.statements(&oneof.options(), written_options!(written));
+            members.iter().for_each(|member| oneofs += &self.messages_before(member, &mut scope));
+            let options = self.option_statements(&oneof.options(), written_options!(written));
             let members = members.iter().map(|member| self.field(member, &scope, false)).collect();
             oneofs += &block(&format!("oneof {}", oneof.name()), [options, members]);
         }
@@ -212,28 +212,28 @@ impl Printer<'_> {
         let reserved =
             written.reserved_range.iter().map(|r| (r.start(), r.end().saturating_sub(1)));
         let open = written.extension_range.iter().map(|r| (r.start(), r.end().saturating_sub(1)));
-        let extends = self.extends(&extensions, &mut scope);
+        let extends = self.extend_blocks(&extensions, &mut scope);
         let enums = message.child_enums().zip(&written.enum_type);
-        let enums: String = enums.map(|(e, written)| self.enumeration(&e, written)).collect();
+        let enums: String = enums.map(|(e, written)| self.enum_block(&e, written)).collect();
         block(
             head,
             [
-                self.ranges("reserved", reserved, FIELD_NUMBER_MAX)
-                    + &self.names(&written.reserved_name),
-                self.statements(&message.options(), written_options!(written)),
+                self.range_statements("reserved", reserved, FIELD_NUMBER_MAX)
+                    + &self.reserved_names(&written.reserved_name),
+                self.option_statements(&message.options(), written_options!(written)),
                 plain,
                 oneofs,
-                self.ranges("extensions", open, FIELD_NUMBER_MAX),
-                extends.early + &self.remaining(scope) + &enums,
+                self.range_statements("extensions", open, FIELD_NUMBER_MAX),
+                extends.early + &self.remaining_messages(scope) + &enums,
                 extends.late,
             ],
         )
     }
 
     /// Prints the messages that must be declared before `member` declares a hidden one.
-    fn preceding(&self, member: &Member<'_>, scope: &mut Scope<'_>) -> String {
+    fn messages_before(&self, member: &Member<'_>, scope: &mut Scope<'_>) -> String {
         let mut out = String::new();
-        if member.hidden().is_some() {
+        if member.hidden_message().is_some() {
             while let Some(Some((message, written))) = scope.slots.pop_front() {
                 out += &self.message(&format!("message {}", message.name()), &message, written);
             }
@@ -242,7 +242,7 @@ impl Printer<'_> {
     }
 
     /// Prints the messages of `scope` that have not been printed yet.
-    fn remaining(&self, scope: Scope<'_>) -> String {
+    fn remaining_messages(&self, scope: Scope<'_>) -> String {
         let messages = scope.slots.into_iter().flatten();
         messages
             .map(|(m, written)| self.message(&format!("message {}", m.name()), &m, written))
@@ -266,8 +266,8 @@ impl Printer<'_> {
         if written.json_name.as_ref().is_some_and(|name| *name != json_name(linked.name())) {
             options.push(format!("json_name = {}", literal(written.json_name().as_bytes())));
         }
-        let tail = format!("= {}{}", linked.number(), attached(&options));
-        let hidden = member.hidden().and_then(|m| Some((m, *scope.hidden.get(m.full_name())?)));
+        let tail = format!("= {}{}", linked.number(), bracketed_options(&options));
+        let hidden = member.hidden_message().and_then(|m| Some((m, *scope.hidden.get(m.full_name())?)));
         let kind = match hidden {
             Some((entry, written)) if member.is_map => {
                 let part = |number: i32| {
@@ -318,12 +318,12 @@ impl Printer<'_> {
     }
 
     /// Prints the `extend` blocks for the extensions in `members`.
-    fn extends(&self, members: &[Member<'_>], scope: &mut Scope<'_>) -> Extends {
+    fn extend_blocks(&self, members: &[Member<'_>], scope: &mut Scope<'_>) -> Extends {
         let mut extends = Extends::default();
-        let early = members.iter().any(|member| member.hidden().is_some());
+        let early = members.iter().any(|member| member.hidden_message().is_some());
         let out = if early { &mut extends.early } else { &mut extends.late };
         for group in members.chunk_by(|a, b| a.linked.extendee == b.linked.extendee) {
-            group.iter().for_each(|member| *out += &self.preceding(member, scope));
+            group.iter().for_each(|member| *out += &self.messages_before(member, scope));
             let name = self.type_name(group[0].linked.extendee(), group[0].written.extendee());
             let fields = group.iter().map(|member| self.field(member, scope, true)).collect();
             *out += &block(&format!("extend {name}"), [fields]);
@@ -331,22 +331,22 @@ impl Printer<'_> {
         extends
     }
 
-    fn enumeration(&self, linked: &EnumDescriptor, written: &EnumDescriptorProto) -> String {
+    fn enum_block(&self, linked: &EnumDescriptor, written: &EnumDescriptorProto) -> String {
         let mut values: Vec<_> = written.value.iter().collect();
         if let (true, Some((_, rest))) = (self.normalize, values.split_first_mut()) {
             // The first value is the default, so it stays first.
             rest.sort_by_key(|value| value.number());
         }
-        let mut body = self.statements(&linked.options(), written_options!(written));
+        let mut body = self.option_statements(&linked.options(), written_options!(written));
         for value in values {
             let resolved = linked.get_value_by_name(value.name()).map(|value| value.options());
             let options = resolved.map(|r| options(&r, written_options!(value), self.normalize));
-            let options = attached(&options.unwrap_or_default());
+            let options = bracketed_options(&options.unwrap_or_default());
             body += &format!("{} = {}{options};\n", value.name(), value.number());
         }
         let ranges = written.reserved_range.iter().map(|range| (range.start(), range.end()));
         let reserved =
-            self.ranges("reserved", ranges, i32::MAX) + &self.names(&written.reserved_name);
+            self.range_statements("reserved", ranges, i32::MAX) + &self.reserved_names(&written.reserved_name);
         block(&format!("enum {}", linked.name()), [reserved, body])
     }
 
@@ -363,15 +363,15 @@ impl Printer<'_> {
                 stream(method.is_server_streaming()),
                 self.type_name(proto.output_type(), written.output_type()),
             );
-            let options = self.statements(&method.options(), written_options!(written));
+            let options = self.option_statements(&method.options(), written_options!(written));
             methods += &if options.is_empty() { head + ";\n" } else { block(&head, [options]) };
         }
-        let options = self.statements(&linked.options(), written_options!(written));
+        let options = self.option_statements(&linked.options(), written_options!(written));
         block(&format!("service {}", linked.name()), [options, methods])
     }
 
     /// One statement for each inclusive range.
-    fn ranges(&self, keyword: &str, ranges: impl Iterator<Item = (i32, i32)>, max: i32) -> String {
+    fn range_statements(&self, keyword: &str, ranges: impl Iterator<Item = (i32, i32)>, max: i32) -> String {
         let mut ranges: Vec<_> = ranges.collect();
         if self.normalize {
             ranges.sort_unstable();
@@ -385,7 +385,7 @@ impl Printer<'_> {
     }
 
     /// Prints a `reserved` statement for each name.
-    fn names(&self, reserved: &[String]) -> String {
+    fn reserved_names(&self, reserved: &[String]) -> String {
         let statement = |name: &String| format!("reserved {};\n", literal(name.as_bytes()));
         let mut statements: Vec<String> = reserved.iter().map(statement).collect();
         if self.normalize {
@@ -411,7 +411,7 @@ fn field_member<'a>(
 }
 
 /// Prints the options of a field or an enum value, in the brackets that follow its number.
-fn attached(options: &[String]) -> String {
+fn bracketed_options(options: &[String]) -> String {
     match options {
         [] => String::new(),
         [only] => format!(" [{only}]"),

@@ -56,7 +56,7 @@ struct Endpoint {
     storage_credentials: Mutex<(StorageCredentials, Instant)>,
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
@@ -74,7 +74,7 @@ impl Rest {
         let query = settings
             .warehouse
             .as_ref()
-            .map(|warehouse| format!("?warehouse={}", encoded(warehouse)))
+            .map(|warehouse| format!("?warehouse={}", percent_encode(warehouse)))
             .unwrap_or_default();
         let response = session.send(&format!("{}/v1/config{query}", settings.url), None).await?;
         let json = response.require_success("give its configuration")?.json();
@@ -98,7 +98,7 @@ impl Rest {
             "" => format!("{root}/v1/namespaces"),
             prefix => format!("{root}/v1/{prefix}/namespaces"),
         };
-        let levels: Vec<String> = settings.namespace.iter().map(|level| encoded(level)).collect();
+        let levels: Vec<String> = settings.namespace.iter().map(|level| percent_encode(level)).collect();
         let tables_url = format!(
             "{namespaces_url}/{}/tables",
             levels.join(get("namespace-separator").unwrap_or("%1F"))
@@ -109,7 +109,7 @@ impl Rest {
             instance: instance.clone(),
             config,
             namespaces_url,
-            table_url: format!("{tables_url}/{}", encoded(&settings.table)),
+            table_url: format!("{tables_url}/{}", percent_encode(&settings.table)),
             tables_url,
             storage_credentials: Mutex::new((StorageCredentials::default(), Instant::now())),
         });
@@ -124,7 +124,7 @@ impl Rest {
 
 impl Endpoint {
     /// Describes a request for an error message, as in "load table shop.orders".
-    fn action(&self, verb: &str) -> String {
+    fn describe_action(&self, verb: &str) -> String {
         format!("{verb} table {}", self.settings.name())
     }
 
@@ -137,7 +137,7 @@ impl Endpoint {
     /// its catalog is down, so a table that was seen before is gone only if the error's type says
     /// so. For a table that was never seen, any error object is enough, because not every catalog
     /// gives a type, and trying to create a table is harmless.
-    fn is_missing(&self, error: &Value) -> bool {
+    fn is_table_missing(&self, error: &Value) -> bool {
         let kind = error["type"].as_str().unwrap_or_default().replace('_', "").to_lowercase();
         ["nosuchtable", "nosuchnamespace"].iter().any(|name| kind.contains(name))
             || (error.is_object() && !self.instance.has_found_destination())
@@ -147,10 +147,10 @@ impl Endpoint {
     /// `None` if the table does not exist.
     async fn load(&self) -> Result<Option<Response>, Error> {
         let response = self.session.send_for_table(&self.table_url, None).await?;
-        if response.status == StatusCode::NOT_FOUND && self.is_missing(&response.json()["error"]) {
+        if response.status == StatusCode::NOT_FOUND && self.is_table_missing(&response.json()["error"]) {
             return Ok(None);
         }
-        let response = response.require_success(&self.action("load"))?;
+        let response = response.require_success(&self.describe_action("load"))?;
         // The response's storage credentials are taken only when renewal is due. Each load may
         // bring new ones, and each change of credentials costs new connections.
         if self.needs_renewal()
@@ -181,7 +181,7 @@ impl Endpoint {
     }
 
     /// Parses and checks the table metadata in a response. `known` is an earlier version of it.
-    fn metadata(&self, response: &Response, known: Option<&Metadata>) -> Result<Metadata, Error> {
+    fn parse_metadata(&self, response: &Response, known: Option<&Metadata>) -> Result<Metadata, Error> {
         let mut loaded = None;
         let read = Cursor::new(&response.body).object(&mut |key, cursor| {
             if key != "metadata" {
@@ -216,7 +216,7 @@ impl Endpoint {
             let body = json!({ "namespace": levels[..depth], "properties": {} });
             let response = self.session.send(&self.namespaces_url, Some(&body)).await?;
             if depth == levels.len() && response.status != StatusCode::CONFLICT {
-                response.require_success(&self.action("create the namespace of"))?;
+                response.require_success(&self.describe_action("create the namespace of"))?;
             }
         }
         Ok(None)
@@ -258,7 +258,7 @@ impl Catalog for Rest {
             self.endpoint
                 .load()
                 .await?
-                .map(|loaded| self.endpoint.metadata(&loaded, known))
+                .map(|loaded| self.endpoint.parse_metadata(&loaded, known))
                 .transpose()
         })
     }
@@ -300,7 +300,7 @@ impl Catalog for Rest {
             } else {
                 "; if the catalog needs a location, as Glue does, set `location`"
             };
-            match (response.is_refusal(), response.require_success(&endpoint.action("create"))) {
+            match (response.is_refusal(), response.require_success(&endpoint.describe_action("create"))) {
                 (true, Err(error)) => Err(Error::Fatal(format!("{error}{advice}"))),
                 (_, result) => result.map(drop),
             }
@@ -322,10 +322,10 @@ impl Catalog for Rest {
             }
             let is_refusal = response.is_refusal();
             let is_denial = response.is_denial();
-            let next = match response.require_success(&endpoint.action("commit to")) {
+            let next = match response.require_success(&endpoint.describe_action("commit to")) {
                 Err(error) if is_refusal => return Ok(CommitOutcome::Refused(error.to_string())),
                 Err(error) if is_denial => return Ok(CommitOutcome::Denied(error.to_string())),
-                response => endpoint.metadata(&response?, Some(base))?,
+                response => endpoint.parse_metadata(&response?, Some(base))?,
             };
             if self.obsolete_metadata.len() < OBSOLETE_METADATA_MAX {
                 self.obsolete_metadata.extend(obsolete_metadata(base, &next));
@@ -336,10 +336,10 @@ impl Catalog for Rest {
 
     fn prune<'a>(&'a mut self, current: &'a Metadata) -> Reply<'a, ()> {
         Box::pin(async {
-            let is_on = current.flag(PRUNE_PROPERTY) == Some(true)
+            let may_prune = current.flag(PRUNE_PROPERTY) == Some(true)
                 && current.flag("gc.enabled") != Some(false);
             self.obsolete_metadata.retain(|url| {
-                is_on && is_below(url, current.string("location").trim_end_matches('/'))
+                may_prune && is_below(url, current.string("location").trim_end_matches('/'))
             });
             self.store.remove(&self.obsolete_metadata).await?;
             self.obsolete_metadata.clear();

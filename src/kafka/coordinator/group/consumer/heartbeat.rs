@@ -58,7 +58,7 @@ impl ConsumerGroups<'_> {
         caller: &Caller,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Response {
-        let response = check(caller.version, &request, self.config).and_then(|()| {
+        let response = check_request(caller.version, &request, self.config).and_then(|()| {
             if request.member_epoch < 0 {
                 self.leave(step, &request)
             } else {
@@ -108,13 +108,13 @@ impl ConsumerGroups<'_> {
             _ if is_join => &empty_group,
             _ => return Err(ErrorCode::GroupIdNotFound.into()),
         };
-        let identity = group.admit(&id, request, owned.as_ref())?;
+        let identity = group.identify_member(&id, request, owned.as_ref())?;
         let old = match &identity {
             MemberIdentity::Known => group.members.get(&id),
             MemberIdentity::New => None,
             MemberIdentity::Replaces(other) => group.members.get(other),
         };
-        let metadata = new_metadata(old, caller, request);
+        let metadata = merged_metadata(old, caller, request);
         self.check_capacity(group, &identity, old, metadata.as_ref())?;
 
         if let MemberIdentity::Replaces(other) = &identity {
@@ -124,8 +124,8 @@ impl ConsumerGroups<'_> {
         let session_ms = self.config.consumer_session_ms(step.topics, &name);
         self.start_session(step, &name, &id, session_ms);
 
-        // A full heartbeat, which is a join or sets all of these optional fields, gets the
-        // assignment, because its sender is new or has missed a response.
+        // A heartbeat is full if it is a join, or sets all of these optional fields. Its sender is
+        // new or has missed a response, so it gets the assignment.
         let is_full = is_join
             || (request.rebalance_timeout_ms != -1
                 && (request.subscribed_topic_names.is_some()
@@ -133,7 +133,7 @@ impl ConsumerGroups<'_> {
                 && request.topic_partitions.is_some());
         let heartbeat_interval_ms = self.config.consumer_heartbeat_ms(step.topics, &name);
         let sends_assignment = is_full || is_reassigned;
-        let is_due = self.table.consumer_group_mut(&name).is_some_and(|group| {
+        let is_resend_due = self.table.consumer_group_mut(&name).is_some_and(|group| {
             let current = group.members.get(&id).and_then(|member| member.current.as_ref());
             let report = match current {
                 Some(current) if owned.as_ref() == Some(&current.assigned) => {
@@ -150,7 +150,7 @@ impl ConsumerGroups<'_> {
         });
         let member = self.table.consumer_member(&name, &id);
         let current = member.and_then(|member| member.current.as_ref());
-        let assignment = current.filter(|_| sends_assignment || is_due).map(|current| {
+        let assignment = current.filter(|_| sends_assignment || is_resend_due).map(|current| {
             let topic_partitions = to_wire(&current.assigned);
             MemberAssignment { topic_partitions, ..Default::default() }
         });
@@ -231,7 +231,7 @@ impl ConsumerGroups<'_> {
 
 /// Makes the checks of a heartbeat that need no group, as Kafka's `GroupCoordinatorService` does.
 /// Clients treat INVALID_REQUEST as fatal.
-fn check(
+fn check_request(
     version: i16,
     request: &ConsumerGroupHeartbeatRequest,
     config: &GroupConfig,
@@ -271,7 +271,7 @@ fn check(
 }
 
 /// Merges a heartbeat into the member's metadata. Returns `None` if nothing changes.
-fn new_metadata(
+fn merged_metadata(
     old: Option<&Member>,
     caller: &Caller,
     request: &ConsumerGroupHeartbeatRequest,
@@ -322,7 +322,7 @@ fn new_metadata(
 impl ConsumerGroup {
     /// Checks a heartbeat's identity and epoch, and says if its member is known, new or a
     /// replacement.
-    fn admit(
+    fn identify_member(
         &self,
         id: &Str,
         request: &ConsumerGroupHeartbeatRequest,

@@ -1,5 +1,5 @@
-//! Reads the offsets that a record search in the web console covers, sends the matches, and tracks
-//! the progress.
+//! Runs the web console's search for records: reads them, sends the matches, and tracks the
+//! searched_range.
 
 use super::criteria::Criteria;
 use super::query::Query;
@@ -34,8 +34,8 @@ pub(super) async fn send(lines: &Lines, line: Value) {
     let _ = lines.send(Ok(format!("{line}\n"))).await;
 }
 
-/// The offsets `from..end` of a partition, of which those before `next` are searched.
-struct Span {
+/// The search covers a partition's offsets `from..end`, and has finished those before `next`.
+struct PartitionProgress {
     from: i64,
     next: i64,
     end: i64,
@@ -45,7 +45,7 @@ struct Span {
 #[derive(Default)]
 pub(super) struct SearchProgress {
     /// The offsets to search, by partition.
-    spans: BTreeMap<i32, Span>,
+    by_partition: BTreeMap<i32, PartitionProgress>,
     /// Partitions without a leader, with the offset at which a later search resumes.
     unavailable: Cursor,
     /// Whether a searched partition is read-only, so that its end offset is provisional.
@@ -66,18 +66,18 @@ pub(super) struct SearchProgress {
 
 impl SearchProgress {
     fn advance_past(&mut self, partition: i32, offset: Offset) {
-        if let Some(span) = self.spans.get_mut(&partition) {
-            span.next = offset.0 + 1;
+        if let Some(searched_range) = self.by_partition.get_mut(&partition) {
+            searched_range.next = offset.0 + 1;
         }
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let unfinished = self.spans.iter().filter(|(_, span)| span.next < span.end);
+        let unfinished = self.by_partition.iter().filter(|(_, searched_range)| searched_range.next < searched_range.end);
         let mut after = self.unavailable.clone();
-        after.extend(unfinished.map(|(partition, span)| (*partition, span.next)));
+        after.extend(unfinished.map(|(partition, searched_range)| (*partition, searched_range.next)));
         json!({
-            "searched": self.spans.values().map(|span| span.next - span.from).sum::<i64>(),
-            "total": self.spans.values().map(|span| span.end - span.from).sum::<i64>(),
+            "searched": self.by_partition.values().map(|searched_range| searched_range.next - searched_range.from).sum::<i64>(),
+            "total": self.by_partition.values().map(|searched_range| searched_range.end - searched_range.from).sum::<i64>(),
             "matched": self.matched,
             "failed": self.failed,
             "first_failure": self.first_failure,
@@ -156,8 +156,8 @@ impl Scan {
             consumer.stop_at(topic, at.partition, end.offset);
             search_progress.is_read_only |= end.is_provisional;
             search_progress
-                .spans
-                .insert(at.partition, Span { from, next: from, end: end.offset.0 });
+                .by_partition
+                .insert(at.partition, PartitionProgress { from, next: from, end: end.offset.0 });
         }
         Ok((Self { consumer, filter }, search_progress))
     }
@@ -190,9 +190,9 @@ impl Scan {
                 } else if !query.criteria.matches(&record, false) {
                     false
                 } else if let Some(filter) = &mut self.filter {
-                    filter.offer(record, Numbers::default()) && sink.drain(filter).await?
+                    filter.offer(record, Numbers::default()) && sink.send_filter_matches(filter).await?
                 } else {
-                    sink.add(&record).await?
+                    sink.send_match(&record).await?
                 };
                 if is_done {
                     return Ok("limit");
@@ -205,7 +205,7 @@ impl Scan {
                 }
             }
             if let Some(filter) = &mut self.filter
-                && sink.drain(filter).await?
+                && sink.send_filter_matches(filter).await?
             {
                 return Ok("limit");
             }
@@ -213,9 +213,9 @@ impl Scan {
                 .for_each(|offset| search_progress.borrow_mut().advance_past(partition, offset));
             tokio::task::yield_now().await;
         }
-        // Every span is marked as searched to its end, because its last offsets may hold
+        // Every partition is marked as searched to its end, because its last offsets may hold
         // transaction markers or aborted records, which the consumer does not return.
-        search_progress.borrow_mut().spans.values_mut().for_each(|span| span.next = span.end);
+        search_progress.borrow_mut().by_partition.values_mut().for_each(|searched_range| searched_range.next = searched_range.end);
         Ok("complete")
     }
 }
@@ -254,13 +254,13 @@ impl MatchSink<'_> {
         if !criteria.matches(&decoded, has_json_key) {
             return Ok(false);
         }
-        let Some(filter) = filter else { return self.add(&record).await };
+        let Some(filter) = filter else { return self.send_match(&record).await };
         self.original_records.insert(record.offset, record);
-        Ok(filter.offer(decoded, numbers) && self.drain(filter).await?)
+        Ok(filter.offer(decoded, numbers) && self.send_filter_matches(filter).await?)
     }
 
     /// Sends a matching record to the client, and counts it.
-    async fn add(&self, record: &ConsumerRecord) -> Result<bool, Error> {
+    async fn send_match(&self, record: &ConsumerRecord) -> Result<bool, Error> {
         let parts = self.decoding.decode_or_fail(record).await?;
         let shown = shown::Record::of(record, parts, limits::FIELD_BYTES_DEFAULT);
         send(self.lines, json!({ "record": shown })).await;
@@ -271,13 +271,13 @@ impl MatchSink<'_> {
     }
 
     /// Waits for the jq filter's results for all records offered so far, and sends the matches.
-    async fn drain(&mut self, filter: &mut Filter) -> Result<bool, Error> {
+    async fn send_filter_matches(&mut self, filter: &mut Filter) -> Result<bool, Error> {
         while let Some((record, is_match)) = filter.next().await? {
             if let Some(warning) = filter.warning() {
                 self.search_progress.borrow_mut().warning.get_or_insert_with(|| warning.to_owned());
             }
             let record = self.original_records.remove(&record.offset).unwrap_or(record);
-            if is_match && self.add(&record).await? {
+            if is_match && self.send_match(&record).await? {
                 return Ok(true);
             }
             let mut search_progress = self.search_progress.borrow_mut();
