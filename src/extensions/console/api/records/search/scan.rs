@@ -1,5 +1,5 @@
 //! Runs the web console's search for records: reads them, sends the matches, and tracks the
-//! searched_range.
+//! progress.
 
 use super::criteria::Criteria;
 use super::query::Query;
@@ -66,18 +66,18 @@ pub(super) struct SearchProgress {
 
 impl SearchProgress {
     fn advance_past(&mut self, partition: i32, offset: Offset) {
-        if let Some(searched_range) = self.by_partition.get_mut(&partition) {
-            searched_range.next = offset.0 + 1;
+        if let Some(offsets) = self.by_partition.get_mut(&partition) {
+            offsets.next = offset.0 + 1;
         }
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let unfinished = self.by_partition.iter().filter(|(_, searched_range)| searched_range.next < searched_range.end);
+        let unfinished = self.by_partition.iter().filter(|(_, offsets)| offsets.next < offsets.end);
         let mut after = self.unavailable.clone();
-        after.extend(unfinished.map(|(partition, searched_range)| (*partition, searched_range.next)));
+        after.extend(unfinished.map(|(partition, offsets)| (*partition, offsets.next)));
         json!({
-            "searched": self.by_partition.values().map(|searched_range| searched_range.next - searched_range.from).sum::<i64>(),
-            "total": self.by_partition.values().map(|searched_range| searched_range.end - searched_range.from).sum::<i64>(),
+            "searched": self.by_partition.values().map(|offsets| offsets.next - offsets.from).sum::<i64>(),
+            "total": self.by_partition.values().map(|offsets| offsets.end - offsets.from).sum::<i64>(),
             "matched": self.matched,
             "failed": self.failed,
             "first_failure": self.first_failure,
@@ -215,7 +215,7 @@ impl Scan {
         }
         // Every partition is marked as searched to its end, because its last offsets may hold
         // transaction markers or aborted records, which the consumer does not return.
-        search_progress.borrow_mut().by_partition.values_mut().for_each(|searched_range| searched_range.next = searched_range.end);
+        search_progress.borrow_mut().by_partition.values_mut().for_each(|offsets| offsets.next = offsets.end);
         Ok("complete")
     }
 }
