@@ -116,7 +116,8 @@ impl DerivedState<'_> {
     }
 
     /// Restores the producers from the newest intact snapshot, and replays the batches after it.
-    /// Also rewrites the transaction indexes of the segments from position `first_reindexed_segment` on.
+    /// Also rewrites the transaction indexes of the segments from position
+    /// `first_reindexed_segment` on.
     fn replay(&mut self, first_reindexed_segment: Option<usize>) -> Result<(), Error> {
         let now = self.dir.clock.now();
         let first = self.segments.front().map_or(self.segments.start(), Segment::base);
@@ -163,8 +164,8 @@ impl DerivedState<'_> {
         Ok(())
     }
 
-    /// Replays a segment's batches from the offset `from` on. With `rewrites_txn_index`, it also rewrites the
-    /// segment's transaction index.
+    /// Replays a segment's batches from the offset `from` on. With `rewrites_txn_index`, it also
+    /// rewrites the segment's transaction index.
     fn replay_segment(
         &mut self,
         segment_index: usize,
@@ -187,8 +188,8 @@ impl DerivedState<'_> {
         })
     }
 
-    /// Replays a segment from `cursor`, a position and its offset. If `earlier_aborted` is given, it holds
-    /// the segment's aborted transactions before the cursor, and the transaction index is
+    /// Replays a segment from `cursor`, a position and its offset. If `earlier_aborted` is given,
+    /// it holds the segment's aborted transactions before the cursor, and the transaction index is
     /// rewritten.
     fn replay_from(
         &mut self,

@@ -59,7 +59,8 @@ enum InferredEpoch {
 pub(crate) struct EpochReader {
     /// The epochs as they were loaded from the checkpoint file.
     checkpoint_epochs: Epochs,
-    /// The result so far: the verified part of `checkpoint_epochs`, and the epochs of the batches since.
+    /// The result so far: the verified part of `checkpoint_epochs`, and the epochs of the batches
+    /// since.
     epochs: Epochs,
     /// The offset below which `checkpoint_epochs` is known to be right.
     verified_upto: Offset,

@@ -258,7 +258,8 @@ fn check_file(file: &FileDescriptorProto) -> Result<(), String> {
     check_scope(prefix_bytes, &file.message_type, &file.enum_type, &file.extension)
 }
 
-/// Checks the elements of one package or message, at any depth. `prefix_bytes` is as in `check_element`.
+/// Checks the elements of one package or message, at any depth. `prefix_bytes` is as in
+/// `check_element`.
 fn check_scope(
     prefix_bytes: usize,
     messages: &[DescriptorProto],
@@ -286,8 +287,8 @@ fn check_scope(
     Ok(())
 }
 
-/// Checks an element's name and options. `prefix_bytes` is the length of the enclosing full name with its
-/// dot, and the result is that length for the element.
+/// Checks an element's name and options. `prefix_bytes` is the length of the enclosing full name
+/// with its dot, and the result is that length for the element.
 fn check_element(prefix_bytes: usize, name: &str, options: &[UninterpretedOption]) -> Result<usize, String> {
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(format!("{} is not a valid name", quoted(name)));

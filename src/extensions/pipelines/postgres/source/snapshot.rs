@@ -238,9 +238,9 @@ impl Snapshot {
 }
 
 impl Scan {
-    /// Starts the `COPY` of a table. `resume_from` is the progress of an interrupted copy to resume.
-    /// `unverified` has the changes to the table's partitions that the WAL omits. They decide which
-    /// rows count as sent before.
+    /// Starts the `COPY` of a table. `resume_from` is the progress of an interrupted copy to
+    /// resume. `unverified` has the changes to the table's partitions that the WAL omits. They
+    /// decide which rows count as sent before.
     async fn start(
         connection: &Connection,
         source_context: &SourceContext,
