@@ -30,7 +30,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 pub const MAGIC: [u8; 4] = *b"PRLN";
 
 /// The version of the byte layout that the module's header shows.
-const LAYOUT: u8 = 1;
+const LAYOUT_VERSION: u8 = 1;
 
 /// The protocol versions that this release speaks, oldest and newest. A node's
 /// [`Protocol`](super::Protocol) says which of them it offers.
@@ -240,8 +240,8 @@ pub async fn read_hello<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<(Class, He
     if [m0, m1, m2, m3] != MAGIC {
         return Err(HelloError::Other(guess_client(preamble)));
     }
-    let class = Class::from_number(class).filter(|_| layout == LAYOUT).ok_or(HelloError::TooNew)?;
-    let head = read_head(io, u16::from_be_bytes([l0, l1])).await?;
+    let class = Class::from_number(class).filter(|_| layout == LAYOUT_VERSION).ok_or(HelloError::TooNew)?;
+    let head = read_payload_bytes(io, u16::from_be_bytes([l0, l1])).await?;
     let hello: Hello = match Payload::from_parts(head, Vec::new()).decode() {
         Ok(hello) => hello,
         Err(Error::Version { .. }) => return Err(HelloError::TooNew),
@@ -254,7 +254,7 @@ pub async fn read_hello<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<(Class, He
 }
 
 /// Reads the `length` bytes of an encoded hello, welcome or refusal.
-async fn read_head<Io: AsyncRead + Unpin>(io: &mut Io, length: u16) -> io::Result<Bytes> {
+async fn read_payload_bytes<Io: AsyncRead + Unpin>(io: &mut Io, length: u16) -> io::Result<Bytes> {
     let length = usize::from(length);
     if length > RPC_HELLO_BYTES_MAX {
         return Err(io::Error::other(format!("{length} bytes of hello were announced")));
@@ -265,11 +265,11 @@ async fn read_head<Io: AsyncRead + Unpin>(io: &mut Io, length: u16) -> io::Resul
 }
 
 /// Puts the preamble before `payload`. `tag` is the class of a hello, or the outcome of a response.
-fn message(tag: u8, payload: Payload) -> Vec<u8> {
+fn with_preamble(tag: u8, payload: Payload) -> Vec<u8> {
     let (head, _) = payload.into_parts();
     assert!(head.len() <= RPC_HELLO_BYTES_MAX, "invariant: the parts of a hello are bounded");
     let mut bytes = MAGIC.to_vec();
-    bytes.extend([LAYOUT, tag]);
+    bytes.extend([LAYOUT_VERSION, tag]);
     bytes.extend((head.len() as u16).to_be_bytes());
     bytes.extend_from_slice(&head);
     bytes
@@ -278,15 +278,15 @@ fn message(tag: u8, payload: Payload) -> Vec<u8> {
 /// The bytes that a caller begins with.
 #[must_use]
 pub fn hello_bytes(class: Class, hello: &Hello) -> Vec<u8> {
-    message(class.number(), Payload::encode(hello))
+    with_preamble(class.number(), Payload::encode(hello))
 }
 
 /// The bytes of the response to a hello.
 #[must_use]
 pub fn response_bytes(response: &Result<Welcome, Refusal>) -> Vec<u8> {
     match response {
-        Ok(welcome) => message(0, Payload::encode(welcome)),
-        Err(refusal) => message(1, Payload::encode(refusal)),
+        Ok(welcome) => with_preamble(0, Payload::encode(welcome)),
+        Err(refusal) => with_preamble(1, Payload::encode(refusal)),
     }
 }
 
@@ -347,12 +347,12 @@ pub async fn read_response<Io: AsyncRead + Unpin>(
     if received < PREAMBLE_BYTES {
         return Err(NoResponse::Other("its response ends too early".to_owned()));
     }
-    if layout != LAYOUT || outcome > 1 {
+    if layout != LAYOUT_VERSION || outcome > 1 {
         return Err(NoResponse::TooNew);
     }
     let broken =
         |error: io::Error| NoResponse::Other(format!("its response is truncated: {error}"));
-    let head = read_head(io, u16::from_be_bytes([l0, l1])).await.map_err(broken)?;
+    let head = read_payload_bytes(io, u16::from_be_bytes([l0, l1])).await.map_err(broken)?;
     let payload = Payload::from_parts(head, Vec::new());
     let malformed = |error: Error| match error {
         Error::Version { .. } => NoResponse::TooNew,

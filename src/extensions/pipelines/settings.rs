@@ -88,7 +88,7 @@ impl<'a> Settings<'a> {
 
     /// A nested table.
     pub(super) fn section(&mut self, key: &'static str) -> Result<Option<Self>, Error> {
-        let Some(value) = self.get(key) else { return Ok(None) };
+        let Some(value) = self.get_and_mark_known(key) else { return Ok(None) };
         let start = Some(value.span().start);
         let DeValue::Table(table) = value.into_inner() else {
             return Err(self.invalid(key, format!("must be one section, written [{key}]")));
@@ -120,25 +120,25 @@ impl<'a> Settings<'a> {
 
     /// A string that is not empty.
     pub fn string(&mut self, key: &'static str) -> Result<Option<String>, Error> {
-        self.typed(key, "a string in quotes, and not empty", text_of)
+        self.get_converted(key, "a string in quotes, and not empty", non_empty_text)
     }
 
     /// A list of strings that is not empty. One string counts as a list.
     pub fn strings(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
-        self.typed(
+        self.get_converted(
             key,
             "a list of one or more strings, such as [\"a\", \"b\"]",
             |value| match value.as_array() {
                 Some(items) if items.is_empty() => None,
-                Some(items) => items.iter().map(|item| text_of(item.get_ref())).collect(),
-                None => Some(vec![text_of(value)?]),
+                Some(items) => items.iter().map(|item| non_empty_text(item.get_ref())).collect(),
+                None => Some(vec![non_empty_text(value)?]),
             },
         )
     }
 
     /// As [`Self::strings`], but the list may be empty.
     pub fn list(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
-        match self.get(key).map(Spanned::into_inner) {
+        match self.get_and_mark_known(key).map(Spanned::into_inner) {
             Some(DeValue::Array(items)) if items.is_empty() => Ok(Some(Vec::new())),
             _ => self.strings(key),
         }
@@ -147,7 +147,7 @@ impl<'a> Settings<'a> {
     /// A table of strings, in the file's order. The parts of a dotted key are joined, and a number
     /// or a boolean counts as its text.
     pub fn pairs(&mut self, key: &'static str) -> Result<Option<Vec<(String, String)>>, Error> {
-        self.typed(key, "a table of strings with distinct names, such as { a = \"b\" }", |value| {
+        self.get_converted(key, "a table of strings with distinct names, such as { a = \"b\" }", |value| {
             let mut found = BTreeMap::new();
             flatten(value.as_table()?, "", &mut found)?;
             let mut found = Vec::from_iter(found);
@@ -158,7 +158,7 @@ impl<'a> Settings<'a> {
 
     /// `true` or `false`.
     pub fn boolean(&mut self, key: &'static str) -> Result<Option<bool>, Error> {
-        self.typed(key, "true or false, without quotes", |value| value.as_bool())
+        self.get_converted(key, "true or false, without quotes", |value| value.as_bool())
     }
 
     /// A whole number within `range`.
@@ -169,7 +169,7 @@ impl<'a> Settings<'a> {
     ) -> Result<Option<u64>, Error> {
         let min = range.start();
         let max = range.end();
-        self.typed(key, &format!("a whole number from {min} to {max}, without quotes"), |value| {
+        self.get_converted(key, &format!("a whole number from {min} to {max}, without quotes"), |value| {
             let digits = value.as_integer()?;
             let number = u64::from_str_radix(digits.as_str(), digits.radix()).ok()?;
             range.contains(&number).then_some(number)
@@ -179,7 +179,7 @@ impl<'a> Settings<'a> {
     /// A time span with its unit, of at most a week.
     pub fn duration(&mut self, key: &'static str) -> Result<Option<Duration>, Error> {
         let wanted = "a time span with its unit, such as \"250ms\" or \"10s\", of at most a week";
-        self.typed(key, wanted, |value| {
+        self.get_converted(key, wanted, |value| {
             let span: jiff::SignedDuration = value.as_str()?.trim().parse().ok()?;
             Duration::try_from(span).ok().filter(|span| span.as_secs() <= 7 * 86_400)
         })
@@ -192,7 +192,7 @@ impl<'a> Settings<'a> {
         choices: &[(&str, T)],
     ) -> Result<Option<T>, Error> {
         let names: Vec<String> = choices.iter().map(|(name, _)| format!("\"{name}\"")).collect();
-        self.typed(key, &format!("one of {}", names.join(", ")), |value| {
+        self.get_converted(key, &format!("one of {}", names.join(", ")), |value| {
             let chosen = value.as_str()?;
             choices.iter().find(|(name, _)| *name == chosen).map(|(_, choice)| *choice)
         })
@@ -212,7 +212,7 @@ impl<'a> Settings<'a> {
         parse: fn(&str) -> Result<T, &'static str>,
     ) -> Result<Option<T>, Error> {
         let text =
-            self.typed(key, "a string in quotes", |value| value.as_str().map(str::to_owned))?;
+            self.get_converted(key, "a string in quotes", |value| value.as_str().map(str::to_owned))?;
         text.map(|text| parse(&text).map_err(|cause| self.invalid(key, cause))).transpose()
     }
 
@@ -222,7 +222,7 @@ impl<'a> Settings<'a> {
         if is_home || path.starts_with('$') {
             return Err(self.invalid(key, "must be spelled out: ~ and $NAME are not expanded"));
         }
-        if let Some(cause) = foreign_path(path) {
+        if let Some(cause) = why_not_local(path) {
             return Err(self.invalid(
                 key,
                 format!("{cause}, but must be a local path; begin such a path with ./"),
@@ -243,7 +243,7 @@ impl<'a> Settings<'a> {
 
     /// As [`Self::secret`], for a secret whose file may change.
     pub fn live_secret(&mut self, key: &'static str) -> Result<Option<LiveSecret>, Error> {
-        self.get(key).map(|value| self.resolve(key, value.get_ref())).transpose()
+        self.get_and_mark_known(key).map(|value| self.read_secret(key, value.get_ref())).transpose()
     }
 
     /// A table whose values are as for [`Self::live_secret`].
@@ -251,25 +251,25 @@ impl<'a> Settings<'a> {
         &mut self,
         key: &'static str,
     ) -> Result<Vec<(String, LiveSecret)>, Error> {
-        let Some(value) = self.get(key) else { return Ok(Vec::new()) };
+        let Some(value) = self.get_and_mark_known(key) else { return Ok(Vec::new()) };
         let Some(table) = value.get_ref().as_table() else {
             return Err(self.invalid(key, "must be a table, such as { a = \"b\" }"));
         };
         let mut secrets = Vec::new();
         for (name, value) in table {
-            secrets.push((name.get_ref().to_string(), self.resolve(key, value.get_ref())?));
+            secrets.push((name.get_ref().to_string(), self.read_secret(key, value.get_ref())?));
         }
         Ok(secrets)
     }
 
     /// Determines where the secret `value` comes from, and reads it for the first time.
-    fn resolve(&self, key: &str, value: &DeValue<'_>) -> Result<LiveSecret, Error> {
+    fn read_secret(&self, key: &str, value: &DeValue<'_>) -> Result<LiveSecret, Error> {
         let found = match value.as_table().filter(|table| table.len() == 1) {
             Some(table) => table
                 .iter()
                 .next()
-                .and_then(|(kind, name)| Some((Some(&**kind.get_ref()), text_of(name.get_ref())?))),
-            None => text_of(value).map(|text| (None, text)),
+                .and_then(|(kind, name)| Some((Some(&**kind.get_ref()), non_empty_text(name.get_ref())?))),
+            None => non_empty_text(value).map(|text| (None, text)),
         };
         let source = match found {
             Some((Some("env"), name)) => SecretSource::Variable(name),
@@ -286,7 +286,7 @@ impl<'a> Settings<'a> {
 
     /// The error for an absent key that is required.
     pub fn missing(&self, key: &str, example: &str) -> Error {
-        match self.unknown().find(|found| is_similar(found, key)) {
+        match self.unknown_keys().find(|found| is_similar(found, key)) {
             Some(found) => self.invalid(found, format!("is unknown; did you mean `{key}`?")),
             None => {
                 let subject = if self.section.is_empty() { "the file" } else { &self.section };
@@ -307,12 +307,12 @@ impl<'a> Settings<'a> {
 
     /// How many of the keys that were asked for are present.
     pub fn used(&self) -> usize {
-        self.table.len() - self.unknown().count()
+        self.table.len() - self.unknown_keys().count()
     }
 
     /// Rejects any key that nobody has asked for.
     pub fn finish(&self) -> Result<(), Error> {
-        let Some(key) = self.unknown().next() else { return Ok(()) };
+        let Some(key) = self.unknown_keys().next() else { return Ok(()) };
         Err(match self.known.iter().find(|known| is_similar(key, known)) {
             Some(known) => self.invalid(key, format!("is unknown; did you mean `{known}`?")),
             None => self.invalid(key, format!("is unknown; use {}", self.known.join(", "))),
@@ -320,12 +320,12 @@ impl<'a> Settings<'a> {
     }
 
     /// The keys of the table that no getter has asked for.
-    fn unknown(&self) -> impl Iterator<Item = &str> {
+    fn unknown_keys(&self) -> impl Iterator<Item = &str> {
         let keys = self.table.iter().map(|(key, _)| &**key.get_ref());
         keys.filter(|key| !self.known.iter().any(|known| known == key))
     }
 
-    fn get(&mut self, key: &'static str) -> Option<Spanned<DeValue<'a>>> {
+    fn get_and_mark_known(&mut self, key: &'static str) -> Option<Spanned<DeValue<'a>>> {
         if !self.known.contains(&key) {
             self.known.push(key);
         }
@@ -334,15 +334,15 @@ impl<'a> Settings<'a> {
 
     /// Resolves the placeholders in the value at `key`, and converts it. If `convert` returns
     /// `None`, the error says that the value must be `wanted`.
-    fn typed<T>(
+    fn get_converted<T>(
         &mut self,
         key: &'static str,
         wanted: &str,
         convert: impl FnOnce(&DeValue<'a>) -> Option<T>,
     ) -> Result<Option<T>, Error> {
-        let Some(mut value) = self.get(key) else { return Ok(None) };
+        let Some(mut value) = self.get_and_mark_known(key) else { return Ok(None) };
         let kind = if self.section == "[transform]" { Kind::Program } else { Kind::Plain };
-        resolve_all(value.get_mut(), kind).map_err(|cause| self.invalid(key, cause))?;
+        resolve_placeholders(value.get_mut(), kind).map_err(|cause| self.invalid(key, cause))?;
         let converted = convert(value.get_ref());
         converted.map(Some).ok_or_else(|| self.invalid(key, format!("must be {wanted}")))
     }
@@ -366,7 +366,7 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
 /// Says why `path` looks like a Windows path, a URL or a remote path. A path whose first component
 /// exists counts as local, because an earlier release may have accepted the path and created that
 /// directory.
-fn foreign_path(path: &str) -> Option<&'static str> {
+fn why_not_local(path: &str) -> Option<&'static str> {
     let first = path.split('/').next().unwrap_or_default();
     match first.split_once(':') {
         _ if Path::new(first).exists() => None,
@@ -383,14 +383,14 @@ fn foreign_path(path: &str) -> Option<&'static str> {
 
 /// Passes every string in `value` through [`placeholders::resolve`], which replaces references such
 /// as `${env:NAME}`.
-fn resolve_all(value: &mut DeValue<'_>, kind: Kind) -> Result<(), String> {
+fn resolve_placeholders(value: &mut DeValue<'_>, kind: Kind) -> Result<(), String> {
     match value {
         DeValue::String(text) => *text = placeholders::resolve(text, kind)?.into(),
         DeValue::Array(items) => {
-            items.iter_mut().try_for_each(|item| resolve_all(item.get_mut(), kind))?;
+            items.iter_mut().try_for_each(|item| resolve_placeholders(item.get_mut(), kind))?;
         }
         DeValue::Table(table) => {
-            table.iter_mut().try_for_each(|(_, item)| resolve_all(item.get_mut(), kind))?;
+            table.iter_mut().try_for_each(|(_, item)| resolve_placeholders(item.get_mut(), kind))?;
         }
         _ => {}
     }
@@ -424,7 +424,7 @@ fn flatten(
     Some(())
 }
 
-fn text_of(value: &DeValue<'_>) -> Option<String> {
+fn non_empty_text(value: &DeValue<'_>) -> Option<String> {
     value.as_str().filter(|text| !text.trim().is_empty()).map(str::to_owned)
 }
 

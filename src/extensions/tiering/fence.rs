@@ -1,8 +1,8 @@
 //! Keeps a copy of a cluster from writing to a bucket that is ahead of it (decision 081).
 //!
-//! A *claim* is a random number that is committed, and then written to the bucket. A claim or a
-//! head that the current metadata lacks is therefore the work of another *history*: a copy of the
-//! cluster whose metadata has diverged from this one's.
+//! A *claim* is a random number that is committed, and then written to the bucket. So if the bucket
+//! has a claim or a head that the current metadata lacks, a diverged copy of the cluster has
+//! written it.
 //!
 //! A *head* is an object that points at a partition's manifest. A *dispute* is an object with which
 //! a copy that has lost the bucket blocks the holder's deletions. The *holder* is the copy whose
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 /// The most heads that one metadata entry adopts.
 const ADOPTIONS_MAX: usize = 1_000;
 
-fn is_older(time: Instant, ms: u64) -> bool {
+fn has_elapsed(time: Instant, ms: u64) -> bool {
     time.elapsed() >= Duration::from_millis(ms)
 }
 
@@ -52,11 +52,11 @@ impl Tiering {
                 )));
             }
         }
-        let stored_claim = read_our_claim(self, store, prefix).await?;
+        let stored_claim = read_claim_and_check_owner(self, store, prefix).await?;
         // The notice is the time for which this node delays deletions after its claim, so that
         // another copy of the cluster can write a dispute.
         let notice_ms = self.read_and_raise_notice(store, prefix).await?;
-        *proof = Some(claim(self, store, prefix, stored_claim).await?);
+        *proof = Some(commit_and_write_claim(self, store, prefix, stored_claim).await?);
         let has_records = !image.state().bucket().deleted().is_empty()
             || image.topics().any(|topic| topic.has_tier() || image.has_snapshots(topic));
         if has_records {
@@ -79,7 +79,7 @@ impl Tiering {
             .filter(|proof| proof.image.bucket_prefix() == prefix)
             .ok_or(Error::Superseded)?;
         if let Some((_, error)) =
-            proof.failure.as_ref().filter(|failure| !is_older(failure.0, CHECK_INTERVAL_MS))
+            proof.failure.as_ref().filter(|failure| !has_elapsed(failure.0, CHECK_INTERVAL_MS))
         {
             return Err(error.clone().into());
         }
@@ -91,7 +91,7 @@ impl Tiering {
             // must be fenced by a claim that it does not know.
             AccessIntent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
             AccessIntent::Write(_) | AccessIntent::Wait => {
-                is_older(proof.claimed_at, CLAIM_RENEW_MS)
+                has_elapsed(proof.claimed_at, CLAIM_RENEW_MS)
             }
         };
         let is_current = match intent {
@@ -100,16 +100,16 @@ impl Tiering {
                 proof.checked_at > requested_at
             }
             AccessIntent::Read | AccessIntent::Write(_) => {
-                !is_older(proof.checked_at, CLAIM_CHECK_MS)
+                !has_elapsed(proof.checked_at, CLAIM_CHECK_MS)
             }
         };
         if !needs_renewal && is_current {
             return Ok(());
         }
         let started_at = Instant::now();
-        let result = match read_our_claim(self, &store, prefix).await {
+        let result = match read_claim_and_check_owner(self, &store, prefix).await {
             Ok(stored_claim) if needs_renewal => {
-                claim(self, &store, prefix, stored_claim).await.map(|new| *proof = new)
+                commit_and_write_claim(self, &store, prefix, stored_claim).await.map(|new| *proof = new)
             }
             stored_claim => stored_claim.map(|_| proof.checked_at = started_at),
         };
@@ -133,7 +133,7 @@ async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, pur
 }
 
 /// Reads the bucket's claim, and fails with `Fenced` if another copy of the cluster made it.
-async fn read_our_claim(
+async fn read_claim_and_check_owner(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
@@ -156,7 +156,7 @@ async fn read_our_claim(
 }
 
 /// Commits a new claim, and then writes it to the bucket in place of `stored_claim`.
-async fn claim(
+async fn commit_and_write_claim(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
@@ -260,7 +260,7 @@ pub async fn resolve(
         for batch in adoptions.chunks(ADOPTIONS_MAX) {
             tiering.commit_bucket_change(Change::Adopt(batch.to_vec())).await?;
         }
-        claim(tiering, &store, prefix, stored_claim).await?;
+        commit_and_write_claim(tiering, &store, prefix, stored_claim).await?;
         dismiss_dispute(tiering, &store, prefix, false).await?;
     }
     Ok(effects)

@@ -42,14 +42,14 @@ pub(super) fn report(records: &[EncodedRecord]) {
             Record::Target { value: Some(_), .. } => metrics::group_rebalanced("consumer"),
             _ => {}
         }
-        if logged < LOGGED_CHANGES_MAX && log(&record) {
+        if logged < LOGGED_CHANGES_MAX && log_classic_or_consumer(&record) {
             logged += 1;
         }
     }
 }
 
 /// Logs a record of a classic or consumer group. Returns whether it wrote a line.
-fn log(record: &Record) -> bool {
+fn log_classic_or_consumer(record: &Record) -> bool {
     match record {
         Record::ClassicGroup { group, value: Some(value) } if value.members.is_empty() => {
             purlin_base::info!(
@@ -62,7 +62,7 @@ fn log(record: &Record) -> bool {
             group = truncated(group),
             generation = value.generation,
             members = value.members.len(),
-            clients = clients(value),
+            clients = describe_clients(value),
             "group rebalanced"
         ),
         Record::Target { group, value: Some(value) } => {
@@ -95,7 +95,7 @@ fn log(record: &Record) -> bool {
     true
 }
 
-/// As [`log`], for a share group.
+/// As `log_classic_or_consumer`, for a share group.
 fn log_share(group: &str, record: &ShareRecord) -> bool {
     let group = truncated(group);
     match record {
@@ -119,7 +119,7 @@ fn log_share(group: &str, record: &ShareRecord) -> bool {
 }
 
 /// The first members, as `client id@address`.
-fn clients(group: &ClassicGroupValue) -> String {
+fn describe_clients(group: &ClassicGroupValue) -> String {
     let shown = group.members.iter().take(LOGGED_MEMBERS_MAX).map(|member| {
         format!("{}@{}", truncated(&member.client_id), member.client_host.trim_start_matches('/'))
     });
@@ -131,7 +131,7 @@ fn truncated(name: &str) -> &str {
     (0..=LOGGED_NAME_BYTES_MAX).rev().find_map(|end| name.get(..end)).unwrap_or_default()
 }
 
-/// As `log`, for a streams group.
+/// As `log_classic_or_consumer`, for a streams group.
 fn log_streams(group: &str, record: &StreamsRecord) -> bool {
     let group = truncated(group);
     match record {

@@ -27,14 +27,14 @@ use std::time::{Duration, Instant};
 /// The longest time that a due compaction waits for an audit of its partition, in milliseconds. The
 /// audit runs at full speed meanwhile, and is ended after this time.
 pub(crate) const COMPACTION_PAUSE_MS_MAX: i64 = 3_600_000;
-/// The cleaner's wait for an audit once `max.compaction.lag.ms` has passed.
+/// Replaces `COMPACTION_PAUSE_MS_MAX` for a log that has exceeded `max.compaction.lag.ms`.
 const OVERDUE_PAUSE_MS_MAX: i64 = 60_000;
 
 /// How long the cleaner sleeps at most before it checks whether the node stops.
 const SLEEP_STEP_MAX: Duration = Duration::from_millis(20);
 
 /// The longest single wait that the rate limit can cause.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Time between two checks of a log that waits for a flush or an audit, and of the free space.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -90,7 +90,7 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
     let reconciler = &cleaner.reconciler;
     let metadata = &cleaner.metadata;
     let conditions = &cleaner.vitals.conditions;
-    let mut unfinished = Vec::new();
+    let mut to_recheck = Vec::new();
     let mut last_scan = Instant::now();
     let mut usable_before = 0;
     loop {
@@ -103,15 +103,15 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
         // compaction may free some.
         if last_scan.elapsed() >= backoff || usable < usable_before / 2 {
             history::advance_horizons(&reconciler.table, metadata, &mut shutdown).await;
-            (unfinished, last_scan, usable_before) =
+            (to_recheck, last_scan, usable_before) =
                 (reconciler.table.all(), Instant::now(), usable);
         }
         usable_before = usable_before.max(usable);
-        if !unfinished.is_empty() {
+        if !to_recheck.is_empty() {
             let cleaner = Arc::clone(&cleaner);
             let stopping = shutdown.clone();
-            let round = move || compact_due_logs(&cleaner, unfinished, &stopping);
-            unfinished = spawn::blocking("cleaner", round).await.unwrap_or_default();
+            let round = move || compact_due_logs(&cleaner, to_recheck, &stopping);
+            to_recheck = spawn::blocking("cleaner", round).await.unwrap_or_default();
         }
     }
 }
@@ -127,16 +127,16 @@ fn compact_due_logs(
     let metadata = &cleaner.metadata;
     let may_continue = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
     let mut due = Vec::new();
-    let mut unfinished = Vec::new();
+    let mut to_recheck = Vec::new();
     if !may_continue() {
-        return unfinished;
+        return to_recheck;
     }
     let usable = reconciler.shared.usable_bytes().unwrap_or(u64::MAX);
     for partition in partitions {
         match partition.compaction().need(usable) {
             Ok(need) => match need.due {
                 Some(dirty) => due.push((dirty, need, partition)),
-                None => unfinished.extend(need.has_sealed.then_some(partition)),
+                None => to_recheck.extend(need.has_sealed.then_some(partition)),
             },
             Err(error) => purlin_base::warn!(
                 partition = %partition.topic_partition(), %error,
@@ -163,13 +163,13 @@ fn compact_due_logs(
             .begin_compaction(partition_id, wait_ms)
             .map(|_compacting| compact(cleaner, &partition, stopping));
         compacted_any |= compacted == Some(true);
-        unfinished.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
+        to_recheck.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
     }
     if compacted_any {
         // The checkpoint lets the next start continue from the compacted offsets.
         reconciler.write_checkpoints();
     }
-    unfinished
+    to_recheck
 }
 
 /// Runs one round of compaction on a partition, and returns whether it completed.
@@ -201,7 +201,7 @@ fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> boo
         Ok(Some(compacted)) => {
             counts.cleaner_rounds.add_one();
             counts.cleaner_records_removed.add(compacted.records_removed);
-            report(partition, &compacted, began.elapsed());
+            log_compaction(partition, &compacted, began.elapsed());
             true
         }
         Ok(None) => false,
@@ -216,7 +216,7 @@ fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> boo
     }
 }
 
-fn report(partition: &Partition, compacted: &CompactionStats, took: Duration) {
+fn log_compaction(partition: &Partition, compacted: &CompactionStats, took: Duration) {
     purlin_base::info!(
         partition = %partition.topic_partition(),
         upto = %compacted.upto,
@@ -249,7 +249,7 @@ impl Throttle {
     /// stopping.
     pub(crate) fn pass(&mut self, bytes: u64, stopping: &Shutdown) -> bool {
         self.0.spend(bytes as f64, Instant::now());
-        self.0.forgive_beyond(WAIT_MAX);
+        self.0.forgive_beyond(THROTTLE_WAIT_MAX);
         while !stopping.has_begun() {
             let wait = self.0.delay(Instant::now());
             if wait.is_zero() {

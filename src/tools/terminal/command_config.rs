@@ -17,7 +17,7 @@ const CLIENT_ID: &str = "client.id";
 const REQUEST_TIMEOUT: &str = "request.timeout.ms";
 
 /// The environment variables that override the file, each with the setting that it replaces.
-const VARIABLES: [(&str, &str); 2] =
+const LOGIN_VARIABLES: [(&str, &str); 2] =
     [("PURLIN_SASL_USERNAME", "sasl.username"), ("PURLIN_SASL_PASSWORD", "sasl.password")];
 
 /// Where client settings come from.
@@ -110,12 +110,12 @@ impl UnmergedSettings {
         Some((self.variable.as_deref()?, &self.file))
     }
 
-    /// The names of those `VARIABLES` that take effect, each with whether it overrides or conflicts
-    /// with a login that the file or `-X` gives.
+    /// The names of the login variables that take effect. Each comes with a flag, which is set if
+    /// the variable overrides or contradicts a login from the file or from `-X`.
     pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
-        let active = self.login().filter(|(_, key, _)| last_value(&self.flags, &[key]).is_none());
+        let active = self.login_from_environment().filter(|(_, key, _)| last_value(&self.flags, &[key]).is_none());
         let has_jaas = last_value(&self.file, &["sasl.jaas.config"]).is_some();
-        let is_other_user = self.login().any(|(_, key, value)| {
+        let is_other_user = self.login_from_environment().any(|(_, key, value)| {
             key == "sasl.username"
                 && last_value(&self.flags, &[key]).is_some_and(|configured| configured != value)
         });
@@ -134,10 +134,10 @@ impl UnmergedSettings {
 
     /// The name, setting key and value of each login variable that is set. They are ignored unless
     /// `security.protocol` is given, so that they do not affect a command for a plaintext cluster.
-    fn login(&self) -> impl Iterator<Item = (&'static str, &'static str, String)> + use<> {
+    fn login_from_environment(&self) -> impl Iterator<Item = (&'static str, &'static str, String)> + use<> {
         let is_secure =
             self.file.iter().chain(&self.flags).any(|(key, _)| key == "security.protocol");
-        VARIABLES.into_iter().filter_map(move |(name, key)| {
+        LOGIN_VARIABLES.into_iter().filter_map(move |(name, key)| {
             Some((
                 name,
                 key,
@@ -163,7 +163,7 @@ impl UnmergedSettings {
     /// Lists the settings of the file, the variables and `-X`, in that order. The last value of a
     /// key wins.
     pub(super) fn merged(self) -> Vec<(String, String)> {
-        let login = self.login().map(|(_, key, value)| (key.to_owned(), value));
+        let login = self.login_from_environment().map(|(_, key, value)| (key.to_owned(), value));
         self.file.into_iter().chain(login).chain(self.flags).collect()
     }
 }
@@ -186,7 +186,7 @@ pub(super) fn registry_of(entries: &[(String, String)]) -> Option<&str> {
 
 /// This process's arguments for a report, without the secrets of `-X`.
 pub fn arguments() -> impl Iterator<Item = String> {
-    const SECRETS: [&str; 8] = [
+    const SECRET_KEY_SUFFIXES: [&str; 8] = [
         ".password",
         ".secret",
         ".token",
@@ -201,7 +201,7 @@ pub fn arguments() -> impl Iterator<Item = String> {
         match pair.split_once('=') {
             Some((key, value))
                 if (Security::is_key(key.trim()) || ExternalSettings::is_key(key.trim()))
-                    && SECRETS.iter().any(|end| key.trim().ends_with(end))
+                    && SECRET_KEY_SUFFIXES.iter().any(|end| key.trim().ends_with(end))
                     && !["${env:", "${file:"].iter().any(|start| value.starts_with(start)) =>
             {
                 format!("{}(hidden)", &word[..word.len() - value.len()])

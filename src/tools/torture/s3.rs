@@ -22,7 +22,7 @@ const BODY_BYTES_MAX: usize = 256 << 20;
 /// The keys in a page of a listing. It is fewer than in S3, so short runs need several pages.
 const PAGE_KEYS: usize = 100;
 /// The error with which S3 refuses a PUT without a checksum under Object Lock.
-const NO_CHECKSUM: &str = "<Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is \
+const MISSING_CHECKSUM_ERROR: &str = "<Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is \
     required for Put Object requests with Object Lock parameters</Message>";
 
 /// What a rule sees of a request.
@@ -195,7 +195,7 @@ impl Shared {
     }
 
     /// Gets the request's action from the rule, and performs any delay or hang.
-    fn decide(&self, request: &Request) -> Action {
+    fn choose_action_and_wait(&self, request: &Request) -> Action {
         let mut state = self.state.lock();
         *state.counts.requests.entry(request.method).or_default() += 1;
         let rule = state.rule.clone();
@@ -217,10 +217,10 @@ impl Shared {
         stream.set_nodelay(true)?;
         let mut reader = BufReader::new(stream);
         while let Some(http_request) = HttpRequest::read(&mut reader) {
-            let action = self.decide(&http_request.request);
+            let action = self.choose_action_and_wait(&http_request.request);
             let Response { status, headers, body } = match action {
                 Action::Status(status) => Response::error(status),
-                Action::DemandChecksum => Response::xml(400, "Error", NO_CHECKSUM),
+                Action::DemandChecksum => Response::xml(400, "Error", MISSING_CHECKSUM_ERROR),
                 _ => self.state.lock().apply(&http_request),
             };
             if action == Action::LoseResponse {
@@ -276,7 +276,7 @@ impl HttpRequest {
         let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned();
         let (method, key) = match verb {
             "GET" if key.is_empty() => ("LIST", query.get("prefix").cloned().unwrap_or_default()),
-            "POST" if query.contains_key("delete") => ("DELETE", listed_keys(&body).next()?),
+            "POST" if query.contains_key("delete") => ("DELETE", bulk_delete_keys(&body).next()?),
             _ => {
                 (["GET", "HEAD", "PUT", "DELETE"].into_iter().find(|method| *method == verb)?, key)
             }
@@ -292,7 +292,7 @@ impl HttpRequest {
 
 /// The keys of a bulk delete. They are not unescaped, because no key that tiered storage uses needs
 /// escaping in XML.
-fn listed_keys(body: &[u8]) -> impl Iterator<Item = String> {
+fn bulk_delete_keys(body: &[u8]) -> impl Iterator<Item = String> {
     let parts = str::from_utf8(body).unwrap_or_default().split("<Key>");
     parts.filter_map(|part| Some(part.split_once("</Key>")?.0.to_owned()))
 }
@@ -344,7 +344,7 @@ impl State {
             }
             "DELETE" => {
                 let mut content = String::new();
-                for key in listed_keys(&http_request.body).skip(1).chain([key.clone()]) {
+                for key in bulk_delete_keys(&http_request.body).skip(1).chain([key.clone()]) {
                     self.objects.remove(&key);
                     content += &format!("<Deleted><Key>{key}</Key></Deleted>");
                 }

@@ -51,10 +51,10 @@ pub(crate) struct Voter {
     pub(super) cold_start: ColdStart,
     /// The voters whose history conflicted with this member's at the last pre-vote.
     pub(super) conflicts: Conflicts,
-    /// The last change of members that the log showed to be committed at the start.
-    committed: OnceLock<Option<LogId>>,
+    /// The log id of the last committed membership change, as this member found it at its start.
+    committed_membership_at_start: OnceLock<Option<LogId>>,
     /// The broker epoch with which this node was last unfenced before the start.
-    served: OnceLock<Option<BrokerEpoch>>,
+    served_epoch_at_start: OnceLock<Option<BrokerEpoch>>,
 }
 
 /// The last contact with a leader, or with a candidate that got this member's vote.
@@ -88,8 +88,8 @@ impl Voter {
             divergence: OnceLock::new(),
             cold_start: ColdStart::after(stop),
             conflicts: Conflicts::default(),
-            committed: OnceLock::new(),
-            served: OnceLock::new(),
+            committed_membership_at_start: OnceLock::new(),
+            served_epoch_at_start: OnceLock::new(),
         })
     }
 
@@ -100,17 +100,17 @@ impl Voter {
         let committed =
             self.raft.with_raft_state(|state| *state.membership_state.committed().log_id());
         let committed = committed.await.ok().flatten();
-        self.served.get_or_init(|| stored.state().last_served(node_id(self.id)));
-        self.committed.get_or_init(|| committed);
+        self.served_epoch_at_start.get_or_init(|| stored.state().last_served(node_id(self.id)));
+        self.committed_membership_at_start.get_or_init(|| committed);
         self.compare_with_learners().await;
         let this = Arc::clone(self);
         spawn::spawn("metadata voter", async move {
             let mut changes = this.raft.role_changes();
             let work = async {
                 tokio::join!(
-                    this.verify(),
+                    this.establish_trust(),
                     this.campaign(),
-                    this.upkeep(),
+                    this.run_periodic_checks(),
                     this.end_failed_transfers()
                 )
             };
@@ -256,7 +256,8 @@ impl Voter {
         }
     }
 
-    /// Whether `sender` leads another history than this member's working quorum.
+    /// Whether this member has a working quorum, and `sender` is a leader whose log conflicts with
+    /// that quorum's.
     pub(super) async fn is_foreign_leader(&self, sender: Vote) -> bool {
         self.local_view().must_verify_leader(sender)
             && history::conflicts(self, sender.leader_id.node_id).await == Some(true)
@@ -281,7 +282,7 @@ impl Voter {
         let mut local_view = self.local_view();
         // The last committed membership change counts as applied, because the applied state may lag
         // after a crash.
-        local_view.applied = local_view.applied.max(self.committed.get().copied().flatten());
+        local_view.applied = local_view.applied.max(self.committed_membership_at_start.get().copied().flatten());
         if let Some((applied, other)) = local_view.contradiction(sender, entries) {
             return Err(self.diverged(&format!(
                 "this node applied metadata entry {applied}, but the controller has {other}"
@@ -328,7 +329,7 @@ impl Voter {
         let local_view = self.local_view();
         let local = self.log().image().map(|image| RegistrationHistory::of(image.state(), node));
         let local = RegistrationHistory {
-            served: self.served.get().copied().flatten(),
+            served: self.served_epoch_at_start.get().copied().flatten(),
             ..local.unwrap_or_default()
         };
         let checked =
@@ -392,7 +393,7 @@ impl Voter {
     }
 
     /// Catches up with the other voters after a start, and then lets this member trust its files.
-    async fn verify(&self) {
+    async fn establish_trust(&self) {
         let trust = self.trust_status().trust;
         if !trust.is_pending() {
             return;
@@ -442,7 +443,7 @@ impl Voter {
 
     /// Runs the periodic checks. It ignores the errors of openraft's triggers, which mean that it
     /// has stopped.
-    async fn upkeep(&self) {
+    async fn run_periodic_checks(&self) {
         loop {
             let stalled = self.log().is_stalled();
             // A leader that cannot work is muted: it sends no appends, so the others replace it. It
@@ -460,7 +461,7 @@ impl Voter {
                 _ => {}
             }
             if !stalled {
-                self.record_voters().await;
+                self.snapshot_changed_voters().await;
                 self.compact_unreadable_entries().await;
             }
             coalesced_timer::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)).await;
@@ -468,7 +469,7 @@ impl Voter {
     }
 
     /// Keeps the voters in a snapshot too, so that a member without its log knows its peers.
-    async fn record_voters(&self) {
+    async fn snapshot_changed_voters(&self) {
         let membership = self.membership();
         let voters = membership.membership().get_joint_config();
         let applied = self.raft.last_applied();

@@ -4,8 +4,8 @@
 //! fetches them again from the leader.
 //!
 //! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
-//! so a repair never mixes two histories. A replica's *agreed epoch* is the leader epoch in which
-//! that is known of it. Everything here is synchronous and may wait for the disk.
+//! so a repair never mixes two histories. Both must have learned that in the same leader epoch.
+//! Everything here is synchronous and may wait for the disk.
 
 use super::corruption::splits_records;
 use super::{Error, Partition};
@@ -136,7 +136,7 @@ impl Repair<'_> {
                     self.0.integrity().record_corruption(&error);
                     return Ok(());
                 }
-                Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),
+                Err(error) => return Err(self.handle_repair_failure(Offset::ZERO, error)),
             }
         }
         Ok(())
@@ -144,7 +144,7 @@ impl Repair<'_> {
 
     /// Handles a failed repair: a leader yields to an in-sync replica, unless it only lacked
     /// resources.
-    fn cannot_serve(&self, from: Offset, error: purlin_storage::Error) -> Error {
+    fn handle_repair_failure(&self, from: Offset, error: purlin_storage::Error) -> Error {
         if !error.is_shortage() {
             self.0.change(|inner| inner.yield_leadership(from));
         }
@@ -226,13 +226,13 @@ impl Repair<'_> {
                 hole.from..hole.upto,
             );
             let Some(batches) = fetch(&request) else {
-                self.yield_if_uncommitted(hole);
+                self.resign_if_hole_blocks_commits(hole);
                 continue;
             };
             match self.repair_hole(request, batches, &mut fetch) {
                 Ok(()) => repaired += 1,
                 Err(purlin_storage::Error::Moved | purlin_storage::Error::Cancelled) => {}
-                Err(error) => return Err(self.cannot_serve(hole.from, error)),
+                Err(error) => return Err(self.handle_repair_failure(hole.from, error)),
             }
         }
         Ok(repaired)
@@ -309,7 +309,7 @@ impl Repair<'_> {
 
     /// Resigns if the electable followers are all stuck before the end of this hole. They cannot
     /// copy past it, so nothing more would be committed.
-    fn yield_if_uncommitted(&self, hole: purlin_storage::CorruptRange) {
+    fn resign_if_hole_blocks_commits(&self, hole: purlin_storage::CorruptRange) {
         let mut inner = self.0.lock();
         let Some(leader) = inner.replica.leader() else { return };
         // An electable replica has every committed record. If its log ends before the hole does,

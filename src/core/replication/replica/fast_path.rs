@@ -98,7 +98,7 @@ impl Tally {
 
     /// Holds `input` if it can wait for the next step.
     pub fn hold(&mut self, input: CommitInput) -> TallyOutcome {
-        let Some((member_index, position)) = self.admit(input) else {
+        let Some((member_index, position)) = self.position_after(input) else {
             return TallyOutcome::NeedsSlowPath;
         };
         let is_ahead = |at: Option<usize>, previous: LogOffsets| {
@@ -111,14 +111,14 @@ impl Tally {
         if commits && !Mutant::TallyHoldsCommit.is_active() {
             return TallyOutcome::Due;
         }
-        self.note(input, member_index, position);
+        self.store_position(input, member_index, position);
         TallyOutcome::Held
     }
 
     /// Takes `input` whether it can wait or not. Returns false if it needs the slow path.
     pub fn add(&mut self, input: CommitInput) -> bool {
-        self.admit(input)
-            .map(|(member_index, position)| self.note(input, member_index, position))
+        self.position_after(input)
+            .map(|(member_index, position)| self.store_position(input, member_index, position))
             .is_some()
     }
 
@@ -136,7 +136,7 @@ impl Tally {
 
     /// The index of the member that `input` is about (`None` for the leader), and its new position.
     /// Returns `None` if the input needs the slow path.
-    fn admit(&self, input: CommitInput) -> Option<(Option<usize>, LogOffsets)> {
+    fn position_after(&self, input: CommitInput) -> Option<(Option<usize>, LogOffsets)> {
         let (claim, flushed) = match input {
             CommitInput::Flushed(upto) => {
                 let flushed = self.leader_position.flushed.max(upto).min(self.leader_position.end);
@@ -156,8 +156,8 @@ impl Tally {
         is_regular.then_some((Some(member_index), LogOffsets { end: claim.end, flushed }))
     }
 
-    /// Records the position that `admit` returned for `input`.
-    fn note(&mut self, input: CommitInput, member_index: Option<usize>, position: LogOffsets) {
+    /// Stores the position that `position_after` returned for `input`.
+    fn store_position(&mut self, input: CommitInput, member_index: Option<usize>, position: LogOffsets) {
         match (input, member_index.and_then(|member_index| self.members.get_mut(member_index))) {
             (CommitInput::Fetched { now_ms, .. }, Some(member)) => {
                 (member.position, member.fetched_ms) = (position, Some(now_ms));
@@ -190,9 +190,9 @@ pub fn settle(
     watermark::advance(state, effects);
 }
 
-/// Whether a follower can take a response with records, or with none, by [`extend`]: its leader has
-/// found in this epoch that the log is a prefix of its own, the log ends at `fetch_offset`, and the
-/// leader's `log_start` requires no records to be deleted.
+/// Whether a follower can apply a fetch response with [`extend`]. The leader must have confirmed in
+/// this epoch that the follower's log is a prefix of its own. That log must end at `fetch_offset`,
+/// and must not start below the leader's `log_start`.
 #[must_use]
 pub fn continues(
     state: &State,

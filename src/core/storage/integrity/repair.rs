@@ -43,7 +43,7 @@ pub struct RepairJob {
     /// The offset at which the replacement ends so far.
     written_upto: Offset,
     /// The leader epoch for a filler at `written_upto`.
-    epoch: LeaderEpoch,
+    filler_epoch: LeaderEpoch,
     /// The leader epochs of the replacement, with their first offsets.
     epochs: Vec<(LeaderEpoch, Offset)>,
     /// Whether the replacement has a transactional batch or a marker.
@@ -57,10 +57,10 @@ pub struct RepairJob {
     /// The temporary file, which becomes the repaired segment.
     output: Arc<dyn DiskFile>,
     /// The position in `output` of the next write. It starts at the hole's first byte.
-    size: u64,
+    output_end: u64,
     /// The index entries that have been built for `output`.
-    indexed: IndexEntries,
-    /// The position and offset in `output` up to which `indexed` has the index entries.
+    index_entries: IndexEntries,
+    /// The position and offset in `output` up to which `index_entries` is complete.
     indexed_upto: (u64, Offset),
 }
 
@@ -76,7 +76,7 @@ impl RepairJob {
     pub fn wanted(&self) -> Option<Range<Offset>> {
         // A hole of several missing segments is repaired one segment at a time, so the job stops
         // once its output has a segment's size.
-        let is_full = self.size >= self.segment_bytes
+        let is_full = self.output_end >= self.segment_bytes
             && !self.epochs.is_empty()
             && matches!(self.extent.end, End::Sealed(end) if end == self.wanted.end);
         (!self.wanted.is_empty() && !is_full).then(|| self.wanted.clone())
@@ -91,13 +91,13 @@ impl RepairJob {
         for batch in BatchIter::new(batches) {
             let checked =
                 batch.and_then(|(_, bytes)| Ok((BatchHeader::parse_checked(bytes)?, bytes)));
-            let (header, bytes) = checked.map_err(|error| self.rejected(&error.to_string()))?;
+            let (header, bytes) = checked.map_err(|error| self.bad_batch_error(&error.to_string()))?;
             let base = header.base_offset;
             let next = header.next_offset();
             let overlaps = base < self.written_upto;
             let advances = base < next && self.wanted.start < next && next <= self.wanted.end;
             if !advances || (overlaps && header.record_count > 0) {
-                return Err(self.rejected(&format!("offsets {base} to {next} do not fit the hole")));
+                return Err(self.bad_batch_error(&format!("offsets {base} to {next} do not fit the hole")));
             }
             if !overlaps {
                 // Offsets before the log start get a filler instead of a gap. A rebuild of producer
@@ -112,7 +112,7 @@ impl RepairJob {
                 if self.epochs.last().is_none_or(|last| last.0 != header.leader_epoch) {
                     self.epochs.push((header.leader_epoch, base));
                 }
-                (self.written_upto, self.epoch) = (next, header.leader_epoch);
+                (self.written_upto, self.filler_epoch) = (next, header.leader_epoch);
                 // Any transactional batch forces a rebuild of the transaction index, because the
                 // peer's compaction may have dropped an aborted transaction along with its records.
                 self.has_transactions |= header.is_control() || header.is_transactional();
@@ -123,13 +123,13 @@ impl RepairJob {
     }
 
     /// The error for a peer's batch that cannot be used.
-    fn rejected(&self, why: &str) -> Error {
+    fn bad_batch_error(&self, why: &str) -> Error {
         Error::Malformed { path: self.path.clone(), what: format!("a peer's batch: {why}") }
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.output.write_all_at(bytes, self.size)?;
-        self.size += bytes.len() as u64;
+        self.output.write_all_at(bytes, self.output_end)?;
+        self.output_end += bytes.len() as u64;
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl RepairJob {
     pub fn copy_rest(&mut self) -> Result<(), Error> {
         let mut copy = || {
             if self.written_upto < self.wanted.start {
-                self.write(&filler(self.written_upto..self.wanted.start, self.epoch))?;
+                self.write(&filler(self.written_upto..self.wanted.start, self.filler_epoch))?;
             }
             copy_range(&*self.source.log()?, 0..self.hole.bytes.start, &*self.output, 0)?;
             self.copy_tail(self.hole.bytes.end..self.extent.size)
@@ -147,15 +147,15 @@ impl RepairJob {
 
     /// Appends bytes of the original, indexes all that is new, and syncs.
     fn copy_tail(&mut self, bytes: Range<u64>) -> io::Result<()> {
-        copy_range(&*self.source.log()?, bytes.clone(), &*self.output, self.size)?;
-        self.size += bytes.end - bytes.start;
-        if self.size > u64::from(u32::MAX) {
+        copy_range(&*self.source.log()?, bytes.clone(), &*self.output, self.output_end)?;
+        self.output_end += bytes.end - bytes.start;
+        if self.output_end > u64::from(u32::MAX) {
             return Err(io::Error::other("the repaired segment is too large for its index"));
         }
-        let extent = Extent { size: self.size, end: End::UNKNOWN, ..self.extent };
+        let extent = Extent { size: self.output_end, end: End::UNKNOWN, ..self.extent };
         let mut walker = Walker::resume(&*self.output, extent, self.indexed_upto);
         while let Some((position, header)) = walker.next_batch()? {
-            self.indexed.add(position, &header, header.max_timestamp, self.index_interval);
+            self.index_entries.add(position, &header, header.max_timestamp, self.index_interval);
         }
         self.indexed_upto = walker.cursor();
         self.output.sync_data()
@@ -173,7 +173,7 @@ impl Repairer<'_> {
         let segment_index = self.segments.index_of(offset);
         match self.segments.item_at(segment_index, offset, self.corruption)? {
             Some(Item::Hole(hole)) if self.segments.is_isolated(segment_index, &hole) => {
-                self.repair_job(segment_index, hole)
+                self.create_repair_job(segment_index, hole)
             }
             _ => {
                 self.corruption.report_once(offset);
@@ -182,7 +182,7 @@ impl Repairer<'_> {
         }
     }
 
-    fn repair_job(&self, segment_index: usize, hole: Hole) -> Result<RepairJob, Error> {
+    fn create_repair_job(&self, segment_index: usize, hole: Hole) -> Result<RepairJob, Error> {
         let source = Arc::clone(&self.segments[segment_index].files);
         let extent = self.segments.extent(segment_index);
         let disk = Arc::clone(&self.dir.disk);
@@ -202,14 +202,14 @@ impl Repairer<'_> {
             wanted: from..hole.offsets.end,
             deleted_upto: from,
             written_upto: hole.offsets.start,
-            epoch: self.epochs.epoch_for(first_known_offset).unwrap_or(LeaderEpoch::NONE),
+            filler_epoch: self.epochs.epoch_for(first_known_offset).unwrap_or(LeaderEpoch::NONE),
             epochs: Vec::new(),
             has_transactions: false,
             segment_bytes: u64::from(self.config.segment_bytes),
             index_interval: u64::from(self.config.index_interval_bytes),
             path,
-            size: hole.bytes.start,
-            indexed: IndexEntries::default(),
+            output_end: hole.bytes.start,
+            index_entries: IndexEntries::default(),
             indexed_upto: (0, extent.base),
             hole,
         })
@@ -278,7 +278,7 @@ impl Repairer<'_> {
         let base = self.segments[segment_index].base();
         purlin_base::error!(dir = %self.dir.display(), %base, "an open segment was deleted or replaced; restoring it");
         let empty_hole = Hole { bytes: 0..0, offsets: base..base, has_placeholder: false };
-        let mut job = self.repair_job(segment_index, empty_hole)?;
+        let mut job = self.create_repair_job(segment_index, empty_hole)?;
         job.copy_rest()?;
         self.editor().swap_in(&mut job, false)
     }
@@ -322,7 +322,7 @@ impl Editor<'_> {
         let files = SegmentFiles::new(self.dir, job.extent.base);
         files.pin(Arc::clone(&job.output));
         let mut segment =
-            Segment::with_files(files, job.size, self.segments[segment_index].created);
+            Segment::with_files(files, job.output_end, self.segments[segment_index].created);
         segment.has_txn_index = self.segments[segment_index].has_txn_index;
         segment.txn_crc = self.segments[segment_index].txn_crc;
         segment.files.set_txn_index_suspect(job.source.is_txn_index_suspect());
@@ -331,7 +331,7 @@ impl Editor<'_> {
         let needs_scrub = !job.source.bad_blocks.is_empty() || job.source.has_gap_index();
         segment.files.needs_scrub.store(needs_scrub, Ordering::Relaxed);
         segment.files.set_has_gap_index(job.source.has_gap_index());
-        if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
+        if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.index_entries)) {
             segment.files.mark_indexes_suspect(&error.to_string());
         }
         self.dir.require_order(self.segments.replace(segment_index..segment_index + 1, segment))?;

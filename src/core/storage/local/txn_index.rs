@@ -109,8 +109,8 @@ pub(crate) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransa
     Ok(entries)
 }
 
-/// Adds an entry. Returns the file, which has to be synced: unlike the offset and time indexes,
-/// this one is no mere hint that a read could check against the batches.
+/// Adds an entry. Returns the file, which has to be synced. Reads rely on this index, whereas the
+/// offset and time indexes are only hints.
 pub(crate) fn append(
     segment: &mut Segment,
     entry: &AbortedTransaction,
@@ -184,8 +184,8 @@ impl TxnProvenance {
 }
 
 impl DerivedState<'_> {
-    /// Sets `Producers::had_markers`, and must be called before a producer snapshot is written. The
-    /// snapshot has to show that transaction indexes exist even after their producers have expired.
+    /// Prepares a producer snapshot by setting `Producers::had_markers`. The snapshot must show
+    /// that the log has transaction indexes, even if the producers that caused them have expired.
     pub(crate) fn note_txn_indexes(&mut self) {
         let is_needed =
             self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);
@@ -234,7 +234,8 @@ impl DerivedState<'_> {
         }
     }
 
-    /// Records the checksums. The next flush syncs them.
+    /// Writes `txnindex-checksums` even if it is unchanged, unless the log needs no such file. The
+    /// next flush syncs it.
     pub(crate) fn record_txn_checksums(&mut self) {
         if !self.dir.has_full_layout() {
             return;

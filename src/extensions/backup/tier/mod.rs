@@ -50,7 +50,7 @@ use purlin_settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_M
 /// The most missing ranges that a refusal names.
 const MISSING_SHOWN_MAX: usize = 10;
 
-/// The advice if the bucket lacks records of the time to restore.
+/// The advice if the bucket lacks some records of the state that is being restored.
 const MISSING_AT_TIME_ADVICE: &str =
     "--allow-missing to restore the rest, a time that --list shows, or a backup";
 /// The advice after a restore in which some topics lack records.
@@ -104,7 +104,7 @@ async fn restore_unboxed(
         return Err(Error::refused(cause, next));
     }
     check_catalog(&contents, options)?;
-    check_missing(session, &contents.missing, options, MISSING_AT_TIME_ADVICE)?;
+    refuse_or_warn_of_missing(session, &contents.missing, options, MISSING_AT_TIME_ADVICE)?;
     options.topics.retain(&mut snapshot);
     apply_options(&mut snapshot, options, &target)?;
     let (marker, attached) = if is_copy {
@@ -121,7 +121,7 @@ async fn restore_unboxed(
         if is_copy { Vec::new() } else { shortfall::missing_records(&contents, &snapshot) };
     let (mut incomplete_topics, mut missing): (Vec<_>, Vec<_>) = shortfalls.into_iter().unzip();
     let next = if options.dry_run { INCOMPLETE_DRY_RUN_ADVICE } else { INCOMPLETE_ADVICE };
-    let shortfall = check_missing(session, &missing, options, next).err();
+    let shortfall = refuse_or_warn_of_missing(session, &missing, options, next).err();
     incomplete_topics.retain(|_| shortfall.is_some());
     missing.extend(contents.missing.iter().cloned());
 
@@ -155,9 +155,9 @@ async fn target_prefix(session: &Session<'_>) -> Result<String, purlin_client_co
     Ok(report.and_then(|report| report.bucket_prefix).unwrap_or(cluster.id))
 }
 
-/// Warns of the missing records with `--allow-missing`. Without it, they fail the restore, with the
-/// advice `next`.
-fn check_missing(
+/// Fails if records are missing, with `next` as the advice on what to run. With `--allow-missing`,
+/// it only warns of them.
+fn refuse_or_warn_of_missing(
     session: &Session<'_>,
     missing: &[Missing],
     options: &RestoreOptions,

@@ -2,8 +2,8 @@
 //!
 //! - A cursor is the reader's position and state in one partition.
 //! - A round is one fetch from each leader. The partitions take turns at being first in a round.
-//! - A position is pending until its offset has been looked up, and gone if it no longer exists in
-//!   the log, which is reported as 410.
+//! - A position is pending until its offset has been looked up. It is gone if the log no longer has
+//!   it, and the read then fails with HTTP 410.
 //! - Partitions that are caught up wait in long polls that all readers of the caller's session
 //!   share.
 
@@ -106,7 +106,7 @@ pub(crate) struct Reader {
     cursors: Vec<PartitionCursor>,
     /// The index of the cursor that the next round serves first.
     turn: usize,
-    /// The start from which the offsets of pending positions are looked up.
+    /// Where pending positions begin, such as at the earliest or the latest offset.
     start: Option<StartAt>,
     /// The approximate number of bytes to fetch in one round.
     fetch_bytes: usize,
@@ -122,7 +122,7 @@ pub(crate) struct Reader {
     /// When to retry the failed partitions, and the last one's error.
     failure: Option<(Instant, Error)>,
     /// The index of the cursor whose position is gone.
-    lost: Option<usize>,
+    gone_cursor: Option<usize>,
 }
 
 impl Reader {
@@ -156,7 +156,7 @@ impl Reader {
             ready: VecDeque::new(),
             current: None,
             failure: None,
-            lost: None,
+            gone_cursor: None,
         }
     }
 
@@ -184,9 +184,9 @@ impl Reader {
         self.start = start;
     }
 
-    /// The position that a 410 was about.
+    /// The position that is gone, if a read has failed with HTTP 410.
     pub(crate) fn lost(&self) -> Option<&ReadPosition> {
-        self.lost.map(|cursor_index| &self.cursors[cursor_index].read_position)
+        self.gone_cursor.map(|cursor_index| &self.cursors[cursor_index].read_position)
     }
 
     /// Moves past the record that [`Self::peek`] returned.
@@ -256,7 +256,7 @@ impl Reader {
             } else if now >= until && retry.is_none() {
                 return Ok(None);
             } else {
-                self.watch();
+                self.join_long_polls();
                 _ = timeout_at(retry.unwrap_or(until), self.inbox.wait()).await;
             }
         }
@@ -336,7 +336,7 @@ impl Reader {
     }
 
     /// Gives up the reader's memory, and adds its caught-up partitions to the session's long polls.
-    fn watch(&mut self) {
+    fn join_long_polls(&mut self) {
         self.drop_records();
         self.memory.reset();
         let pool = self.caller.port().memory().responses();
@@ -355,7 +355,7 @@ impl Reader {
         let Some(_permit) = self.fetcher.try_permit().filter(|_| self.memory.try_reserve()) else {
             return Ok(false);
         };
-        Ok(timeout(FURTHER_ROUND_TIMEOUT, self.fetch().boxed()).await.ok().transpose()?.is_some())
+        Ok(timeout(FURTHER_ROUND_TIMEOUT, self.run_round().boxed()).await.ok().transpose()?.is_some())
     }
 
     /// Runs a round for a caller that has no output yet, and so may wait for a permit and for
@@ -377,7 +377,7 @@ impl Reader {
                 let had_failed = self.failure.is_some();
                 self.memory.reserve().await?;
                 let turn = self.turn;
-                self.fetch().boxed().await?;
+                self.run_round().boxed().await?;
                 if had_failed || self.failure.is_none() {
                     return Ok(());
                 }
@@ -386,9 +386,9 @@ impl Reader {
                 self.release();
                 self.turn = turn;
             }
-            self.recover().boxed().await?;
+            self.refresh_for_retry().boxed().await?;
             self.memory.reserve().await?;
-            self.fetch().boxed().await
+            self.run_round().boxed().await
         };
         if let Ok(result) = timeout(throttle + ROUND_TIMEOUT, round).await {
             return result;
@@ -416,7 +416,7 @@ impl Reader {
     }
 
     /// Renews the metadata, so that the failed partitions can be tried again.
-    async fn recover(&mut self) -> Result<(), Error> {
+    async fn refresh_for_retry(&mut self) -> Result<(), Error> {
         let mut topics: Vec<&str> =
             self.read_positions().map(|read_position| &*read_position.topic).collect();
         topics.dedup();
@@ -465,7 +465,7 @@ impl Reader {
             && self.caller.port().host().catch_up().await.is_ok()
             && let Some((cursor_index, gone)) = self.find_metadata_conflict()
         {
-            return Err(self.mark_lost(cursor_index, gone));
+            return Err(self.mark_gone(cursor_index, gone));
         }
         Ok(())
     }
@@ -483,14 +483,14 @@ impl Reader {
     }
 
     /// Records that a position is gone, and returns the 410 error for it.
-    fn mark_lost(&mut self, cursor_index: usize, gone: GoneCause) -> Error {
-        self.lost = Some(cursor_index);
+    fn mark_gone(&mut self, cursor_index: usize, gone: GoneCause) -> Error {
+        self.gone_cursor = Some(cursor_index);
         let ReadPosition { topic, at, .. } = &self.cursors[cursor_index].read_position;
         gone.error(topic, at.partition, at.offset)
     }
 
     /// Marks a partition as failed, and schedules a retry.
-    fn fail(&mut self, cursor_index: usize, error: Error) {
+    fn mark_failed(&mut self, cursor_index: usize, error: Error) {
         self.cursors[cursor_index].state = State::Failed;
         let retry = self.failure.take().map_or(Instant::now() + RETRY_PAUSE, |(at, _)| at);
         self.failure = Some((retry, error));
@@ -498,7 +498,7 @@ impl Reader {
 
     /// Runs one round. Partitions that were caught up are included, because their new records would
     /// otherwise go unnoticed for as long as another partition has a backlog.
-    async fn fetch(&mut self) -> Result<(), Error> {
+    async fn run_round(&mut self) -> Result<(), Error> {
         let count = self.cursors.len();
         let mut order = Vec::new();
         let mut rows: BTreeMap<NodeId, Vec<FetchRow>> = BTreeMap::new();
@@ -514,7 +514,7 @@ impl Reader {
                 order.push((cursor_index, (node, epoch)));
             } else {
                 let error = read_position.refusal(ErrorCode::LeaderNotAvailable);
-                self.fail(cursor_index, error.into());
+                self.mark_failed(cursor_index, error.into());
             }
         }
         let bytes_max = self.fetch_bytes / rows.len().max(1);
@@ -539,12 +539,12 @@ impl Reader {
                     // The topic's id is checked first. OffsetForLeaderEpoch identifies the topic by
                     // name, so a re-created topic looks like a truncated one.
                     self.check_topics().await?;
-                    return Err(self.mark_lost(cursor_index, GoneCause::Truncated(end)));
+                    return Err(self.mark_gone(cursor_index, GoneCause::Truncated(end)));
                 }
                 Outcome::Failed(error) => self.handle_error(cursor_index, error).boxed().await?,
             }
         }
-        self.accept(slices);
+        self.queue_fetched(slices);
         Ok(())
     }
 
@@ -588,21 +588,21 @@ impl Reader {
             };
             let start = find(OffsetQuery::Earliest).await?.remove(&at.partition);
             if let Some(start) = start.filter(|start| *start > at.offset) {
-                return Err(self.mark_lost(cursor_index, GoneCause::RecordsDeleted(start)));
+                return Err(self.mark_gone(cursor_index, GoneCause::RecordsDeleted(start)));
             }
             let end = find(OffsetQuery::Latest).await?.remove(&at.partition);
             if let Some(end) = end.filter(|end| *end < at.offset) {
-                return Err(self.mark_lost(cursor_index, GoneCause::Truncated(end)));
+                return Err(self.mark_gone(cursor_index, GoneCause::Truncated(end)));
             }
         } else if failure == Failure::Fatal {
             return Err(error.into());
         }
-        self.fail(cursor_index, Error::unavailable(error.to_string()));
+        self.mark_failed(cursor_index, Error::unavailable(error.to_string()));
         Ok(())
     }
 
     /// Queues the fetched records, and updates the state of their partitions.
-    fn accept(&mut self, slices: Vec<FetchedRecords>) {
+    fn queue_fetched(&mut self, slices: Vec<FetchedRecords>) {
         let bytes: usize = slices.iter().map(|ready| ready.slice.bytes()).sum();
         for ready in slices {
             let PartitionCursor { read_position: ReadPosition { topic, at, .. }, state } =
@@ -622,7 +622,7 @@ impl Reader {
                     "offset {} of {topic}-{} waits for the bucket, for memory or for a quota",
                     at.offset, at.partition
                 );
-                self.fail(ready.cursor_index, Error::unavailable(message));
+                self.mark_failed(ready.cursor_index, Error::unavailable(message));
             }
         }
         self.memory.record_excess(bytes.saturating_sub(self.fetch_bytes));

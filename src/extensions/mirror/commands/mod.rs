@@ -1,11 +1,11 @@
 //! Authorises and serves the requests of `purlin mirror`.
 //!
-//! A mirror copies topics from a source cluster until a cut-over makes them writable here: a
-//! promotion if it is planned, and otherwise a failover. The director is the mirror's task on the
-//! controller. It creates topics and copies groups in periodic rounds, and carries out promotions.
-//! A `Task` is the handle through which one mirror uses its node, and a `Step` is a metadata
-//! command that changes a mirror. A *failback* turns a former source topic into a copy of the topic
-//! that replaced it.
+//! A mirror copies topics from a source cluster until a cut-over makes them writable here. A
+//! planned cut-over is a promotion, and an unplanned one is a failover. The director is the
+//! mirror's task on the controller. It creates topics and copies groups in periodic rounds, and
+//! carries out promotions. A `Task` is the handle through which one mirror uses its node, and a
+//! `Step` is a metadata command that changes a mirror. A *failback* turns a former source topic
+//! into a copy of the topic that replaced it.
 
 pub(crate) mod failback;
 pub(crate) mod failover;
@@ -125,9 +125,10 @@ async fn authorise_and_run(
     outcome.map_err(|error| (ErrorCode::InvalidRequest, error.0))
 }
 
-/// Runs an authorised command. `changes` says whether the command changes any state.
-async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
-    if changes {
+/// Runs an authorised command. If it `changes_state`, this node's metadata is first brought up to
+/// date.
+async fn run(task: &Task, command: Command, changes_state: bool) -> Result<Value> {
+    if changes_state {
         // An empty change of access rights only brings this node's metadata up to date.
         task.node
             .call_controller(async |controller| controller.alter_access(Vec::new()).await)
@@ -218,7 +219,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             return fail("the failback is not finished; see purlin mirror describe");
         }
         Command::Promote(patterns) => {
-            check_selection(task, task.mirror(&image)?, &patterns).await?;
+            check_all_matches_copied(task, task.mirror(&image)?, &patterns).await?;
             Step::Promote(matching_topic_ids(task, &task.node.image(), patterns)?)
         }
         Command::Failover(patterns) | Command::FailoverWith { patterns, .. } => {
@@ -239,7 +240,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
 
 /// Refuses a promotion whose patterns match a topic of the source that has no copy here. This is
 /// checked now, because the director gets only the ids of existing copies, and not the patterns.
-async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> Result<()> {
+async fn check_all_matches_copied(task: &Task, mirror: &Mirror, patterns: &[String]) -> Result<()> {
     if patterns.is_empty() || mirror.intake == Intake::Closed {
         return Ok(());
     }
@@ -268,7 +269,7 @@ async fn with_source(
     settings: Settings,
     work: impl AsyncFnOnce(&Task, Source) -> Result<Value> + Send + 'static,
 ) -> Result<Value> {
-    check(&settings)?;
+    check_settings(&settings)?;
     let _turn = task.node.jobs.acquire().await?;
     let thread_task = task.clone();
     on_thread(move || {
@@ -278,7 +279,7 @@ async fn with_source(
 }
 
 /// Checks the size of the settings, the rate and the topic patterns.
-fn check(settings: &Settings) -> Result<()> {
+fn check_settings(settings: &Settings) -> Result<()> {
     if state::codec::encoded_bytes(settings) > SETTINGS_BYTES_MAX {
         return fail(format!("the settings exceed {SETTINGS_BYTES_MAX} bytes"));
     }
@@ -331,8 +332,8 @@ pub(super) async fn check_creation(task: &Task, source: &Source) -> Result<Sourc
     }
 }
 
-/// Commits the `step` that creates the mirror. `inherited` supplies the fields of the mirror that
-/// do not come from `source`.
+/// Creates the mirror in the metadata. Its settings and source id come from `source`, and its
+/// remaining state from `inherited`. `step` wraps it in the metadata command to commit.
 pub(super) async fn add(
     task: &Task,
     source: &Source,
@@ -388,7 +389,7 @@ async fn updated_settings(task: &Task, mirror: &Mirror, update: Update) -> Resul
         })
         .await?;
     }
-    check(&new).map(|()| new)
+    check_settings(&new).map(|()| new)
 }
 
 /// The step that deletes the mirror. On a former source, which has no such mirror, it lets the

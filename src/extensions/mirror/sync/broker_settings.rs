@@ -19,23 +19,24 @@ use purlin_settings::UpdateMode;
 use std::collections::BTreeMap;
 
 /// Kafka's numbers for the resource type of a broker, and for a config that nobody has set.
-const BROKER: i8 = 4;
-const DEFAULT: i8 = 5;
+const RESOURCE_TYPE_BROKER: i8 = 4;
+const CONFIG_SOURCE_DEFAULT: i8 = 5;
 
 const ACL_GROUPS: &str = purlin_settings::broker::ACL_GROUPS_ENABLE.name;
 const CONFLUENT_BYTES: &str = purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.name;
-/// The setting that lists the old defaults that an upgrade has stored, and that no user has set.
-const KEPT: &str = purlin_settings::broker::KEPT_SETTINGS.name;
+/// An upgrade stores some old defaults as configs. This setting lists those that no user has set
+/// since.
+const PRESERVED_DEFAULTS: &str = purlin_settings::broker::KEPT_SETTINGS.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const RETENTION: &str = "log.retention.ms";
 /// The older forms of `log.retention.ms`, each with the milliseconds in its unit.
 const RETENTION_UNITS: [(&str, i64); 2] =
     [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)];
-/// Before Kafka 3.6, this setting takes the place of both settings in `BOUNDS`.
-const DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
+/// Before Kafka 3.6, this setting takes the place of both settings in `TIMESTAMP_BOUNDS`.
+const TIMESTAMP_DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
 /// The settings that limit how far a record's timestamp may be from the broker's clock.
-const BOUNDS: [&str; 2] =
+const TIMESTAMP_BOUNDS: [&str; 2] =
     ["log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms"];
 
 /// How a setting's value here must relate to the source's for every application to keep working.
@@ -95,8 +96,8 @@ const RULES: &[(&str, Requirement, &str)] = &[
     ("log.cleaner.delete.retention.ms", Requirement::AtLeast, "new topics lose tombstones sooner"),
     ("log.cleaner.min.compaction.lag.ms", Requirement::AtLeast, "new topics are compacted sooner"),
     ("log.cleanup.policy", Requirement::Same, "new topics keep other records"),
-    (BOUNDS[0], Requirement::AtLeast, "new topics refuse records with late timestamps"),
-    (BOUNDS[1], Requirement::AtLeast, "new topics refuse records with old timestamps"),
+    (TIMESTAMP_BOUNDS[0], Requirement::AtLeast, "new topics refuse records with late timestamps"),
+    (TIMESTAMP_BOUNDS[1], Requirement::AtLeast, "new topics refuse records with old timestamps"),
     ("log.message.timestamp.type", Requirement::Same, "new topics store other timestamps"),
     ("log.retention.bytes", Requirement::AtLeast, "new topics keep fewer records"),
     (RETENTION, Requirement::AtLeast, "new topics delete records sooner"),
@@ -165,8 +166,8 @@ impl Requirement {
     }
 }
 
-/// Gives the values of older settings to those that replace them. An old default that an upgrade
-/// has stored still counts as a default, because nobody chose it.
+/// Converts settings that have an older name or unit to their current form. An old default that an
+/// upgrade has stored still counts as a default, because nobody chose it.
 fn with_current_names(mut values: Values) -> Values {
     for (key, scale) in RETENTION_UNITS {
         if let Some(old) = values.remove(key)
@@ -176,8 +177,8 @@ fn with_current_names(mut values: Values) -> Values {
             values.entry(RETENTION.to_owned()).or_insert(Value { text, ..old });
         }
     }
-    if let Some(old) = values.remove(DIFFERENCE) {
-        for key in BOUNDS {
+    if let Some(old) = values.remove(TIMESTAMP_DIFFERENCE) {
+        for key in TIMESTAMP_BOUNDS {
             if values.get(key).is_none_or(|value| !value.is_set) {
                 values.insert(key.to_owned(), old.clone());
             }
@@ -189,7 +190,7 @@ fn with_current_names(mut values: Values) -> Values {
         let unset = Value { text: "false".to_owned(), is_set: false, is_guessed: false };
         values.entry(CONFLUENT_BYTES.to_owned()).or_insert(unset);
     }
-    if let Some(kept) = values.remove(KEPT) {
+    if let Some(kept) = values.remove(PRESERVED_DEFAULTS) {
         for key in purlin_settings::entries(&kept.text) {
             values.entry(key.to_owned()).and_modify(|value| value.is_set = false);
         }
@@ -198,7 +199,7 @@ fn with_current_names(mut values: Values) -> Values {
 }
 
 /// The advice on how to give a setting this value in this cluster.
-fn command(key: &str, value: &str) -> String {
+fn advice_to_set(key: &str, value: &str) -> String {
     let pair = shell_word(format!("{key}={value}"));
     match purlin_settings::broker(key).map(|setting| setting.dynamic) {
         Some(UpdateMode::ClusterWide) => format!("run purlin cluster config set {pair}"),
@@ -240,7 +241,7 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
                 .to_owned(),
             false => format!(
                 "this cluster has no authorizer, so every client may read and write everything here; {}",
-                command(AUTHORIZER, "standard")
+                advice_to_set(AUTHORIZER, "standard")
             ),
         };
         let state = if exposes_data { ItemState::LeftOut } else { ItemState::Noted };
@@ -277,7 +278,7 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
         };
         let local_text = &local.text;
         let source_text = &at_source.text;
-        let command = command(key, &at_source.text);
+        let command = advice_to_set(key, &at_source.text);
         let local_text = if local_text.is_empty() { "empty" } else { local_text.as_str() };
         let cause = match at_source.is_guessed {
             true => format!(
@@ -294,13 +295,13 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
 
 /// Reads the settings of both clusters, and returns an item for each comparison.
 pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
-    let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([DIFFERENCE, AUTHORIZER, KEPT]);
+    let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([TIMESTAMP_DIFFERENCE, AUTHORIZER, PRESERVED_DEFAULTS]);
     let keys = Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(others));
     let session = source.session();
     let read = async || {
         let what = || "the source's broker settings".to_owned();
         let node = source.cluster.snapshot().brokers.into_keys().next().unwrap_or(NodeId::NONE);
-        let request = requests::describe_configs(BROKER, &[&node.to_string()], Some(&keys));
+        let request = requests::describe_configs(RESOURCE_TYPE_BROKER, &[&node.to_string()], Some(&keys));
         let result = session
             .call(node, &request)
             .await?
@@ -322,7 +323,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         let text = config.value.as_deref().or(is_guessed.then_some("true"))?.to_owned();
         Some((
             config.name.to_string(),
-            Value { text, is_set: is_guessed || config.config_source != DEFAULT, is_guessed },
+            Value { text, is_set: is_guessed || config.config_source != CONFIG_SOURCE_DEFAULT, is_guessed },
         ))
     });
     let image = task.node.image();
@@ -344,7 +345,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let local = local.filter(|(key, _)| key != ACL_GROUPS || !source.settings.without_access);
     let mut local: Values = local.collect_tree();
     let text = purlin_settings::broker::KEPT_SETTINGS.get(&layers).join(",");
-    local.insert(KEPT.to_owned(), Value { text, is_set: true, is_guessed: false });
+    local.insert(PRESERVED_DEFAULTS.to_owned(), Value { text, is_set: true, is_guessed: false });
     let at_source: Values = at_source.collect_tree();
     let exposes_data = !source.settings.without_access
         && has_authorizer(&at_source)
@@ -397,7 +398,7 @@ mod tests {
                 ItemState::Equal,
             ),
             ("num.partitions", "(1)", "3", ItemState::Noted),
-            (BOUNDS[0], "(9)", "(10)", ItemState::Noted),
+            (TIMESTAMP_BOUNDS[0], "(9)", "(10)", ItemState::Noted),
             (ALLOW_EVERYONE, "(false)", "true", ItemState::Equal),
         ] {
             assert_eq!(compared_item(&[(key, local)], &[(key, at_source)]).state, state, "{key}");
@@ -413,7 +414,7 @@ mod tests {
     fn a_value_that_an_upgrade_stored_is_no_gap_until_a_user_sets_it() {
         let new = [(CONFLUENT_BYTES, "(true)")];
         for (kept, state) in [(CONFLUENT_BYTES, ItemState::Noted), ("", ItemState::LeftOut)] {
-            let upgraded = [(CONFLUENT_BYTES, "false"), (KEPT, kept)];
+            let upgraded = [(CONFLUENT_BYTES, "false"), (PRESERVED_DEFAULTS, kept)];
             assert_eq!(compared_item(&new, &upgraded).state, state, "at the source");
             assert_eq!(compared_item(&upgraded, &new).state, state, "here");
         }
@@ -428,6 +429,6 @@ mod tests {
                 .ends_with("config set log.retention.ms=7200000")
         );
         assert!(!compared_item(&[(RETENTION, "-1"), hours("(1)")[0]], &hours("2")).is_gap());
-        assert!(compared_item(&[(BOUNDS[0], "(9)")], &[(DIFFERENCE, "10")]).is_gap());
+        assert!(compared_item(&[(TIMESTAMP_BOUNDS[0], "(9)")], &[(TIMESTAMP_DIFFERENCE, "10")]).is_gap());
     }
 }

@@ -17,7 +17,8 @@ use tokio_postgres::{Client, Config};
 /// The oldest supported server, as in `server_version_num`.
 const SERVER_VERSION_MIN: i32 = 140_000;
 
-/// Fixes the text form of values and the timeouts, whatever the defaults of server and role.
+/// The SQL that pins a session's value formats and timeouts, so that the defaults of the server and
+/// the role do not matter.
 pub(super) const SESSION_SETTINGS: &str = "SET DateStyle = 'ISO, YMD'; \
     SET IntervalStyle = iso_8601; SET TimeZone = 'UTC'; SET extra_float_digits = 3; \
     SET bytea_output = hex; SET lc_monetary = 'C'; SET statement_timeout = 0; \
@@ -42,7 +43,7 @@ impl Database {
         let password = settings.secret("password")?;
         let url =
             url.ok_or_else(|| settings.missing("url", &format!("url = \"{URL_EXAMPLE}\"")))?;
-        let mut database = Self::at(url.expose()).map_err(|why| settings.invalid("url", &why))?;
+        let mut database = Self::from_url(url.expose()).map_err(|why| settings.invalid("url", &why))?;
         if let Some(password) = password {
             database.config.password(password.expose());
         } else if database.config.get_password().is_none()
@@ -54,7 +55,7 @@ impl Database {
     }
 
     /// Parses a connection URL. An error never quotes the URL, which may hold a password.
-    fn at(url: &str) -> Result<Self, String> {
+    fn from_url(url: &str) -> Result<Self, String> {
         let form = || format!("must look like {URL_EXAMPLE}, with special characters %-encoded");
         let (credentials, rest) = url.split_once('@').ok_or_else(form)?;
         let is_url = ["postgres://", "postgresql://"].iter().any(|start| url.starts_with(start));
@@ -283,7 +284,7 @@ mod tests {
     #[test]
     fn a_root_certificate_turns_verification_on() {
         let mode = |query: &str| {
-            Database::at(&format!("postgres://u@h/d{query}")).map(|d| d.endpoint.mode)
+            Database::from_url(&format!("postgres://u@h/d{query}")).map(|d| d.endpoint.mode)
         };
         assert_eq!(mode(""), Ok(Mode::Prefer));
         assert_eq!(mode("?sslmode=require"), Ok(Mode::Require));
@@ -304,10 +305,10 @@ mod tests {
             "mysql://u:hunter2@h/d",
             "host=h password=hunter2",
         ] {
-            let error = Database::at(url).err().expect("the URL is invalid");
+            let error = Database::from_url(url).err().expect("the URL is invalid");
             assert!(!error.contains("hunter2"), "{error}");
         }
-        let database = Database::at("postgres://u:hunter2?@h/d").expect("the URL is valid");
+        let database = Database::from_url("postgres://u:hunter2?@h/d").expect("the URL is valid");
         assert_eq!(database.to_string(), "h:5432/d");
     }
 }

@@ -25,35 +25,35 @@ pub(super) fn can_read(
             "the package is {reader_side} in {reader_name}, but {other} in {writer_name}"
         ));
     }
-    let mut rules = Rules { comparison, queue: VecDeque::new(), seen: BTreeSet::new() };
+    let mut comparer = FileComparer { comparison, queue: VecDeque::new(), seen: BTreeSet::new() };
     let mut compatible = true;
     for written in messages(writer) {
         let name = written.full_name();
         match reader.parent_pool().get_message_by_name(name).filter(|m| m.parent_file() == *reader)
         {
-            Some(message) => rules.enqueue(message, written),
+            Some(message) => comparer.enqueue(message, written),
             None => {
-                compatible = rules
+                compatible = comparer
                     .comparison
                     .record_incompatible(format_args!("{reader_name} lacks the message {name}"));
             }
         }
     }
     // The queue also reaches imported messages, which can differ between versions of a reference.
-    while let Some((reader, writer)) = rules.queue.pop_front() {
+    while let Some((reader, writer)) = comparer.queue.pop_front() {
         // `spend` charges the comparison's budget of work, and returns false once that is used up.
-        if !rules.comparison.spend(1 + reader.fields().len() + writer.fields().len()) {
+        if !comparer.comparison.spend(1 + reader.fields().len() + writer.fields().len()) {
             return false;
         }
-        rules.comparison.enter(reader.full_name());
-        compatible &= rules.fields(&reader, &writer) & rules.oneofs(&reader, &writer);
-        rules.comparison.leave();
+        comparer.comparison.enter(reader.full_name());
+        compatible &= comparer.can_read_fields(&reader, &writer) & comparer.can_read_oneofs(&reader, &writer);
+        comparer.comparison.leave();
     }
     compatible
 }
 
 /// The state of one comparison of two files.
-struct Rules<'a> {
+struct FileComparer<'a> {
     comparison: &'a mut Comparison,
     /// The pairs of a reader's and a writer's message that are still to be compared.
     queue: VecDeque<(MessageDescriptor, MessageDescriptor)>,
@@ -106,13 +106,13 @@ fn local_name(message: &MessageDescriptor) -> &str {
 }
 
 /// The lowest and the highest value of an integer or boolean type.
-fn range(kind: &Kind) -> Option<(i128, i128)> {
+fn value_range(kind: &Kind) -> Option<(i128, i128)> {
     if *kind == Kind::Bool { Some((0, 1)) } else { integer_range(kind) }
 }
 
 /// For two fields with the same encoding, describes how the values that the reader sees can differ
 /// from those that were written. The text becomes the end of a warning.
-fn alteration(
+fn describe_alteration(
     field: &FieldDescriptor,
     written: &FieldDescriptor,
     comparison: &mut Comparison,
@@ -136,7 +136,7 @@ fn alteration(
             })
         }
         (reader_side, other) => {
-            let ((least, most), written) = range(&reader_side).zip(range(&other))?;
+            let ((least, most), written) = value_range(&reader_side).zip(value_range(&other))?;
             (written.0 < least || written.1 > most)
                 .then(|| format!("numbers outside {least} to {most} change"))
         }
@@ -144,7 +144,7 @@ fn alteration(
 }
 
 /// The oneof that a field is in, other than the synthetic one of a proto3 `optional` field.
-fn oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
+fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
 }
 
@@ -153,10 +153,10 @@ fn label(field: &FieldDescriptor) -> Option<&'static str> {
     if field.is_list() {
         return Some("repeated");
     }
-    (field.supports_presence() && oneof(field).is_none()).then_some("optional")
+    (field.supports_presence() && declared_oneof(field).is_none()).then_some("optional")
 }
 
-impl Rules<'_> {
+impl FileComparer<'_> {
     fn enqueue(&mut self, reader: MessageDescriptor, writer: MessageDescriptor) {
         if self.seen.insert((reader.full_name().to_owned(), writer.full_name().to_owned())) {
             self.queue.push_back((reader, writer));
@@ -164,7 +164,7 @@ impl Rules<'_> {
     }
 
     /// Whether the fields of two messages are compatible.
-    fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
+    fn can_read_fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
         let mut compatible = true;
@@ -192,18 +192,18 @@ impl Rules<'_> {
                 self.comparison.record_alteration(format_args!("field {name} has number {other} in {writer_name}, but {reader_side} in {reader_name}, so it loses its value"));
             }
             if let Some(written) = writer.get_field(field.number()) {
-                compatible &= self.field(&field, &written);
+                compatible &= self.can_read_field(&field, &written);
             }
         }
         compatible
     }
 
     /// Whether the reader's `field` can read `written`, the writer's field with the same number.
-    fn field(&mut self, field: &FieldDescriptor, written: &FieldDescriptor) -> bool {
+    fn can_read_field(&mut self, field: &FieldDescriptor, written: &FieldDescriptor) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
         if encoding(field) == encoding(written)
-            && let Some(effect) = alteration(field, written, self.comparison)
+            && let Some(effect) = describe_alteration(field, written, self.comparison)
         {
             let name = field.name();
             let reader_side = type_name(field);
@@ -247,15 +247,15 @@ impl Rules<'_> {
     }
 
     /// Whether the oneofs of two messages are compatible.
-    fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
+    fn can_read_oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
         let mut compatible = true;
         for choice in reader.oneofs() {
             let mut written = choice.fields().filter_map(|field| writer.get_field(field.number()));
             let Some(first) = written.next() else { continue };
-            let group = oneof(&first);
-            if let Some(other) = written.find(|other| group.is_none() || oneof(other) != group) {
+            let group = declared_oneof(&first);
+            if let Some(other) = written.find(|other| group.is_none() || declared_oneof(other) != group) {
                 compatible = self.comparison.record_incompatible(format_args!(
                     "the fields {} and {} share the oneof {} in {reader_name}, but {writer_name} can set both",
                     first.name(),
@@ -269,7 +269,7 @@ impl Rules<'_> {
         for choice in writer.oneofs().filter(|choice| !choice.is_synthetic()) {
             let kept = |field: &FieldDescriptor| reader.get_field(field.number());
             let remains = names.contains(choice.name())
-                || choice.fields().any(|field| kept(&field).as_ref().and_then(oneof).is_some());
+                || choice.fields().any(|field| kept(&field).as_ref().and_then(declared_oneof).is_some());
             for missing in choice.fields().filter(|field| remains && kept(field).is_none()) {
                 compatible = self.comparison.record_incompatible(format_args!(
                     "the oneof {} in {reader_name} lacks field {} ({})",

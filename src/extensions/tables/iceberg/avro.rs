@@ -10,7 +10,7 @@ const MAGIC: &[u8] = b"Obj\x01";
 
 /// The sync marker that ends each block. Avro recommends a random marker, so that readers can split
 /// a file at it. No reader splits a manifest, so a constant is enough.
-const MARKER: &[u8; 16] = b"\xf5purlin\x9c\x1b\xe0\x47\xd2\x8a\x36\xb9\x6d";
+const SYNC_MARKER: &[u8; 16] = b"\xf5purlin\x9c\x1b\xe0\x47\xd2\x8a\x36\xb9\x6d";
 
 /// A block is ended at this size.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -95,16 +95,16 @@ pub(super) enum Encoding {
 
 impl Encoding {
     pub(super) fn parse(schema: &[u8]) -> Option<Self> {
-        Self::of(&serde_json::from_slice(schema).ok()?, &mut BTreeMap::new())
+        Self::parse_type(&serde_json::from_slice(schema).ok()?, &mut BTreeMap::new())
     }
 
-    /// Parses one type. `sizes` collects the `fixed` types by name, since Iceberg refers to no
-    /// other type by name.
-    fn of<'a>(schema: &'a Value, sizes: &mut BTreeMap<&'a str, usize>) -> Option<Self> {
+    /// Parses one type. `fixed_sizes` collects the `fixed` types by name, since Iceberg refers to
+    /// no other type by name.
+    fn parse_type<'a>(schema: &'a Value, fixed_sizes: &mut BTreeMap<&'a str, usize>) -> Option<Self> {
         if let Some(members) = schema.as_array() {
             return members
                 .iter()
-                .map(|member| Self::of(member, sizes))
+                .map(|member| Self::parse_type(member, fixed_sizes))
                 .collect::<Option<_>>()
                 .map(Self::Union);
         }
@@ -117,19 +117,19 @@ impl Encoding {
             "bytes" | "string" => Self::Bytes,
             "fixed" => {
                 let size = usize::try_from(schema["size"].as_u64()?).ok()?;
-                sizes.insert(schema["name"].as_str()?, size);
+                fixed_sizes.insert(schema["name"].as_str()?, size);
                 Self::Fixed(size)
             }
-            "array" => Self::List(Box::new(Self::of(&schema["items"], sizes)?)),
+            "array" => Self::List(Box::new(Self::parse_type(&schema["items"], fixed_sizes)?)),
             "record" => {
                 let mut fields = Vec::new();
                 for field in schema["fields"].as_array()? {
                     let id = i32::try_from(field["field-id"].as_i64()?).ok()?;
-                    fields.push((id, Self::of(&field["type"], sizes)?));
+                    fields.push((id, Self::parse_type(&field["type"], fixed_sizes)?));
                 }
                 Self::Record(fields)
             }
-            name => Self::Fixed(*sizes.get(name)?),
+            name => Self::Fixed(*fixed_sizes.get(name)?),
         })
     }
 
@@ -145,7 +145,7 @@ impl Encoding {
             Self::Union(members) => members.get(input.integer()? as usize)?.decode(input)?,
             Self::List(item) => {
                 let mut items = Vec::new();
-                while let count @ 1.. = input.count()? {
+                while let count @ 1.. = input.block_item_count()? {
                     for _ in 0..count {
                         items.push(item.decode_item(input)?);
                     }
@@ -265,7 +265,7 @@ impl Input {
 
     /// Reads the number of items in the next block of a list or map. A negative count is followed
     /// by a size.
-    fn count(&mut self) -> Option<u64> {
+    fn block_item_count(&mut self) -> Option<u64> {
         let count = self.integer()?;
         if count < 0 {
             self.integer()?;
@@ -280,7 +280,7 @@ pub(super) fn read(file: Bytes, visit: &mut dyn FnMut(Datum) -> Option<()>) -> O
     input.take(MAGIC.len()).filter(|magic| *magic == MAGIC)?;
     let mut encoding = None;
     let mut codec = Bytes::from_static(b"null");
-    while let count @ 1.. = input.count()? {
+    while let count @ 1.. = input.block_item_count()? {
         for _ in 0..count {
             match (&*input.bytes()?, input.bytes()?) {
                 (b"avro.schema", schema) => encoding = Encoding::parse(&schema),
@@ -290,7 +290,7 @@ pub(super) fn read(file: Bytes, visit: &mut dyn FnMut(Datum) -> Option<()>) -> O
         }
     }
     let encoding = encoding?;
-    let marker = input.take(MARKER.len())?;
+    let marker = input.take(SYNC_MARKER.len())?;
     while !input.is_empty() {
         let count = input.integer()?;
         let mut block = Input { all: decompress(&codec, input.bytes()?)?, at: 0 };
@@ -345,7 +345,7 @@ impl Container {
             put_bytes(value.as_bytes(), &mut file);
         }
         put_integer(0, &mut file);
-        file.extend_from_slice(MARKER);
+        file.extend_from_slice(SYNC_MARKER);
         Self { file, block: Vec::new(), count: 0 }
     }
 
@@ -364,7 +364,7 @@ impl Container {
         let packed = encoder.write_all(&self.block).and_then(|()| encoder.finish());
         put_integer(std::mem::take(&mut self.count), &mut self.file);
         put_bytes(&packed.expect("invariant: deflate into memory does not fail"), &mut self.file);
-        self.file.extend_from_slice(MARKER);
+        self.file.extend_from_slice(SYNC_MARKER);
         self.block.clear();
     }
 

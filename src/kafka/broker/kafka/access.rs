@@ -27,9 +27,9 @@ pub(super) struct Restrictions {
     node: NodeId,
     config: Arc<BrokerConfig>,
     /// Caches the last topic that the connection was allowed to read.
-    readable: LastAllowed,
+    last_readable: LastAllowed,
     /// Caches the last topic that the connection was allowed to write.
-    writable: LastAllowed,
+    last_writable: LastAllowed,
 }
 
 /// The topic that was last allowed, and the revision of the rules at the time.
@@ -51,14 +51,14 @@ impl Restrictions {
                 metadata: context.metadata.clone(),
                 node: context.node_id,
                 config: Arc::clone(&context.config),
-                readable: Mutex::default(),
-                writable: Mutex::default(),
+                last_readable: Mutex::default(),
+                last_writable: Mutex::default(),
             })
         })
     }
 
     /// The ACL rules in the metadata `image`, as this node applies them.
-    fn enforced<'a>(&self, image: &'a Image) -> EnforcedRules<'a> {
+    fn enforced_rules<'a>(&self, image: &'a Image) -> EnforcedRules<'a> {
         image.enforced(self.node, &self.config)
     }
 }
@@ -73,14 +73,14 @@ impl Access {
     }
 
     /// Returns true if the request is unrestricted, and otherwise what `decide` returns.
-    fn check(&self, decide: impl FnOnce(&Restrictions, &Image, ApiKey) -> bool) -> bool {
+    fn unrestricted_or(&self, decide: impl FnOnce(&Restrictions, &Image, ApiKey) -> bool) -> bool {
         self.0.as_ref().is_none_or(|(this, api)| decide(this, &this.metadata.image(), *api))
     }
 
     /// Whether the sender may do `operation`. A denial is written to the audit log.
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.check(|this, image, api| {
-            let rules = this.enforced(image);
+        self.unrestricted_or(|this, image, api| {
+            let rules = this.enforced_rules(image);
             this.policy.authorize(rules, &this.session, operation, resource, api.name())
         })
     }
@@ -88,8 +88,8 @@ impl Access {
     /// As `may`, but a denial is not audited. It is for filtering listings, and for trying the
     /// first of two rights of which either is enough.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.check(|this, image, _| {
-            this.policy.allows(this.enforced(image), &this.session, operation, resource)
+        self.unrestricted_or(|this, image, _| {
+            this.policy.allows(this.enforced_rules(image), &this.session, operation, resource)
         })
     }
 
@@ -99,8 +99,8 @@ impl Access {
     }
 
     pub(super) fn may_write_some_topic(&self) -> bool {
-        self.check(|this, image, _| {
-            let rules = this.enforced(image);
+        self.unrestricted_or(|this, image, _| {
+            let rules = this.enforced_rules(image);
             this.policy.allows_any(rules, &this.session, Operation::Write, ResourceType::Topic)
         })
     }
@@ -113,12 +113,12 @@ impl Access {
 
     /// As [`Self::may`] with Read. A fetch asks once per partition, so the last topic is cached.
     pub(super) fn may_read(&self, topic: &TopicName) -> bool {
-        self.may_cached(Operation::Read, topic, |this| &this.readable)
+        self.may_cached(Operation::Read, topic, |this| &this.last_readable)
     }
 
     /// As [`Self::may`] with Write. Every produce request asks, so the last topic is cached.
     pub(super) fn may_write(&self, topic: &TopicName) -> bool {
-        self.may_cached(Operation::Write, topic, |this| &this.writable)
+        self.may_cached(Operation::Write, topic, |this| &this.last_writable)
     }
 
     fn may_cached(
@@ -127,8 +127,8 @@ impl Access {
         topic: &TopicName,
         cache: fn(&Restrictions) -> &LastAllowed,
     ) -> bool {
-        self.check(|this, image, _| {
-            let revision = this.enforced(image).revision();
+        self.unrestricted_or(|this, image, _| {
+            let revision = this.enforced_rules(image).revision();
             let mut last = cache(this).lock();
             if last.as_ref().is_some_and(|(at, name)| *at == revision && name == topic) {
                 return true;
@@ -139,15 +139,15 @@ impl Access {
         })
     }
 
-    /// The name of a topic that a restricted request gives by id.
+    /// Looks up the name of the topic with this id. Always `None` for an unrestricted request.
     pub(super) fn topic_name(&self, id: TopicId) -> Option<TopicName> {
         let image = self.0.as_ref()?.0.metadata.image();
         image.topic_by_id(id).map(|topic| topic.name.clone())
     }
 
-    /// Whether a topic that a restricted request names does not exist.
+    /// Whether the topic does not exist. Always false for an unrestricted request.
     pub(super) fn is_topic_missing(&self, name: &str) -> bool {
-        !self.check(|_, image, _| image.topic_by_name(name).is_some())
+        !self.unrestricted_or(|_, image, _| image.topic_by_name(name).is_some())
     }
 
     /// Checks `operation` on the topic with this `id`, or with this `name` if the id is zero.
@@ -166,8 +166,8 @@ impl Access {
         is_allowed.then_some(()).ok_or(ErrorCode::TopicAuthorizationFailed)
     }
 
-    /// The allowed ones among `operations`, as the bits of KIP-430. `i32::MIN` means "not
-    /// requested", and is kept.
+    /// Clears the bits of those `operations` that the sender may not do on `resource`. The bits are
+    /// those of KIP-430's authorized operations. `i32::MIN` means "not requested", and is kept.
     pub(super) fn operations(&self, operations: i32, resource: Resource<'_>) -> i32 {
         let bit = |operation: &Operation| 1 << (*operation as i8);
         let requested = Operation::ALL.iter().filter(|operation| operations & bit(operation) != 0);
@@ -175,12 +175,12 @@ impl Access {
         denied.fold(operations, |left, operation| left & !bit(operation))
     }
 
-    /// A filter for the topics that this sender's regular-expression subscriptions may match under
-    /// the current ACLs, or `None` if the request is unrestricted.
+    /// Returns a filter that passes the topics that the sender may describe. It limits what a
+    /// subscription by regular expression matches. `None` if the request is unrestricted.
     pub(super) fn viewer(&self) -> Option<Viewer> {
         let (this, _) = self.0.as_ref()?;
         let image = this.metadata.image();
-        let enforced = this.enforced(&image);
+        let enforced = this.enforced_rules(&image);
         // These are the user's groups in the login token, which ACLs can name.
         let applies_groups = enforced.applies_groups;
         let token_revision = if applies_groups { this.session.groups.revision() } else { 0 };

@@ -274,7 +274,7 @@ async fn describe_classic_group(coordinator: &Coordinator) -> Result<GroupInfo, 
         // Up to version 5, a group that does not exist is reported as `Dead`.
         return Err(Error::refused(what, ErrorCode::GroupIdNotFound, None));
     }
-    Ok(classic_group(group, coordinator.node().await?))
+    Ok(classic_group_info(group, coordinator.node().await?))
 }
 
 async fn describe_consumer_group(coordinator: &Coordinator) -> Result<GroupInfo, Error> {
@@ -290,10 +290,10 @@ async fn describe_consumer_group(coordinator: &Coordinator) -> Result<GroupInfo,
     let what = format!("group '{}'", coordinator.group);
     let Some(group) = response.groups.first() else { return Err(omitted_error(what)) };
     check(what, group.error_code, group.error_message.as_deref())?;
-    Ok(consumer_group(group, coordinator.node().await?))
+    Ok(consumer_group_info(group, coordinator.node().await?))
 }
 
-fn consumer_group(group: &DescribedConsumerGroup, coordinator: NodeId) -> GroupInfo {
+fn consumer_group_info(group: &DescribedConsumerGroup, coordinator: NodeId) -> GroupInfo {
     let partitions = |assignment: &DescribedAssignment| -> Vec<TopicPartition> {
         let topics = assignment.topic_partitions.iter();
         let mut all: Vec<TopicPartition> = topics
@@ -326,7 +326,7 @@ fn consumer_group(group: &DescribedConsumerGroup, coordinator: NodeId) -> GroupI
     }
 }
 
-fn classic_group(group: &DescribedGroup, coordinator: NodeId) -> GroupInfo {
+fn classic_group_info(group: &DescribedGroup, coordinator: NodeId) -> GroupInfo {
     let members = group.members.iter().map(|member| GroupMember {
         id: member.member_id.to_string(),
         instance_id: member.group_instance_id.as_ref().map(ToString::to_string),

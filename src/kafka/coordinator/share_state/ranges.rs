@@ -20,9 +20,9 @@ const HAS_GAP: u8 = 1 << 3;
 const HAS_LENGTH: u8 = 1 << 4;
 /// The position of the delivery count in the first byte.
 const DELIVERIES_SHIFT: u8 = 5;
-/// In the three highest bits of a range's first byte, which hold the delivery count, this value
-/// means that the count follows as a varint.
-const MANY_DELIVERIES: u16 = 7;
+/// The three highest bits of a range's first byte hold the delivery count. This value there means
+/// that the count follows as a varint instead.
+const DELIVERIES_IN_VARINT: u16 = 7;
 
 /// Sorted, disjoint ranges. A change costs only the blocks that it touches.
 #[derive(Debug, Clone, Default)]
@@ -75,7 +75,7 @@ fn take_range(bytes: &mut &[u8], next: &mut i64) -> Option<Range> {
     let last = first.checked_add(field(HAS_LENGTH)?)?;
     *next = last.checked_add(1)?;
     let deliveries = match u16::from(head >> DELIVERIES_SHIFT) {
-        MANY_DELIVERIES => take_varint(bytes)?.try_into().ok()?,
+        DELIVERIES_IN_VARINT => take_varint(bytes)?.try_into().ok()?,
         few => few,
     };
     let state =
@@ -92,13 +92,13 @@ impl Block {
             let head_index = bytes.len();
             bytes.push(
                 range.state.number()
-                    | (range.deliveries.min(MANY_DELIVERIES) as u8) << DELIVERIES_SHIFT,
+                    | (range.deliveries.min(DELIVERIES_IN_VARINT) as u8) << DELIVERIES_SHIFT,
             );
             for (flag, value) in fields.into_iter().filter(|(_, value)| *value > 0) {
                 bytes[head_index] |= flag;
                 put_varint(&mut bytes, value.unsigned_abs());
             }
-            if range.deliveries >= MANY_DELIVERIES {
+            if range.deliveries >= DELIVERIES_IN_VARINT {
                 put_varint(&mut bytes, range.deliveries.into());
             }
             if let RecordState::Acquired(member) | RecordState::Held(member) = range.state {
@@ -159,9 +159,9 @@ impl Ranges {
         self.blocks.partition_point(|block| block.last < offset)
     }
 
-    /// Lays `changes` over the ranges, in order. `start` is the share-partition's start offset. It
-    /// is advanced past the acknowledged or archived offsets that directly follow it, and returned.
-    /// Everything below it is dropped.
+    /// Applies `changes` in order. Each overwrites the state of its offsets. The share-partition's
+    /// `start` offset is then advanced past acknowledged or archived offsets, and everything below
+    /// it is dropped. Returns the new start offset.
     pub(crate) fn overlay(&mut self, changes: &[Range], mut start: Offset) -> Offset {
         for mut sorted in changes.chunk_by(|before, after| before.last < after.first) {
             while let Some(change) = sorted.first() {
@@ -175,7 +175,7 @@ impl Ranges {
                 let count = sorted.partition_point(|range| range.first <= last_offset).max(1);
                 let (chunk, rest) = sorted.split_at(count);
                 let last = self.block_index(chunk[count - 1].last.next());
-                self.rewrite(first..last + 1, chunk, start);
+                self.rewrite_blocks(first..last + 1, chunk, start);
                 sorted = rest;
             }
         }
@@ -189,14 +189,14 @@ impl Ranges {
             start = range.last.next();
         }
         if self.iter().next().is_some_and(|range| range.first < start) {
-            self.replace(0..self.block_index(start), &[]);
-            self.rewrite(0..1, &[], start);
+            self.replace_blocks(0..self.block_index(start), &[]);
+            self.rewrite_blocks(0..1, &[], start);
         }
         start
     }
 
     /// Repacks these blocks with `changes` laid over them, and without the offsets below `start`.
-    fn rewrite(
+    fn rewrite_blocks(
         &mut self,
         mut block_indexes: std::ops::Range<usize>,
         changes: &[Range],
@@ -209,11 +209,11 @@ impl Ranges {
             .is_some_and(|block| block.len < BLOCK_RANGES_MAX / 4);
         block_indexes.end = (block_indexes.end + usize::from(is_small)).min(self.blocks.len());
         let below = self.blocks[block_indexes.clone()].iter().flat_map(Block::iter);
-        self.replace(block_indexes, &merge(below, changes, start));
+        self.replace_blocks(block_indexes, &merge(below, changes, start));
     }
 
     /// Replaces these blocks with new ones of about equal size that hold `ranges`.
-    fn replace(&mut self, block_indexes: std::ops::Range<usize>, ranges: &[Range]) {
+    fn replace_blocks(&mut self, block_indexes: std::ops::Range<usize>, ranges: &[Range]) {
         let size = ranges.len().div_ceil(ranges.len().div_ceil(BLOCK_RANGES_MAX).max(1));
         let new: Vec<Block> = ranges.chunks(size.max(1)).map(Block::new).collect();
         self.len += ranges.len();
@@ -241,7 +241,7 @@ impl Ranges {
             && changes.is_sorted_by(|before, after| before.last < after.first);
         ascend.then(|| {
             let mut all = Self::default();
-            all.replace(0..0, changes);
+            all.replace_blocks(0..0, changes);
             all.pack()
         })
     }

@@ -83,7 +83,7 @@ pub(super) fn prepare(
     let disk = disk_activity.watch(Arc::new(RealDisk));
     let checked_clock = Arc::new(CheckedClock::new(Arc::new(SystemClock)));
     let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked_clock);
-    let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
+    let control = build_runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
     // A founder is a node that creates a new cluster. If it has seeds (the addresses of other
     // nodes), it first waits for a majority, and fails if a seed already belongs to a cluster.
     let queries_seeds = config.mode == StartMode::Init && !config.seeds.is_empty();
@@ -92,7 +92,7 @@ pub(super) fn prepare(
             founding::FounderPorts { guard: security.early_admin_guard()?, ports, bound };
         // The wait has its own runtime, so that dropping the runtime closes the connections that
         // were made to this node's ports meanwhile.
-        let waiting = runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
+        let waiting = build_runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
         waiting.block_on(founding::await_majority(
             &config,
             seed_policy.uncounted,
@@ -114,7 +114,7 @@ pub(super) fn prepare(
     }
     let dir = DataDir::take(&config, Arc::clone(&disk))?;
     let security = Security::plan(security, source, &mut config, &dir)?;
-    let data = runtime(
+    let data = build_runtime(
         "purlin-data",
         cores.min(DATA_THREADS_MAX),
         DATA_BLOCKING_THREADS_MAX + kafka::decoder_threads(),
@@ -156,7 +156,7 @@ fn notify_systemd() {
     }
 }
 
-fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtime, Error> {
+fn build_runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtime, Error> {
     let recorder = metrics::current();
     Builder::new_multi_thread()
         .on_thread_start(move || {

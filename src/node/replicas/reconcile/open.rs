@@ -61,7 +61,7 @@ impl<F: Fetchers> Reconciler<F> {
         let open_time = OpenTime::Start { clean_shutdown };
         self.confirm_open(image, open_time, rolled_back);
         self.clean_up_directories(image);
-        let mut openings = self.assigned(image);
+        let mut openings = self.assigned_partitions(image);
         let count = openings.len();
         openings.retain(|(topic, index)| self.table.by_id(topic.id, *index).is_none());
         self.open_each(image, openings, open_time, |name| {
@@ -84,13 +84,14 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Opens the directories that `image` assigns to this node and that carry the right topic id.
-    /// Creates, renames and deletes none.
+    /// Opens partitions for reading before this process has registered, when `image` may be
+    /// outdated. It opens only directories that have the right topic id, and creates, renames and
+    /// deletes none.
     pub(super) fn open_unconfirmed(&self, image: &Image, clean_shutdown: bool) {
         let stored_checkpoints = StoredCheckpoints::read(&self.disk, &self.logs_dir);
         let open_time = OpenTime::Unconfirmed { clean_shutdown };
         let threads = PARTITION_OPENERS_MAX;
-        let openings = self.assigned(image);
+        let openings = self.assigned_partitions(image);
         spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
             let name = TopicPartition::new(topic.name.clone(), index);
             let owner =
@@ -132,7 +133,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// The partitions of which `image` gives this node a replica.
-    fn assigned<'a>(&self, image: &'a Image) -> Vec<(&'a Topic, PartitionIndex)> {
+    fn assigned_partitions<'a>(&self, image: &'a Image) -> Vec<(&'a Topic, PartitionIndex)> {
         let local_partitions =
             |topic| self.local_partitions(topic).map(move |index| (topic, index));
         image.topics().flat_map(local_partitions).collect()
@@ -263,8 +264,8 @@ impl<F: Fetchers> Reconciler<F> {
         open_time: OpenTime,
     ) {
         let name = TopicPartition::new(topic.name.clone(), index);
-        // The partition is noted as failed first, so that it is retried even after a panic. A
-        // second attempt keeps the checkpoints of the first.
+        // The partition is added to `failed()` before the attempt, so that it is retried even after
+        // a panic. A second attempt keeps the checkpoints of the first.
         let unopened = UnopenedPartition { name: name.clone(), checkpoint_row, has_failed: false };
         let checkpoint_row = self
             .failed()

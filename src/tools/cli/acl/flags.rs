@@ -90,8 +90,9 @@ fn topic(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// The values of a repeated flag, or one `None` if it is absent.
-fn or_any<T: Clone>(values: &[T]) -> Vec<Option<T>> {
+/// The values of a repeated flag. An absent flag gives one `None`, which matches anything in a
+/// filter.
+fn values_or_match_any<T: Clone>(values: &[T]) -> Vec<Option<T>> {
     if values.is_empty() { vec![None] } else { values.iter().cloned().map(Some).collect() }
 }
 
@@ -213,7 +214,7 @@ impl AclFlags {
     /// flag matches anything.
     pub(super) fn to_list(&self) -> Result<Vec<AclFilter>, String> {
         let mut filters = Vec::new();
-        for resource in or_any(&self.resources.all()) {
+        for resource in values_or_match_any(&self.resources.all()) {
             let operations = match resource {
                 Some((kind, _)) if !self.operations.is_empty() => {
                     self.operations.for_resource(kind, true)?
@@ -230,9 +231,9 @@ impl AclFlags {
                 permission: self.deny.then_some(Permission::Deny),
                 ..AclFilter::default()
             };
-            for principal in or_any(&self.principals()) {
-                for host in or_any(&self.host) {
-                    filters.extend(or_any(&operations).into_iter().map(|operation| AclFilter {
+            for principal in values_or_match_any(&self.principals()) {
+                for host in values_or_match_any(&self.host) {
+                    filters.extend(values_or_match_any(&operations).into_iter().map(|operation| AclFilter {
                         principal: principal.clone(),
                         host: host.clone(),
                         operation,

@@ -60,7 +60,7 @@ pub(super) struct Lane {
     pub(super) leads: TimeSeries<usize>,
     pub(super) is_controller: TimeSeries<bool>,
     /// `leads` and `is_controller` as the metadata last reported them.
-    reported: (usize, bool),
+    reported_roles: (usize, bool),
 }
 
 impl Lane {
@@ -68,7 +68,7 @@ impl Lane {
     /// although the metadata names it until it is fenced.
     fn update_roles(&mut self, second: f64) {
         let runs = self.process.0.last().is_none_or(|(_, state)| *state == State::Up);
-        let (leads, is_controller) = if runs { self.reported } else { (0, false) };
+        let (leads, is_controller) = if runs { self.reported_roles } else { (0, false) };
         self.leads.set(second, leads);
         self.is_controller.set(second, is_controller);
     }
@@ -121,7 +121,7 @@ impl Timeline {
         let end_s = ops.last().map_or(0.0, |op| seconds(op.time_ns)).max(1.0);
         let mut builder = TimelineBuilder::default();
         builder.timeline.end_s = end_s;
-        ops.iter().for_each(|op| builder.read(op));
+        ops.iter().for_each(|op| builder.add_op(op));
         let mut timeline = builder.timeline;
         for span in Starvation::of(ops).spans_ns() {
             let span = Span { from_s: seconds(span.start), to_s: seconds(span.end) };
@@ -145,7 +145,7 @@ impl Timeline {
 
     /// The node's lane, which is created if it is new. Returns `None` if that would exceed
     /// `LANES_MAX`.
-    fn lane(&mut self, node: u64) -> Option<&mut Lane> {
+    fn get_or_add_lane(&mut self, node: u64) -> Option<&mut Lane> {
         let fits = self.lanes.len() < LANES_MAX || self.lanes.contains_key(&node);
         fits.then(|| self.lanes.entry(node).or_default())
     }
@@ -158,17 +158,17 @@ struct TimelineBuilder<'a> {
     /// When each client began its current operation.
     invoked_s: BTreeMap<Process, f64>,
     /// The faults that have not ended: for each name, the index into `timeline.faults`.
-    open: BTreeMap<&'a str, usize>,
+    ongoing_faults: BTreeMap<&'a str, usize>,
     /// The key in `timeline.lanes` for each node id.
     nodes_by_id: BTreeMap<i32, u64>,
 }
 
 impl<'a> TimelineBuilder<'a> {
-    fn read(&mut self, op: &'a Op) {
+    fn add_op(&mut self, op: &'a Op) {
         let second = seconds(op.time_ns);
         match &op.action {
-            Action::Fault(fault) if is_cluster_action(fault) => self.fault(second, fault),
-            Action::Fault(_) => Note::of(op).into_iter().for_each(|note| self.note(second, note)),
+            Action::Fault(fault) if is_cluster_action(fault) => self.add_fault(second, fault),
+            Action::Fault(_) => Note::of(op).into_iter().for_each(|note| self.add_note(second, note)),
             Action::Steps(_) | Action::Txn(_) if op.kind == Kind::Invoke => {
                 self.invoked_s.insert(op.process, second);
             }
@@ -187,35 +187,35 @@ impl<'a> TimelineBuilder<'a> {
     }
 
     /// Records the beginning or the end of a fault.
-    fn fault(&mut self, second: f64, fault: &'a Fault) {
+    fn add_fault(&mut self, second: f64, fault: &'a Fault) {
         let timeline = &mut self.timeline;
         if fault.begins {
             let mut nodes = targets(&fault.what);
-            nodes.retain(|node| timeline.lane(*node).is_some());
-            self.open.insert(&fault.name, timeline.faults.len());
+            nodes.retain(|node| timeline.get_or_add_lane(*node).is_some());
+            self.ongoing_faults.insert(&fault.name, timeline.faults.len());
             let span = Span { from_s: second, to_s: timeline.end_s };
             let name = fault.name.clone();
             let what = fault.what.clone();
             timeline.faults.push(InjectedFault { name, what, span, nodes });
         } else if fault.name == ALL {
             timeline.healed_s = Some(second);
-            for index in std::mem::take(&mut self.open).into_values() {
+            for index in std::mem::take(&mut self.ongoing_faults).into_values() {
                 timeline.faults[index].span.to_s = second;
             }
-        } else if let Some(index) = self.open.remove(fault.name.as_str()) {
+        } else if let Some(index) = self.ongoing_faults.remove(fault.name.as_str()) {
             timeline.faults[index].span.to_s = second;
         }
     }
 
     /// Records what the test observed about the cluster.
-    fn note(&mut self, second: f64, note: Note) {
+    fn add_note(&mut self, second: f64, note: Note) {
         match note {
             Note::Setup(setup) => self.timeline.setup = Some(setup),
             Note::Id { node, id } => {
                 self.nodes_by_id.insert(id, node as u64);
             }
             Note::Process { node, state } => {
-                if let Some(lane) = self.timeline.lane(node as u64) {
+                if let Some(lane) = self.timeline.get_or_add_lane(node as u64) {
                     lane.process.set(second, state);
                     lane.update_roles(second);
                 }
@@ -225,11 +225,11 @@ impl<'a> TimelineBuilder<'a> {
                 let controller = controller.and_then(node);
                 let leaders: Vec<u64> = leaders.into_iter().filter_map(node).collect();
                 for leader in &leaders {
-                    self.timeline.lane(*leader);
+                    self.timeline.get_or_add_lane(*leader);
                 }
                 for (node, lane) in &mut self.timeline.lanes {
                     let leads = leaders.iter().filter(|leader| *leader == node).count();
-                    lane.reported = (leads, controller == Some(*node));
+                    lane.reported_roles = (leads, controller == Some(*node));
                     lane.update_roles(second);
                 }
                 self.timeline.has_leaders = true;

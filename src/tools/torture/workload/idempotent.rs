@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 pub(super) const PROCESSES: usize = 6;
 
 /// The most records in one batch.
-const BATCH_MAX: u64 = 4;
+const BATCH_RECORDS_MAX: u64 = 4;
 
 /// How many recent batches a broker deduplicates. Kafka's clients have no more in flight.
 pub(super) const DEDUPLICATION_WINDOW: usize = 5;
 
 /// How many sequence numbers a gap skips.
-const GAP: i32 = 1_000;
+const SEQUENCE_GAP: i32 = 1_000;
 /// The percentage of batches that are sent with a gap.
 const GAPS_PERCENT: u64 = 4;
 
@@ -41,7 +41,7 @@ const GAPS_PERCENT: u64 = 4;
 pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(20);
 
 /// The pause between batches, so that a partition still remembers those from before a fault.
-const PAUSE: Duration = Duration::from_millis(100);
+const BATCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of one attempt to send a batch.
 enum SendResult {
@@ -61,14 +61,14 @@ fn proves_not_stored(code: ErrorCode) -> bool {
 }
 
 /// A batch that is stored.
-struct Stored {
+struct StoredBatch {
     batch: Bytes,
     /// The base offset, if the broker returned it, with the name under which the history tracks it.
     /// The first offset is recorded as a write of that name and each later response as a read, so
     /// the checker reports any difference.
     base_register: Option<(Register, LogOffset)>,
     /// Whether a resend has been acknowledged before, so that the history has the first offset.
-    was_repeated: bool,
+    was_resent: bool,
 }
 
 /// A producer with its sequences.
@@ -83,7 +83,7 @@ struct Client {
     /// The next sequence number for each key.
     sequences: BTreeMap<Key, i32>,
     /// Each key's latest stored batches, up to `DEDUPLICATION_WINDOW`, which may be resent.
-    stored: BTreeMap<Key, Vec<Stored>>,
+    stored: BTreeMap<Key, Vec<StoredBatch>>,
     /// Who led each key when it was written to last.
     leaders: BTreeMap<Key, NodeId>,
 }
@@ -122,7 +122,7 @@ impl Client {
         while !self.world.is_over() {
             let index = usize::try_from(self.rng.below(keys.len() as u64)).unwrap_or_default();
             let Some(key) = keys.get(index).copied() else { return };
-            if !self.send(key).await {
+            if !self.send_new_batch(key).await {
                 return;
             }
             // After a change of leader, all remembered batches are resent, because the new leader
@@ -133,28 +133,28 @@ impl Client {
                 && self.leaders.insert(key, leader).is_some_and(|before| before != leader)
             {
                 for batch_index in 0..self.stored.get(&key).map_or(0, Vec::len) {
-                    self.repeat(key, batch_index).await;
+                    self.resend(key, batch_index).await;
                 }
             }
-            // Sometimes a random batch is repeated too, perhaps an old one of another key.
+            // Sometimes a random batch is resent too, perhaps an old one of another key.
             let index = usize::try_from(self.rng.below(keys.len() as u64)).unwrap_or_default();
             if let Some(key) = keys.get(index).copied().filter(|_| self.rng.chance(50)) {
                 let stored = self.stored.get(&key).map_or(0, Vec::len) as u64;
                 let batch_index = usize::try_from(self.rng.below(stored)).unwrap_or_default();
-                self.repeat(key, batch_index).await;
+                self.resend(key, batch_index).await;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(BATCH_PAUSE).await;
         }
     }
 
     /// Sends a new batch, with retries. Returns whether the producer can continue its sequence.
-    async fn send(&mut self, key: Key) -> bool {
-        let count = 1 + self.rng.below(BATCH_MAX);
+    async fn send_new_batch(&mut self, key: Key) -> bool {
+        let count = 1 + self.rng.below(BATCH_RECORDS_MAX);
         let known = self.sequences.get(&key).copied();
         // The first batch never has a gap, because a partition that does not know the producer
         // accepts any first sequence.
         let has_gap = known.is_some() && self.rng.chance(GAPS_PERCENT);
-        let sequence = known.unwrap_or_default().wrapping_add(if has_gap { GAP } else { 0 });
+        let sequence = known.unwrap_or_default().wrapping_add(if has_gap { SEQUENCE_GAP } else { 0 });
         let mut batch = BatchBuilder::new(Compression::None);
         batch.set_producer(self.producer.0, self.producer.1, Sequence(sequence));
         let mut steps = Vec::new();
@@ -177,7 +177,7 @@ impl Client {
         // Whether every attempt so far certainly did not store the batch.
         let mut is_certainly_unstored = true;
         loop {
-            match self.produce(key, batch.clone()).await {
+            match self.produce_once(key, batch.clone()).await {
                 SendResult::Stored(base) => {
                     self.record_entry(Kind::Ok, sends(base), None);
                     let next = sequence.wrapping_add(i32::try_from(count).unwrap_or_default());
@@ -185,7 +185,7 @@ impl Client {
                     let stored = self.stored.entry(key).or_default();
                     let name = format!("batch {sequence} of {key} by {}", self.producer.0);
                     let base_register = base.map(|base| (Register { name, node: None }, base));
-                    stored.push(Stored { batch, base_register, was_repeated: false });
+                    stored.push(StoredBatch { batch, base_register, was_resent: false });
                     if stored.len() > DEDUPLICATION_WINDOW {
                         stored.remove(0);
                     }
@@ -216,7 +216,7 @@ impl Client {
 
     /// Resends a stored batch. The response must have the same offset, and the final read must not
     /// show its values twice.
-    async fn repeat(&mut self, key: Key, index: usize) {
+    async fn resend(&mut self, key: Key, index: usize) {
         let Some(batch) = self
             .stored
             .get(&key)
@@ -225,21 +225,21 @@ impl Client {
         else {
             return;
         };
-        let SendResult::Stored(repeated_base) = self.produce(key, batch).await else { return };
+        let SendResult::Stored(resent_base) = self.produce_once(key, batch).await else { return };
         self.world.mark_succeeded(Workload::Idempotent);
         let Some(stored_batch) = self.stored.get_mut(&key).and_then(|all| all.get_mut(index))
         else {
             return;
         };
-        let was_repeated = std::mem::replace(&mut stored_batch.was_repeated, true);
-        if let (Some((register, base)), Some(repeated_base)) =
-            (stored_batch.base_register.clone(), repeated_base)
+        let was_resent = std::mem::replace(&mut stored_batch.was_resent, true);
+        if let (Some((register, base)), Some(resent_base)) =
+            (stored_batch.base_register.clone(), resent_base)
         {
-            if !was_repeated {
+            if !was_resent {
                 let write = Action::Write(register.clone(), base.unsigned_abs());
                 self.world.recorder.record_completed(self.process, write);
             }
-            self.world.recorder.read(self.process, register, Some(repeated_base.unsigned_abs()));
+            self.world.recorder.read(self.process, register, Some(resent_base.unsigned_abs()));
         }
     }
 
@@ -248,7 +248,7 @@ impl Client {
     }
 
     /// Sends a batch to the leader, once.
-    async fn produce(&self, key: Key, batch: Bytes) -> SendResult {
+    async fn produce_once(&self, key: Key, batch: Bytes) -> SendResult {
         let (topic, partition) = self.world.topic_partition(key);
         match send_request(&self.cluster, &topic, partition, batch).await {
             Ok((ErrorCode::None, base)) => SendResult::Stored(Some(base)),

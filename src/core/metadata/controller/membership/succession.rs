@@ -4,7 +4,7 @@
 //! Invariant: only a stopping controller chooses a drained voter, so the role never goes back and
 //! forth.
 //!
-//! A drained node is one that an operator has drained or put in maintenance.
+//! Here a node also counts as drained while an operator has put it in maintenance.
 //!
 //! The *membership lock* serializes changes to the Raft voters and handovers of the role. A `View`
 //! is the controller's picture of the nodes, the voters and their lag.
@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) const RESIGN_PAUSE_MS: u64 = 30_000;
 
 /// The time limit of one call to the controller, which also bounds the short waits here.
-const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
+const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
 /// Which voters may succeed the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,12 +49,12 @@ pub(crate) fn should_resign(view: &View) -> bool {
     !votes || (view.is_draining(view.local_id) && !Mutant::DrainedControllerStays.is_active())
 }
 
-/// The successor: the eligible voter that lacks the fewest entries. `supports` says whether another
+/// The successor: the eligible voter that lacks the fewest entries. `can_vote` says whether another
 /// voter responds, and would count in an election.
 pub(crate) fn choose(
     view: &View,
     criteria: SuccessorCriteria,
-    supports: impl Fn(u64) -> bool,
+    can_vote: impl Fn(u64) -> bool,
 ) -> Result<u64, MoveRefusal> {
     let [voters] = view.voters.as_slice() else { return Err(MoveRefusal::Changing) };
     let allows_drained =
@@ -67,7 +67,7 @@ pub(crate) fn choose(
             _ if !node.alive || node.diverged || node.removed => Err(MoveRefusal::Down(id)),
             _ if node.draining && !allows_drained => Err(MoveRefusal::Drained(id)),
             _ if !view.is_promotable(id) => Err(MoveRefusal::Behind(id)),
-            _ if !supports(id) => Err(MoveRefusal::Down(id)),
+            _ if !can_vote(id) => Err(MoveRefusal::Down(id)),
             _ => Ok(id),
         }
     };
@@ -88,9 +88,9 @@ pub(crate) fn choose(
     };
     let counts = |id: u64| match criteria {
         SuccessorCriteria::Survivor => {
-            id != view.local_id && supports(id) && view.is_promotable(id)
+            id != view.local_id && can_vote(id) && view.is_promotable(id)
         }
-        _ => id == view.local_id || supports(id),
+        _ => id == view.local_id || can_vote(id),
     };
     let has_quorum = 2 * voters.iter().filter(|id| counts(**id)).count() > voters.len();
     has_quorum.then_some(successor).ok_or(MoveRefusal::NoQuorum)
@@ -133,10 +133,10 @@ impl Succession {
         let membership_guard = membership_guard.map_err(|_| Error::Overloaded)?;
         // Leadership is confirmed first, because a deposed controller would validate the request
         // against outdated voters.
-        self.proposer.confirm_leadership(Duration::ZERO, CALL_MAX).await?;
+        self.proposer.confirm_leadership(Duration::ZERO, CALL_TIMEOUT).await?;
         // This waits until the lag of every live member is known. A new controller would otherwise
         // mistake the members that have yet to respond for lagging ones.
-        let deadline = Instant::now() + CALL_MAX;
+        let deadline = Instant::now() + CALL_TIMEOUT;
         loop {
             let view = self.view();
             let is_alive = |id: &u64| view.nodes.get(id).is_some_and(|node| node.alive);
@@ -188,7 +188,7 @@ impl Succession {
 
     /// Gives up the role if a voter can take it. Returns whether another node has it now.
     pub(crate) async fn transfer_leadership(&self, criteria: SuccessorCriteria) -> bool {
-        let Ok(_membership_guard) = timeout(CALL_MAX, self.proposer.membership_lock.lock()).await
+        let Ok(_membership_guard) = timeout(CALL_TIMEOUT, self.proposer.membership_lock.lock()).await
         else {
             return false;
         };

@@ -3,10 +3,10 @@
 //! The code is synchronous and takes the time as an argument, so that the simulator can drive it.
 //!
 //! A partition's *position* is its log end, last epoch and flushed offset. As in KIP-227, a request
-//! in a fetch session *lists* only the partitions whose position changed. A *flush report* is a
-//! separate call that tells the leader of newly flushed records, when no fetch carries that. A
-//! partition is *streaming* while it is in sync and each response continues its log where the
-//! previous one ended.
+//! in a fetch session *lists* only the partitions whose position changed. A fetch normally tells
+//! the leader how far the follower has flushed. If no fetch is due, a separate call does that, the
+//! *flush report*. A partition is *streaming* while it is in sync and each response continues its
+//! log where the previous one ended.
 
 use super::Throttle;
 use super::backlog::Backlog;
@@ -88,9 +88,9 @@ struct PartitionFetchState {
     leader_epoch: LeaderEpoch,
     /// The position that was last sent, if the partition is in the session.
     requested: Option<FetchPartition>,
-    /// The request that last listed the partition. Responses to older requests are about another
-    /// position.
-    requested_in: u64,
+    /// The id of the request that last listed the partition. Responses to older requests are about
+    /// another position.
+    listed_in_request: u64,
     /// Which position the next response has to refer to in order to be applied.
     flow: Flow,
     /// The partition is not fetched before this time. It is `i64::MIN` if there is no back-off.
@@ -200,7 +200,7 @@ impl Core {
                 partition,
                 leader_epoch,
                 requested: None,
-                requested_in: 0,
+                listed_in_request: 0,
                 flow: Flow::Requested,
                 backoff_until_ms: i64::MIN,
                 backoff_ms: 0,
@@ -273,12 +273,12 @@ impl Core {
         }
         // The back-off is over, so only the partitions' own deadlines need a wake-up now.
         self.backoff_until_ms = 0;
-        self.end_back_offs(now_ms);
+        self.end_expired_back_offs(now_ms);
         let (has_capacity, may_report) = self.send_permissions();
         if !has_capacity && (!may_report || self.changed.is_empty()) {
             return None;
         }
-        let partitions = self.changed_positions(now_ms);
+        let partitions = self.take_changed_positions(now_ms);
         if partitions.is_empty()
             && !(has_capacity && self.states.values().any(|state| state.requested.is_some()))
         {
@@ -487,7 +487,7 @@ impl Core {
     }
 
     /// Marks the partitions whose back-off is over as changed, so that the next request lists them.
-    fn end_back_offs(&mut self, now_ms: i64) {
+    fn end_expired_back_offs(&mut self, now_ms: i64) {
         while let Some((at_ms, key)) = self.backing_off.first().copied()
             && at_ms <= now_ms
         {
@@ -503,7 +503,7 @@ impl Core {
 
     /// The fetch positions of the changed partitions. Those that cannot be fetched leave the
     /// session.
-    fn changed_positions(&mut self, now_ms: i64) -> Vec<FetchPartition> {
+    fn take_changed_positions(&mut self, now_ms: i64) -> Vec<FetchPartition> {
         let mut listed =
             Vec::with_capacity(self.changed.len().min(REPLICA_PARTITIONS_PER_REQUEST_MAX));
         let throttle = Arc::clone(&self.options.throttle);
@@ -522,7 +522,7 @@ impl Core {
                 state.throttled_at_ms = Some(now_ms);
                 // The wait is capped, because the rate may be raised meanwhile.
                 let until_ms = opens_ms.min(now_ms + THROTTLE_CHECK_MS);
-                self.back_off_until(key, until_ms);
+                self.back_off_partition_until(key, until_ms);
                 continue;
             }
             match state.position(key) {
@@ -536,7 +536,7 @@ impl Core {
                         && is_verified
                         && state.flow == Flow::Streaming(position.end))
                     {
-                        (state.requested_in, state.flow) = (self.next_id, Flow::Requested);
+                        (state.listed_in_request, state.flow) = (self.next_id, Flow::Requested);
                         // The partition is also listed as forgotten, or the leader would continue
                         // after what it has already sent.
                         if self.session_id != 0 {
@@ -549,14 +549,14 @@ impl Core {
                 }
                 // The replica is stopped, or does not follow in this epoch yet. New metadata
                 // settles that.
-                None => self.back_off(key, now_ms),
+                None => self.back_off_partition(key, now_ms),
             }
         }
         listed
     }
 
     /// Takes a partition out of the session until `until_ms`.
-    fn back_off_until(&mut self, key: PartitionId, until_ms: i64) {
+    fn back_off_partition_until(&mut self, key: PartitionId, until_ms: i64) {
         let Some(state) = self.states.get_mut(&key) else { return };
         if state.requested.take().is_some() {
             self.forgotten.insert(key);
@@ -566,11 +566,11 @@ impl Core {
     }
 
     /// Takes a partition out of the session for its next, doubled back-off.
-    fn back_off(&mut self, key: PartitionId, now_ms: i64) {
+    fn back_off_partition(&mut self, key: PartitionId, now_ms: i64) {
         let Some(state) = self.states.get_mut(&key) else { return };
         state.backoff_ms = doubled_backoff(state.backoff_ms);
         let until_ms = now_ms + state.backoff_ms;
-        self.back_off_until(key, until_ms);
+        self.back_off_partition_until(key, until_ms);
     }
 
     /// How long the leader may hold the next fetch: at most until the next back-off ends.
@@ -598,7 +598,7 @@ impl Core {
         is_small: bool,
     ) -> Option<Offset> {
         let key = PartitionId::new(partition_response.topic_id, partition_response.partition);
-        let state = self.states.get_mut(&key).filter(|state| id >= state.requested_in)?;
+        let state = self.states.get_mut(&key).filter(|state| id >= state.listed_in_request)?;
         let mut requested = state.requested.clone()?;
         // Later responses are ignored until the partition is listed again, unless this one is
         // applied and the code below restores `flow`.
@@ -636,7 +636,7 @@ impl Core {
             }
             Err(error) => {
                 purlin_base::debug!(partition = %state.partition.topic_partition(), %error, "not served");
-                self.back_off(key, now_ms);
+                self.back_off_partition(key, now_ms);
                 return None;
             }
         };
@@ -696,21 +696,21 @@ impl Core {
                 self.changed.insert(key);
             }
             // Something else has changed the log, or its corruption is yet to be truncated.
-            Ok(Applied::Stale) => self.back_off(key, now_ms),
+            Ok(Applied::Stale) => self.back_off_partition(key, now_ms),
             Err(FollowError::DiskFull(reason)) => {
                 purlin_base::warn!(
                     partition = %state.partition.topic_partition(), reason,
                     "not replicated until the disk has free space"
                 );
                 state.backlog.interrupt();
-                self.back_off_until(key, now_ms + REPLICA_DISK_FULL_RETRY_MS);
+                self.back_off_partition_until(key, now_ms + REPLICA_DISK_FULL_RETRY_MS);
             }
             Err(FollowError::Refused(reason)) => {
                 purlin_base::error!(
                     partition = %state.partition.topic_partition(), leader = %self.options.leader,
                     reason, "fetching again"
                 );
-                self.back_off(key, now_ms);
+                self.back_off_partition(key, now_ms);
             }
             // The partition reports its own failure to the node.
             Err(FollowError::Stopped(_)) => self.remove(key.topic_id, key.partition),

@@ -1,6 +1,6 @@
-//! Builds SQL conditions with which the PostgreSQL source tells the rows of a partition that it has
-//! published to its topic from those that it has not. This matters after changes that the WAL
-//! omits, such as attaching a partition with rows.
+//! Builds SQL conditions that tell which rows of a table's partition the PostgreSQL source has
+//! already published to its topic. This matters after changes that the WAL omits, such as attaching
+//! a partition with rows.
 //!
 //! The conditions use the rows' transaction ids. `ATTACH PARTITION` locks the new partition, so any
 //! other transaction wrote to it either wholly before, and its rows are *unsent*, or afterwards,
@@ -46,20 +46,20 @@ impl Provenance {
             let query = "SELECT relid::oid FROM pg_partition_tree($1::oid) WHERE isleaf";
             let is_older = horizon.map_or("false".to_owned(), older_than);
             for leaf in client.query(query, &[&oid]).await? {
-                rows.add(changes, leaf.get(0), &format!("NOT ({is_older})"));
+                rows.add_partition(changes, leaf.get(0), &format!("NOT ({is_older})"));
             }
         }
         let all = SetLoggedTrace::load(client, changes).await?;
         for rewrite in &changes.rewritten {
             let matching = all.iter().filter(|trace| trace.partition == rewrite.oid);
-            rows.add(changes, rewrite.oid, &any(matching.map(SetLoggedTrace::rows)));
+            rows.add_partition(changes, rewrite.oid, &any_of(matching.map(SetLoggedTrace::rows)));
         }
         Ok(rows)
     }
 
     /// Adds a partition. All its rows are unsent if none was ever published. Otherwise, those that
     /// meet the SQL condition `doubtful` are doubtful.
-    fn add(&mut self, changes: &PartitionChanges, partition: u32, doubtful: &str) {
+    fn add_partition(&mut self, changes: &PartitionChanges, partition: u32, doubtful: &str) {
         match changes.unwritten.contains(&partition) {
             true => self.unsent.push(format!("tableoid = {partition}")),
             false => self.doubtful.push(format!("tableoid = {partition} AND {doubtful}")),
@@ -68,19 +68,19 @@ impl Provenance {
 
     /// The rows that the topic has never had.
     pub(super) fn unsent_rows(&self) -> String {
-        any(self.unsent.iter().cloned())
+        any_of(self.unsent.iter().cloned())
     }
 
     /// The rows that the topic may lack. Some of them are unsent.
     pub(super) fn doubtful_rows(&self) -> String {
-        any(self.doubtful.iter().cloned())
+        any_of(self.doubtful.iter().cloned())
     }
 }
 
-/// The transaction and commands in which `SET LOGGED` may have rewritten a partition, whose changes
-/// were not in the WAL while it was unlogged. It writes all rows anew, in the command that updates
-/// the partition's row in `pg_class`. That tells it from a `TRUNCATE`, after which rows come in
-/// later commands.
+/// Identifies the transaction and commands in which `SET LOGGED` may have rewritten a partition.
+/// The WAL lacks that partition's changes from the time when it was unlogged. `SET LOGGED` writes
+/// all rows anew, in the command that updates the partition's row in `pg_class`. That tells it from
+/// a `TRUNCATE`, after which rows come in later commands.
 pub(super) struct SetLoggedTrace {
     partition: u32,
     /// The id of the transaction that may have rewritten the partition.
@@ -122,7 +122,7 @@ impl SetLoggedTrace {
                 xid: row.get(2),
                 commands: row.get(3)..=row.get(4),
             }));
-            let table_rewrite_xid = Self::table_rewrite(&traces, changes);
+            let table_rewrite_xid = Self::whole_table_rewrite_xid(&traces, changes);
             all.extend(traces.into_iter().filter(|trace| Some(trace.xid) != table_rewrite_xid));
         }
         Ok(all)
@@ -131,7 +131,7 @@ impl SetLoggedTrace {
     /// Returns the transaction that has rewritten the whole table, if one has. Such a rewrite
     /// leaves traces like those of `SET LOGGED`. It overwrites all older traces, so its own is the
     /// oldest, not counting partitions that were attached afterwards.
-    fn table_rewrite(traces: &[Self], changes: &PartitionChanges) -> Option<u32> {
+    fn whole_table_rewrite_xid(traces: &[Self], changes: &PartitionChanges) -> Option<u32> {
         let oldest = |was_attached: bool| {
             let matching =
                 traces.iter().filter(|trace| changes.was_attached(trace.partition) == was_attached);
@@ -151,21 +151,21 @@ impl SetLoggedTrace {
     fn rows(&self) -> String {
         let first = self.commands.start();
         let last = self.commands.end();
-        format!("{} AND {COMMAND} BETWEEN {first} AND {last}", written_by(&[self.xid]))
+        format!("{} AND {COMMAND_NUMBER} BETWEEN {first} AND {last}", written_by(&[self.xid]))
     }
 }
 
 /// The number of the command that wrote a row, within its transaction. Savepoints share the count.
-const COMMAND: &str = "cmin::text::int8";
+const COMMAND_NUMBER: &str = "cmin::text::int8";
 
-/// The SQL condition for rows whose [`COMMAND`] is reliable. An update or delete overwrites that
-/// number, even if it is rolled back.
-const IS_UNTOUCHED: &str = "xmax = '0'::xid";
+/// The SQL condition for rows whose [`COMMAND_NUMBER`] is reliable. An update or delete overwrites
+/// that number, even if it is rolled back.
+const COMMAND_NUMBER_IS_RELIABLE: &str = "xmax = '0'::xid";
 
 /// How a table became a partition.
 pub(super) struct Attachment {
-    /// The tables that hold its rows and are new to the source's table: itself, or its own
-    /// partitions.
+    /// The OIDs of the newly joined tables that store this partition's rows. That is the partition
+    /// itself, or its own partitions if it has any.
     leaves: Vec<u32>,
     xid: u32,
     /// The number of the command that made it a partition, within the transaction `xid`.
@@ -209,10 +209,10 @@ impl Attachment {
         let Self { xid, command, .. } = self;
         let is_new =
             |leaf: &&u32| self.creation.is_some() || !unverified.may_have_forgotten(**leaf);
-        any(self.leaves.iter().filter(is_new).map(|&leaf| match unverified.writers(leaf) {
+        any_of(self.leaves.iter().filter(is_new).map(|&leaf| match unverified.writers(leaf) {
             None => format!("tableoid = {leaf}"),
             Some(writers) => format!(
-                "tableoid = {leaf} AND ({} OR xmin = '{xid}'::xid AND {IS_UNTOUCHED} AND {COMMAND} < {command})",
+                "tableoid = {leaf} AND ({} OR xmin = '{xid}'::xid AND {COMMAND_NUMBER_IS_RELIABLE} AND {COMMAND_NUMBER} < {command})",
                 older_than(writers.oldest())
             ),
         }))
@@ -228,23 +228,23 @@ impl Attachment {
     ) -> Option<String> {
         let rows = self.leaves.iter().map(|&leaf| {
             let writers = unverified.writers(leaf);
-            let mut sent = writers.map(|writers| self.rows_of(writers)).unwrap_or_default();
+            let mut sent = writers.map(|writers| self.streamed_rows(writers)).unwrap_or_default();
             // The table was created and attached in one transaction, so no other could write to it
             // in between. Only rows from the commands between those two are suspect.
             if let Some(created) = self.creation {
                 let attached = self.command;
                 sent.push(format!(
-                    "{IS_UNTOUCHED} AND ({COMMAND} <= {created} OR {COMMAND} >= {attached})"
+                    "{COMMAND_NUMBER_IS_RELIABLE} AND ({COMMAND_NUMBER} <= {created} OR {COMMAND_NUMBER} >= {attached})"
                 ));
                 sent.extend(writers.and_then(|writers| rows_if_it_was_empty(table, salt, writers)));
             }
-            format!("tableoid = {leaf} AND NOT {}", any(sent))
+            format!("tableoid = {leaf} AND NOT {}", any_of(sent))
         });
-        self.is_attached.then(|| any(rows))
+        self.is_attached.then(|| any_of(rows))
     }
 
     /// Returns SQL conditions for the rows that the stream has delivered.
-    fn rows_of(&self, writers: &PartitionWriters) -> Vec<String> {
+    fn streamed_rows(&self, writers: &PartitionWriters) -> Vec<String> {
         let first = writers.first();
         // No row counts as delivered if the first writer in the stream is older than the
         // attachment. It may have attached the table in a savepoint, or have written to it before
@@ -257,7 +257,7 @@ impl Attachment {
             true => written_by(&[first]),
             false => {
                 format!(
-                    "{} AND {IS_UNTOUCHED} AND {COMMAND} >= {}",
+                    "{} AND {COMMAND_NUMBER_IS_RELIABLE} AND {COMMAND_NUMBER} >= {}",
                     written_by(&[first]),
                     self.command
                 )
@@ -284,7 +284,7 @@ fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &PartitionWriters) 
 }
 
 /// Joins SQL conditions with `OR`. The result is false if there are none.
-fn any(conditions: impl IntoIterator<Item = String>) -> String {
+fn any_of(conditions: impl IntoIterator<Item = String>) -> String {
     let all =
         conditions.into_iter().fold(String::new(), |all, condition| all + " OR " + &condition);
     format!("(false{all})")

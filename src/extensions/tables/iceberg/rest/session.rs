@@ -67,6 +67,7 @@ impl Response {
     }
 
     /// Whether the catalog calls the request itself invalid, so that repeating it is of no use.
+    /// Unlike `is_denial`, this excludes failed logins and throttling.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(self.status.as_u16(), 400 | 406 | 413 | 422) && {
             let body = self.body.to_lowercase();
@@ -74,7 +75,8 @@ impl Response {
         }
     }
 
-    /// Whether the catalog has turned the request away, so that it cannot have taken effect.
+    /// Whether the request certainly had no effect, because it was malformed, unauthorised or
+    /// throttled.
     pub(super) fn is_denial(&self) -> bool {
         matches!(self.status.as_u16(), 400 | 401 | 403 | 419 | 429)
     }
@@ -181,13 +183,13 @@ impl Session {
         wants_credentials: bool,
     ) -> Reply<'a, Response> {
         Box::pin(async move {
-            let token = self.token().await?;
+            let token = self.get_or_fetch_token().await?;
             let response = self.send_once(url, body, token.as_ref(), wants_credentials).await?;
             if !matches!(response.status.as_u16(), 401 | 403 | 419) {
                 return Ok(response);
             }
             let was_issued = self.token.lock().take().is_some();
-            let next = self.token().await?;
+            let next = self.get_or_fetch_token().await?;
             if was_issued || next.as_ref().map(Secret::expose) != token.as_ref().map(Secret::expose)
             {
                 return self.send_once(url, body, next.as_ref(), wants_credentials).await;
@@ -237,7 +239,7 @@ impl Session {
         // The local time is read before the request is sent. If it were read afterwards, a slow
         // response would make the local clock seem ahead of the catalog's.
         let sent_ms = SystemClock.now().0;
-        let response = exchange(request.body(body), &secrets).await.map_err(|cause| {
+        let response = send_and_redact(request.body(body), &secrets).await.map_err(|cause| {
             Error::Outage(format!("cannot reach the catalog {}: {cause}", self.settings.url))
         })?;
         if let Some(date_ms) = response.date_ms.filter(|_| response.status.is_success()) {
@@ -248,7 +250,7 @@ impl Session {
 
     /// The bearer token for the next request, if the login uses one. Fetches a new token if
     /// necessary.
-    async fn token(&self) -> Result<Option<Secret>, Error> {
+    async fn get_or_fetch_token(&self) -> Result<Option<Secret>, Error> {
         if let Some((token, _)) =
             self.token.lock().as_ref().filter(|(_, due)| Instant::now() < *due)
         {
@@ -289,7 +291,7 @@ impl Session {
         let failed = |cause: String| {
             Error::Outage(format!("cannot get a token for the catalog: {cause}; check `token_url`"))
         };
-        let response = exchange(request.body(form), &secrets).await.map_err(failed)?;
+        let response = send_and_redact(request.body(form), &secrets).await.map_err(failed)?;
         if response.status == StatusCode::NOT_FOUND {
             return Err(failed(format!("HTTP {}", response.status)));
         }
@@ -312,7 +314,7 @@ fn secrets_in(headers: &HeaderMap) -> Vec<Secret> {
 
 /// Sends a request. `secrets` are redacted from an error response, because servers quote the
 /// requests that they reject.
-async fn exchange(request: RequestBuilder, secrets: &[Secret]) -> Result<Response, String> {
+async fn send_and_redact(request: RequestBuilder, secrets: &[Secret]) -> Result<Response, String> {
     let response = request.send().await.map_err(http_client::cause)?;
     let status = response.status();
     let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());

@@ -62,9 +62,9 @@ impl ConsumerGroups<'_> {
         is_reassigned || has_revoked
     }
 
-    /// For a member that is already revoking partitions, also revokes those of topics that it no
-    /// longer subscribes to. It would otherwise keep them until that revocation ends. Returns
-    /// `None` if nothing changes.
+    /// Revokes the partitions of topics that the member no longer subscribes to. This applies only
+    /// while it is already revoking others, because it would otherwise keep them until that ends.
+    /// Returns `None` if nothing changes.
     fn revoke_unsubscribed(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) -> Option<()> {
         let Some(Group::Consumer(group)) = self.table.groups.get(name) else { return None };
         let member = group.members.get(id).filter(|member| member.is_revoking())?;
@@ -145,9 +145,10 @@ impl ConsumerGroups<'_> {
         self.table.write(step, &Record::CurrentMember { group, member, value });
     }
 
-    /// For each partition whose offset this commit moves backwards, refuses commits from the
-    /// member's earlier epochs from now on. Without that, a delayed commit from such an epoch could
-    /// undo the rewind. `held_since` has the oldest epoch that may commit each partition.
+    /// Handles an offset commit that moves some partitions' offsets backwards. From now on, those
+    /// partitions refuse commits from the member's earlier epochs. Without that, a delayed commit
+    /// from such an epoch could undo the rewind. `held_since` has the oldest epoch that may commit
+    /// each partition.
     pub(in crate::group) fn record_consumer_rewinds(
         &mut self,
         step: &mut Step<'_>,
@@ -211,11 +212,11 @@ impl ConsumerGroups<'_> {
             return;
         }
         self.delete_member(step, group, id);
-        self.after_members_left(step, group);
+        self.bump_epoch_after_leave(step, group);
     }
 
     /// Raises the group epoch after members left, so that their partitions are reassigned.
-    fn after_members_left(&mut self, step: &mut Step<'_>, name: &Str) {
+    fn bump_epoch_after_leave(&mut self, step: &mut Step<'_>, name: &Str) {
         self.drop_unused_patterns(step, name);
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         // The subscribed topics are not recomputed here. The next heartbeat does that once, for all

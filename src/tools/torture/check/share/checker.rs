@@ -18,11 +18,11 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The tolerance for the rounding of timers, in microseconds.
-const TIMER_SLACK: u64 = 50_000;
+const TIMER_SLACK_US: u64 = 50_000;
 
 /// How long after the start of its epoch a leader may still be setting up its delivery state, in
 /// microseconds.
-const EPOCH_SLACK: u64 = 500_000;
+const EPOCH_SLACK_US: u64 = 500_000;
 
 /// The rule that a history violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,8 +94,8 @@ struct Drained {
     /// The group's final start offset in each partition.
     ends: Vec<i64>,
     records: BTreeMap<RecordPosition, Job>,
-    /// The dead letters of each record: the delivery count, and the id of the job whose value the
-    /// letter carries, if any.
+    /// The dead letters of each record. Each has the delivery count, and a job's id if the letter
+    /// carries that job's value.
     dead_letters: BTreeMap<RecordPosition, Vec<(i16, Option<u64>)>>,
 }
 
@@ -140,7 +140,7 @@ pub(crate) struct History {
     deliveries: BTreeMap<RecordPosition, Vec<Delivery>>,
     acks: BTreeMap<RecordPosition, Vec<Acknowledgement>>,
     /// The latest time at which each session is known to have lived.
-    alive: BTreeMap<Session, u64>,
+    last_alive_at: BTreeMap<Session, u64>,
     /// A time span in which a node certainly led a partition, by partition, node and epoch.
     leader_epochs: BTreeMap<(QueuePartition, i32, i32), (u64, u64)>,
     /// The processes that use receipts.
@@ -223,7 +223,7 @@ impl History {
     }
 
     fn record_session_alive(&mut self, session: Session, time: u64) {
-        let last = self.alive.entry(session).or_default();
+        let last = self.last_alive_at.entry(session).or_default();
         *last = time.max(*last);
     }
 
@@ -276,22 +276,23 @@ impl History {
 
     /// Whether `node` certainly led the partition in one epoch from `from` to `to`. A negative
     /// `node` stands for any.
-    fn has_one_leader(&self, at: RecordPosition, node: i32, from: u64, to: u64) -> bool {
+    fn had_stable_leader(&self, at: RecordPosition, node: i32, from: u64, to: u64) -> bool {
         let partition = (at.0, at.1);
         let last_node = if node < 0 { i32::MAX } else { node };
         let mut leader_epochs = self
             .leader_epochs
             .range((partition, node, i32::MIN)..=(partition, last_node, i32::MAX));
-        leader_epochs.any(|(_, (first, last))| first + EPOCH_SLACK <= from && to <= *last)
+        leader_epochs.any(|(_, (first, last))| first + EPOCH_SLACK_US <= from && to <= *last)
     }
 
     fn has_receipt(&self, current: &Delivery) -> bool {
         self.receipt_users.contains(&current.session.0)
     }
 
-    /// Finds an accept or a renewal of the delivery `current` whose receipt was reported lost
-    /// before its lock expired. Releases, rejects and renewals after an accept are skipped, because
-    /// an earlier attempt or that accept may have ended the lock.
+    /// Looks for a report that the receipt of the delivery `current` was lost before its lock
+    /// expired. Returns the accept or renewal that got this report. Releases, rejects and renewals
+    /// after an accept are skipped, because an earlier attempt or that accept may have ended the
+    /// lock.
     fn find_early_receipt_loss(
         &self,
         queue: &Queue,
@@ -300,7 +301,7 @@ impl History {
         let at = current.job.0;
         let expiry = current.requested + queue.lock_ms * 1_000;
         self.acks_of(at).filter(|ack| ack.session == current.session).find(|ack| {
-            let Some(lost) = ack.lost.filter(|lost| lost + TIMER_SLACK < expiry) else {
+            let Some(lost) = ack.lost.filter(|lost| lost + TIMER_SLACK_US < expiry) else {
                 return false;
             };
             match ack.ack {
@@ -316,17 +317,17 @@ impl History {
     /// The time until which a delivery certainly kept its lock, provided that the leader did not
     /// change.
     fn held_until(&self, queue: &Queue, current: &Delivery) -> u64 {
-        let expiry = (current.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK);
+        let expiry = (current.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK_US);
         let session_acks = self.acks_of(current.job.0).filter(|ack| ack.session == current.session);
         let ends =
             session_acks.filter(|ack| ack.ack != Ack::Renew && ack.sent >= current.requested);
-        let alive = self.alive.get(&current.session).copied().unwrap_or_default();
+        let alive = self.last_alive_at.get(&current.session).copied().unwrap_or_default();
         let limit = if self.has_receipt(current) { expiry } else { expiry.min(alive) };
         ends.map(|ack| ack.sent).fold(limit, u64::min)
     }
 
     /// Whether two deliveries from one partition certainly held their locks at the same time.
-    fn overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
+    fn locks_overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
         let both_received = a.received.max(b.received);
         // The cluster stores the locks of keyed jobs in an ordered queue with waiting jobs, so
         // those locks survive a change of leader.
@@ -343,7 +344,7 @@ impl History {
                 || excludes(a, b)
                 || excludes(b, a)
                 || may_share_node
-                    && self.has_one_leader(
+                    && self.had_stable_leader(
                         a.job.0,
                         a.node.max(b.node),
                         a.requested.min(b.requested),
@@ -377,7 +378,7 @@ impl History {
                 && self
                     .delays
                     .get(&current.job.1)
-                    .is_some_and(|until| current.received + TIMER_SLACK < *until)
+                    .is_some_and(|until| current.received + TIMER_SLACK_US < *until)
             {
                 report(Kind::Early, None, "was delivered before its time");
             }
@@ -385,7 +386,7 @@ impl History {
                 report(Kind::BadRetry, None, "was delivered more often than the limit");
             }
             if let Some(other) =
-                deliveries[..index].iter().find(|delivery| self.overlap(queue, delivery, current))
+                deliveries[..index].iter().find(|delivery| self.locks_overlap(queue, delivery, current))
             {
                 report(Kind::TwoOwners, Some(other.entry), "was locked twice at once");
             }
@@ -396,8 +397,8 @@ impl History {
                 if ack.confirmed.is_none_or(|confirmed| confirmed >= current.requested) {
                     continue;
                 }
-                let is_early = current.received + TIMER_SLACK < ack.sent + queue.backoff_ms * 1_000
-                    && self.has_one_leader(at, current.node, ack.sent, current.received);
+                let is_early = current.received + TIMER_SLACK_US < ack.sent + queue.backoff_ms * 1_000
+                    && self.had_stable_leader(at, current.node, ack.sent, current.received);
                 let (kind, what) = match ack.ack {
                     Ack::Accept => (Kind::Returned, "was delivered after a confirmed accept"),
                     Ack::Reject => (Kind::Returned, "was delivered after a confirmed reject"),
@@ -409,8 +410,9 @@ impl History {
         }
     }
 
-    /// The committed records of a queue that were written, or found below the final start offsets.
-    fn committed(
+    /// The queue's jobs that are known to be committed, each with its entry. Either their write was
+    /// acknowledged, or they were found below the group's final start offsets.
+    fn committed_jobs(
         &self,
         queue: &Queue,
         drained: Option<&Drained>,
@@ -429,10 +431,10 @@ impl History {
     }
 
     /// The jobs that some leader may have compacted away before their delivery.
-    fn replaced(&self, queue: &Queue, drained: &Drained) -> BTreeSet<RecordPosition> {
+    fn maybe_compacted_jobs(&self, queue: &Queue, drained: &Drained) -> BTreeSet<RecordPosition> {
         let latest: BTreeMap<_, i64> =
             drained.records.values().map(|(at, _, key)| ((at.1, *key), at.2)).collect_tree();
-        let mut all = self.committed(queue, Some(drained));
+        let mut all = self.committed_jobs(queue, Some(drained));
         all.retain(|at, (_, (_, _, key))| {
             queue.is_compacted && latest.get(&(at.1, *key)).is_some_and(|last| *last > at.2)
         });
@@ -447,8 +449,8 @@ impl History {
         drained: &Drained,
         report_violation: &mut impl FnMut(Kind, &[u64], String),
     ) {
-        let replaced = self.replaced(queue, drained);
-        for (at, (entry, _)) in self.committed(queue, Some(drained)) {
+        let replaced = self.maybe_compacted_jobs(queue, drained);
+        for (at, (entry, _)) in self.committed_jobs(queue, Some(drained)) {
             let is_finished = self.earliest_possible_ack(at, Ack::Accept).is_some()
                 || drained.dead_letters.contains_key(&at);
             if !replaced.contains(&at) && !is_finished {
@@ -471,7 +473,7 @@ impl History {
         drained: &Drained,
         report_violation: &mut impl FnMut(Kind, &[u64], String),
     ) {
-        let replaced = self.replaced(queue, drained);
+        let replaced = self.maybe_compacted_jobs(queue, drained);
         for (at, letters) in &drained.dead_letters {
             let acks = self.acks_of(*at).map(|ack| ack.entry);
             let entries: Vec<u64> = acks.chain([drained.entry]).collect();
@@ -509,9 +511,9 @@ impl History {
                     current.session == ack.session
                         && current.received <= ack.sent
                         && self.held_until(queue, current) == ack.sent
-                        && confirmed + TIMER_SLACK < current.requested + queue.lock_ms * 1_000
+                        && confirmed + TIMER_SLACK_US < current.requested + queue.lock_ms * 1_000
                         && (self.has_receipt(current)
-                            || self.has_one_leader(*at, current.node, current.requested, confirmed))
+                            || self.had_stable_leader(*at, current.node, current.requested, confirmed))
                 })
             };
             if self.acks_of(*at).any(|ack| ack.ack == Ack::Accept && is_in_time(ack)) {
@@ -529,7 +531,7 @@ impl History {
         report_violation: &mut impl FnMut(Kind, &[u64], String),
     ) {
         let mut keys: BTreeMap<RecordPosition, Option<u64>> = self
-            .committed(queue, drained)
+            .committed_jobs(queue, drained)
             .into_iter()
             .map(|(at, (_, job))| (at, job.2))
             .collect_tree();
@@ -552,7 +554,7 @@ impl History {
             };
             let overlapping_entries = self.deliveries_of(at).find_map(|current| {
                 Some([
-                    earlier.clone().find(|delivery| self.overlap(queue, delivery, current))?.entry,
+                    earlier.clone().find(|delivery| self.locks_overlap(queue, delivery, current))?.entry,
                     current.entry,
                 ])
             });

@@ -23,12 +23,12 @@ use purlin_base::types::PartitionId;
 
 /// How long a fetch waits for memory, if it asked for no longer wait itself.
 const MEMORY_WAIT_MS: u64 = 1_000;
-/// How long a `FetchKind::Watch` fetch that found records delays waking the next waiting fetch.
-/// This gives the watching client time to acquire the records, which other members would otherwise
-/// always take first.
-const WATCH_TURN_MS: u64 = 20;
+/// After a `FetchKind::Watch` fetch has found records, the next waiting fetch is woken only after
+/// this time. This gives the watching client time to acquire the records, which other members would
+/// otherwise always take first.
+const WATCH_HEAD_START_MS: u64 = 20;
 
-/// How a fetch relates to the records that it finds.
+/// Whether a fetch acquires the records that it finds, and what holds their locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FetchKind {
     /// The fetch acquires records, and a share session holds their locks.
@@ -86,21 +86,21 @@ pub(super) struct PartitionFetch {
     is_new: bool,
     /// The partition's queue once it is loaded, and this fetch's place among its waiters.
     queue: Option<(Arc<Queue>, Waiting)>,
-    /// Whether the last call of `prepare` found records to deliver.
+    /// Whether the last call of `refresh_has_records` found records to deliver.
     has_records: bool,
     /// Whether the fetch must poll, because nothing will wake it for this partition.
     needs_poll: bool,
     /// Why the last attempt acquired no records although there may be some. This error does not end
     /// the fetch early. Clients would otherwise retry in a tight loop while the object store with
     /// tiered records is down.
-    unreadable: Option<Error>,
+    deferred_error: Option<Error>,
 }
 
 impl PartitionFetch {
     /// Finds out whether the partition has records that this node may deliver.
-    async fn prepare(&mut self, scope: &ShareRequest<'_>, wake: &Arc<Notify>) {
+    async fn refresh_has_records(&mut self, scope: &ShareRequest<'_>, wake: &Arc<Notify>) {
         (self.has_records, self.needs_poll) = (false, false);
-        self.unreadable = None;
+        self.deferred_error = None;
         // This is checked each time, so that a revoked ACL also reaches a fetch that waits.
         if let Err(refusal) = scope.resolve(self.id) {
             self.outcome = Some(Err(refusal));
@@ -162,7 +162,7 @@ impl PartitionFetch {
     }
 
     /// The partition's queue, if it has records to acquire.
-    fn ready(&self) -> Option<Arc<Queue>> {
+    fn queue_with_records(&self) -> Option<Arc<Queue>> {
         self.queue.as_ref().filter(|_| self.has_records).map(|(queue, _)| Arc::clone(queue))
     }
 }
@@ -180,7 +180,7 @@ pub(super) async fn acquire(
         queue: None,
         has_records: false,
         needs_poll: false,
-        unreadable: None,
+        deferred_error: None,
     };
     let mut slots: Vec<PartitionFetch> = scope.member.partitions.iter().map(slot).collect();
     let wake = Arc::new(Notify::new());
@@ -188,7 +188,7 @@ pub(super) async fn acquire(
     while !slots.is_empty() {
         let mut preparations = Vec::with_capacity(slots.len());
         for slot in &mut slots {
-            preparations.push(slot.prepare(scope, &wake));
+            preparations.push(slot.refresh_has_records(scope, &wake));
         }
         join_all(preparations).await;
         // The fetch ends if its session was replaced, because records acquired now would stay
@@ -201,7 +201,7 @@ pub(super) async fn acquire(
         if params.kind == FetchKind::Watch {
             report_ready_partitions(&mut slots);
         } else if slots.iter().any(|slot| slot.has_records)
-            && (is_last || has_enough(&slots, params))
+            && (is_last || has_min_bytes(&slots, params))
         {
             // A batch that is larger than all limits is returned alone, so memory for one batch is
             // reserved.
@@ -226,7 +226,7 @@ pub(super) async fn acquire(
     }
     for slot in &mut slots {
         slot.queue = None;
-        if let Some(error) = slot.unreadable.take().filter(|_| slot.outcome.is_none()) {
+        if let Some(error) = slot.deferred_error.take().filter(|_| slot.outcome.is_none()) {
             slot.fail(scope, error);
         }
     }
@@ -234,7 +234,7 @@ pub(super) async fn acquire(
 }
 
 /// Gives each partition that has records an empty outcome, so that the response lists it. The next
-/// fetches that wait on those partitions are woken only after `WATCH_TURN_MS`.
+/// fetches that wait on those partitions are woken only after `WATCH_HEAD_START_MS`.
 fn report_ready_partitions(slots: &mut [PartitionFetch]) {
     let mut turns = Vec::new();
     for slot in slots.iter_mut().filter(|slot| slot.has_records) {
@@ -243,17 +243,17 @@ fn report_ready_partitions(slots: &mut [PartitionFetch]) {
     }
     if !turns.is_empty() {
         drop(spawn::spawn("share watch", async move {
-            sleep(Duration::from_millis(WATCH_TURN_MS)).await;
+            sleep(Duration::from_millis(WATCH_HEAD_START_MS)).await;
             drop(turns);
         }));
     }
 }
 
 /// Whether the ready partitions have the fetch's minimum number of bytes.
-fn has_enough(slots: &[PartitionFetch], params: &AcquireParams) -> bool {
+fn has_min_bytes(slots: &[PartitionFetch], params: &AcquireParams) -> bool {
     let mut missing = params.bytes_min;
     params.bytes_min <= 1
-        || slots.iter().filter_map(PartitionFetch::ready).any(|queue| {
+        || slots.iter().filter_map(PartitionFetch::queue_with_records).any(|queue| {
             // An error counts as enough, so that taking the records reports it.
             missing = missing.saturating_sub(queue.bytes_ready(missing).unwrap_or(missing));
             missing == 0
@@ -273,7 +273,7 @@ async fn reserve_and_acquire(
     let until = params.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
     let Ok(mut lease) = timeout_at(until, reserving).await else {
         let ready = slots.iter_mut().filter(|slot| slot.has_records);
-        ready.for_each(|slot| slot.unreadable = Some(Error::Unavailable));
+        ready.for_each(|slot| slot.deferred_error = Some(Error::Unavailable));
         return Ok(None);
     };
     let batch = &Arc::new(BatchLimit::default());
@@ -287,7 +287,7 @@ async fn reserve_and_acquire(
     };
     let mut total = 0;
     for slot in &mut *slots {
-        let Some(queue) = slot.ready() else { continue };
+        let Some(queue) = slot.queue_with_records() else { continue };
         match queue.acquire_records(scope.member.owner, limits).await {
             Ok(fetched) if fetched.records > 0 => {
                 total += fetched.batches.len();
@@ -302,13 +302,13 @@ async fn reserve_and_acquire(
                 }
             }
             Ok(fetched) if fetched.has_more => {
-                slot.unreadable = Some(Error::Unavailable);
+                slot.deferred_error = Some(Error::Unavailable);
                 wake.notify_one();
             }
-            Ok(fetched) if fetched.is_downloading => slot.unreadable = Some(Error::Downloading),
+            Ok(fetched) if fetched.is_downloading => slot.deferred_error = Some(Error::Downloading),
             Ok(_) => {}
             Err(error @ Error::Storage(_)) => {
-                (slot.unreadable, slot.needs_poll) = (Some(error), true)
+                (slot.deferred_error, slot.needs_poll) = (Some(error), true)
             }
             Err(error) => slot.fail(scope, error),
         }
@@ -318,7 +318,7 @@ async fn reserve_and_acquire(
     }
     lease.shrink_to(total);
     for slot in slots {
-        if let (Some(queue), Some(Ok(fetched))) = (slot.ready(), &mut slot.outcome)
+        if let (Some(queue), Some(Ok(fetched))) = (slot.queue_with_records(), &mut slot.outcome)
             && let Err(error) = queue.wait_for_stored_locks(scope.member.owner, fetched).await
         {
             slot.outcome = None;
