@@ -33,17 +33,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The shortest time for which a stopping node keeps voting, so that nodes that stop with it can
-/// commit their last uploads to the bucket (the object store for tiering and backups).
+/// A stopping node keeps voting for at least this long. Other nodes that stop at the same time need
+/// its vote to commit their last uploads to the bucket (the object store for tiering and backups).
 const FLUSH_LINGER_MS: u64 = 2_000;
 
 /// How long threads that wait for a disk may hold up the end of the process.
-const RUNTIME_STOP_MAX: Duration = Duration::from_secs(5);
+const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a stop checks whether logs are still being opened.
-const OPENING_POLL: Duration = Duration::from_millis(10);
+const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a start brings up, and a stop has to end, besides the runtimes.
+/// The components of a running node, apart from its runtimes.
 #[derive(Debug)]
 pub(super) struct Parts {
     /// Opens, configures and deletes this node's partitions as the metadata says.
@@ -84,9 +84,9 @@ pub struct RunningNode {
     data: Runtime,
     parts: Parts,
     /// Tells the client port to drain and close its connections.
-    clients: Trigger,
+    stop_clients: Trigger,
     /// The task of the client port, which serves Kafka clients.
-    serving: Task,
+    client_port_task: Task,
 }
 
 impl fmt::Debug for RunningNode {
@@ -128,10 +128,10 @@ impl RunningNode {
         control: Runtime,
         data: Runtime,
         parts: Parts,
-        clients: Trigger,
-        serving: Task,
+        stop_clients: Trigger,
+        client_port_task: Task,
     ) -> Self {
-        Self { dir, kafka, rpc, admin, control, data, parts, clients, serving }
+        Self { dir, kafka, rpc, admin, control, data, parts, stop_clients, client_port_task }
     }
 
     /// The line for stdout: `ready kafka=… rpc=… admin=… node=… cluster=…`, with the addresses
@@ -208,7 +208,7 @@ impl RunningNode {
                     None
                 }
                 error = self.parts.broker.ended() => Some(error),
-                what = first_to_end(&mut self.serving, &mut self.parts.tasks) => {
+                what = first_to_end(&mut self.client_port_task, &mut self.parts.tasks) => {
                     Some(Error::Unclean(format!("the {what} ended by itself")))
                 }
             }
@@ -245,7 +245,7 @@ impl RunningNode {
     /// # Errors
     /// When something could not be flushed or closed; the next start then recovers.
     pub fn stop(self) -> Result<(), Error> {
-        let Self { dir, control, data, parts, clients, serving, .. } = self;
+        let Self { dir, control, data, parts, stop_clients, client_port_task, .. } = self;
         let has_served = parts.vitals.is_serving();
         let can_hand_over = has_served && !parts.quorum.is_without_quorum();
         parts.vitals.enter(Phase::Stopping);
@@ -258,10 +258,10 @@ impl RunningNode {
         let (flush_deadline, ()) =
             control.block_on(async { tokio::join!(leaving, parts.http.stop()) });
         control.block_on(parts.metadata.handover().resign());
-        clients.begin();
+        stop_clients.begin();
         let timeout = Duration::from_millis(STOP_MS_MAX);
         control.block_on(async {
-            if !serving.is_finished() && tokio::time::timeout(timeout, serving).await.is_err() {
+            if !client_port_task.is_finished() && tokio::time::timeout(timeout, client_port_task).await.is_err() {
                 purlin_base::warn!("clients were still connected after {STOP_MS_MAX} ms");
             }
             if let Some(flush_deadline) = flush_deadline
@@ -279,7 +279,7 @@ impl RunningNode {
             for task in parts.tasks {
                 if !task.is_finished() {
                     // A task that hangs must not keep the logs from being closed.
-                    let _ = tokio::time::timeout(RUNTIME_STOP_MAX, task).await;
+                    let _ = tokio::time::timeout(RUNTIME_STOP_TIMEOUT, task).await;
                 }
             }
         });
@@ -298,8 +298,8 @@ impl RunningNode {
                 failures.push(error.to_string());
             }
         }
-        data.shutdown_timeout(RUNTIME_STOP_MAX);
-        control.shutdown_timeout(RUNTIME_STOP_MAX);
+        data.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
+        control.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
         // Only now may another process take the directory.
         drop(dir);
         if failures.is_empty() {
@@ -359,7 +359,7 @@ async fn await_open_logs(reconciler: &Reconciler) -> bool {
         {
             return can_stop_cleanly;
         }
-        tokio::time::sleep(OPENING_POLL).await;
+        tokio::time::sleep(OPENING_POLL_INTERVAL).await;
     }
     purlin_base::warn!("partitions are still being opened; the next start recovers them");
     false
@@ -382,8 +382,8 @@ async fn await_bucket(parts: &Parts, deadline: Instant) -> bool {
     parts.extensions.tiering.bucket().is_some()
 }
 
-/// Uploads the data that a restore from the bucket would otherwise lack, while this node still
-/// votes and is in sync.
+/// Uploads the data that a restore from the bucket would otherwise lack. This runs while the node
+/// still votes and is in sync.
 async fn flush_to_bucket(parts: &Parts, deadline: Instant) {
     let image = parts.metadata.image();
     let is_needed =
@@ -403,10 +403,10 @@ async fn flush_to_bucket(parts: &Parts, deadline: Instant) {
 }
 
 /// Waits for the first task that ends although nobody asked it to.
-async fn first_to_end(serving: &mut Task, tasks: &mut [Task]) -> &'static str {
+async fn first_to_end(client_port_task: &mut Task, tasks: &mut [Task]) -> &'static str {
     let others = futures::future::select_all(tasks.iter_mut());
     tokio::select! {
-        _ = serving => "client port",
+        _ = client_port_task => "client port",
         _ = others => "background work",
     }
 }

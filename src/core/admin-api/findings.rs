@@ -599,8 +599,8 @@ table! {
 /// The most items that one finding names.
 const FINDING_ITEMS_MAX: usize = 5;
 
-/// A finding that names the first few of `items`, after the description `what` and before the
-/// remedy `next`. Returns `None` without items.
+/// Makes a finding that lists the first few of `items`. Its message has the form `what: items;
+/// next`, where `next` is the remedy. Returns `None` if there are no items.
 pub fn listing(code: Code, what: &str, mut items: Vec<String>, next: &str) -> Option<Finding> {
     items.sort_dyn();
     let omitted = items.len().saturating_sub(FINDING_ITEMS_MAX);

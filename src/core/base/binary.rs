@@ -104,25 +104,25 @@ impl<'de, C: Config> Decoder<'de, C> {
     }
 
     #[inline]
-    fn primitive<T: Decode<()>>(&mut self) -> Result<T, Error> {
+    fn read_primitive<T: Decode<()>>(&mut self) -> Result<T, Error> {
         Ok(T::decode(&mut self.0)?)
     }
 
     #[inline]
-    fn borrowed<T: BorrowDecode<'de, ()>>(&mut self) -> Result<T, Error> {
+    fn read_borrowed<T: BorrowDecode<'de, ()>>(&mut self) -> Result<T, Error> {
         Ok(T::borrow_decode(&mut self.0)?)
     }
 
     /// The items of a tuple or a struct, whose `count` comes from the type and so can be trusted.
     #[inline]
-    fn fields(&mut self, count: usize) -> Items<'_, 'de, C> {
+    fn fixed_items(&mut self, count: usize) -> Items<'_, 'de, C> {
         Items { decoder: self, remaining: count, is_count_plausible: true }
     }
 
     /// The items of a sequence or a map, whose count comes from the input.
     #[inline]
-    fn counted(&mut self) -> Result<Items<'_, 'de, C>, Error> {
-        let count = self.primitive()?;
+    fn length_prefixed_items(&mut self) -> Result<Items<'_, 'de, C>, Error> {
+        let count = self.read_primitive()?;
         let is_count_plausible = self.has_remaining(count);
         Ok(Items { decoder: self, remaining: count, is_count_plausible })
     }
@@ -132,7 +132,7 @@ macro_rules! primitives {
     ($($method:ident => $visit:ident,)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.$visit(self.primitive()?)
+            visitor.$visit(self.read_primitive()?)
         }
     )*};
 }
@@ -164,23 +164,23 @@ impl<'de, C: Config> de::Deserializer<'de> for &mut Decoder<'de, C> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_borrowed_str(self.borrowed()?)
+        visitor.visit_borrowed_str(self.read_borrowed()?)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_string(self.borrowed::<&str>()?.to_owned())
+        visitor.visit_string(self.read_borrowed::<&str>()?.to_owned())
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_borrowed_bytes(self.borrowed()?)
+        visitor.visit_borrowed_bytes(self.read_borrowed()?)
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_byte_buf(self.borrowed::<&[u8]>()?.to_vec())
+        visitor.visit_byte_buf(self.read_borrowed::<&[u8]>()?.to_vec())
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.primitive()? { visitor.visit_some(self) } else { visitor.visit_none() }
+        if self.read_primitive()? { visitor.visit_some(self) } else { visitor.visit_none() }
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -204,11 +204,11 @@ impl<'de, C: Config> de::Deserializer<'de> for &mut Decoder<'de, C> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.counted()?)
+        visitor.visit_seq(self.length_prefixed_items()?)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(self.counted()?)
+        visitor.visit_map(self.length_prefixed_items()?)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(
@@ -216,7 +216,7 @@ impl<'de, C: Config> de::Deserializer<'de> for &mut Decoder<'de, C> {
         count: usize,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.fields(count))
+        visitor.visit_seq(self.fixed_items(count))
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -225,7 +225,7 @@ impl<'de, C: Config> de::Deserializer<'de> for &mut Decoder<'de, C> {
         count: usize,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.fields(count))
+        visitor.visit_seq(self.fixed_items(count))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -234,7 +234,7 @@ impl<'de, C: Config> de::Deserializer<'de> for &mut Decoder<'de, C> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.fields(names.len()))
+        visitor.visit_seq(self.fixed_items(names.len()))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -256,7 +256,7 @@ impl<'de, C: Config> de::EnumAccess<'de> for &mut Decoder<'de, C> {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let index = U32Deserializer::<Error>::new(self.primitive()?);
+        let index = U32Deserializer::<Error>::new(self.read_primitive()?);
         Ok((seed.deserialize(index)?, self))
     }
 }
@@ -273,7 +273,7 @@ impl<'de, C: Config> de::VariantAccess<'de> for &mut Decoder<'de, C> {
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.fields(count))
+        visitor.visit_seq(self.fixed_items(count))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -281,7 +281,7 @@ impl<'de, C: Config> de::VariantAccess<'de> for &mut Decoder<'de, C> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.fields(names.len()))
+        visitor.visit_seq(self.fixed_items(names.len()))
     }
 }
 

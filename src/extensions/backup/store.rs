@@ -1,8 +1,8 @@
 //! The manifests of a backup, in a directory or a bucket.
 //!
 //! A backup consists of numbered *snapshots* of a cluster, whose records are in files called
-//! *chunks*. The *manifests* are the index of the snapshots, one file that describes each snapshot,
-//! and the *checkpoint*, which describes a snapshot that is still being taken.
+//! *chunks*. There are three kinds of *manifests*. The index lists the snapshots. Each snapshot has
+//! a file that describes it. The *checkpoint* describes a snapshot that is still being taken.
 //!
 //! Invariant: a file is durable before a manifest names it, and is removed only after no manifest
 //! does. A manifest is replaced atomically.
@@ -161,7 +161,8 @@ impl Store {
         self.read(&self.root.join(INDEX)).await
     }
 
-    /// The index of this cluster's backup, which is started if the directory has none.
+    /// Reads the index, or creates an empty one if there is none. Fails if the backup belongs to
+    /// another cluster.
     pub(super) async fn index_for(&self, cluster: &str) -> Result<Index, Error> {
         if !self.exists(INDEX).await? {
             let index = Index { cluster: cluster.to_owned(), snapshots: Vec::new() };

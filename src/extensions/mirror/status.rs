@@ -2,9 +2,9 @@
 //! console, health and metrics.
 //!
 //! A `Task` is the context for work on one mirror. A `Link` is the stored state of one mirrored
-//! topic, and a partition's *fork* is the offset at which its copying ended. The *director* is the
-//! node, the controller, that runs a mirror's cluster-wide jobs. *Readiness* lists what a failover
-//! would lack, and a *waiver* is such a gap that the operator accepts.
+//! topic, and a partition's *fork* is the offset at which its copying ended. The *director* runs a
+//! mirror's cluster-wide jobs, on the controller. *Readiness* lists what a failover would lack, and
+//! a *waiver* is such a gap that the operator accepts.
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 const LAGGING_MS: i64 = 60_000;
 /// How long a partition's status goes on saying that the source deleted offsets before they were
 /// copied.
-const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
+const SKIPPED_OFFSETS_REPORT_MS: i64 = 24 * 3_600_000;
 
 /// Names a partition as `topic-index`.
 pub(super) fn label(image: &Image, id: PartitionId) -> String {
@@ -47,8 +47,8 @@ pub(super) fn stop_cause(task: &Task, id: PartitionId) -> Option<String> {
         .clone()
 }
 
-/// This node's progress, without what it reported in an earlier leader epoch or as a former
-/// controller.
+/// This node's progress on the mirror. It leaves out partitions whose leader epoch has changed
+/// since. It has the director's problems only while this node is the director.
 pub(super) fn local(task: &Task) -> MirrorProgress {
     let mut mirror_progress = task.with_progress(|mirror_progress| mirror_progress.clone());
     let image = task.node.image();
@@ -87,7 +87,7 @@ struct RowBuilder<'a> {
 }
 
 impl RowBuilder<'_> {
-    fn partition(&self, topic: &Topic, link: &Link, index: PartitionIndex) -> PartitionRow {
+    fn partition_row(&self, topic: &Topic, link: &Link, index: PartitionIndex) -> PartitionRow {
         let progress = self.mirror_progress.partitions.get(&PartitionId::new(topic.id, index));
         let no_checkpoint = Checkpoint::default();
         let fork = link.forks.get(&index);
@@ -125,7 +125,7 @@ impl RowBuilder<'_> {
         let skipped = checkpoint
             .skipped
             .as_ref()
-            .filter(|skipped| self.now.since(skipped.1).0 < SKIP_REPORT_MS)
+            .filter(|skipped| self.now.since(skipped.1).0 < SKIPPED_OFFSETS_REPORT_MS)
             .map(|(range, _)| {
                 format!(
                     "the source deleted offsets {} to {} before they were copied",
@@ -156,9 +156,9 @@ impl RowBuilder<'_> {
         }
     }
 
-    fn topic(&self, topic: &Topic, link: &Link) -> TopicRow {
+    fn topic_row(&self, topic: &Topic, link: &Link) -> TopicRow {
         let partitions: Vec<_> =
-            topic.partitions().map(|(index, _)| self.partition(topic, link, index)).collect();
+            topic.partitions().map(|(index, _)| self.partition_row(topic, link, index)).collect();
         TopicRow {
             topic: topic.name.to_string(),
             source_topic_id: link.source_id.unwrap_or(topic.id).to_string(),
@@ -176,7 +176,7 @@ impl RowBuilder<'_> {
 }
 
 /// Lists each distinct problem once, with the first partition that has it.
-fn problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
+fn distinct_problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
     let mut by_cause = BTreeMap::new();
     for topic in topics {
         for (row, cause) in topic
@@ -206,9 +206,9 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
     let mirror_progress = gather(task).await;
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
-    let view = RowBuilder { mirror, mirror_progress: &mirror_progress, now: task.now() };
+    let row_builder = RowBuilder { mirror, mirror_progress: &mirror_progress, now: task.now() };
     let mut topics: Vec<_> =
-        image.state().mirrored(&task.name).map(|(topic, link)| view.topic(topic, link)).collect();
+        image.state().mirrored(&task.name).map(|(topic, link)| row_builder.topic_row(topic, link)).collect();
     topics.sort_dyn_by(|a, b| a.topic.cmp(&b.topic));
     let mirror_state = match mirror.intake {
         Intake::Closed if mirror.holds_registry => State::CuttingOver,
@@ -241,7 +241,7 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
             .problems
             .into_values()
             .flatten()
-            .chain(problems(&topics).take(ROWS_MAX))
+            .chain(distinct_problems(&topics).take(ROWS_MAX))
             .collect(),
         topics,
     })
@@ -285,9 +285,9 @@ impl Overview {
         let mut all = Self::default();
         for (name, mirror) in image.state().mirrors().all() {
             let task = Task::new(node, name);
-            let view = RowBuilder { mirror, mirror_progress: &local(&task), now: task.now() };
-            all.bytes.push(([name.clone()], view.mirror_progress.bytes));
-            for (job, problems) in &view.mirror_progress.problems {
+            let row_builder = RowBuilder { mirror, mirror_progress: &local(&task), now: task.now() };
+            all.bytes.push(([name.clone()], row_builder.mirror_progress.bytes));
+            for (job, problems) in &row_builder.mirror_progress.problems {
                 let list =
                     if *job == DirectorJob::Watch { &mut all.written } else { &mut all.incomplete };
                 list.extend(problems.iter().map(|problem| format!("mirror {name} ({problem})")));
@@ -299,7 +299,7 @@ impl Overview {
                     .partitions()
                     .filter(|partition| partition.1.leader == Some(node.host.node))
                 {
-                    all.add(name, topic.name.as_str(), &view.partition(topic, link, index));
+                    all.add(name, topic.name.as_str(), &row_builder.partition_row(topic, link, index));
                 }
             }
         }

@@ -51,7 +51,7 @@ struct BoundListener {
 
 /// Loads the certificate of a TLS listener. With `built_in`, only a certificate from the cluster's
 /// built-in CA is loaded, and otherwise only one that the operator supplied.
-fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor>>, config::Error> {
+fn load_acceptor(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor>>, config::Error> {
     let Some(tls) = listener.security.tls.as_ref().filter(|tls| tls.is_built_in == built_in) else {
         return Ok(None);
     };
@@ -77,7 +77,7 @@ fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor
 pub fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
     web_ports::hosts(config)?;
     let listeners = config.listeners().unwrap_or_default();
-    listeners.iter().try_for_each(|listener| load(listener, false).map(drop))
+    listeners.iter().try_for_each(|listener| load_acceptor(listener, false).map(drop))
 }
 
 impl Listeners {
@@ -94,7 +94,7 @@ impl Listeners {
                 socket: Some(socket),
                 address,
                 advertised: advertise::advertised(&config.bind, config.advertise.as_ref(), address),
-                acceptor: load(&config, false)?,
+                acceptor: load_acceptor(&config, false)?,
                 tokens: tokens.map(TokenValidator::new),
                 config,
             });
@@ -111,7 +111,7 @@ impl Listeners {
     /// once it is a member of the cluster.
     pub(crate) fn load_built_in(&mut self) -> Result<(), Error> {
         for bound in self.kafka.iter_mut().filter(|bound| bound.acceptor.is_none()) {
-            bound.acceptor = load(&bound.config, true)?;
+            bound.acceptor = load_acceptor(&bound.config, true)?;
         }
         Ok(())
     }

@@ -40,7 +40,7 @@ pub(super) fn create(
     };
     let mut results = Vec::with_capacity(command.topics.len());
     let mut created = Vec::new();
-    let mut load = ReplicaCounts::default();
+    let mut replica_counts = ReplicaCounts::default();
     for new in command.topics {
         let name = new.name.clone();
         let outcome = if name_counts.get(&name).is_some_and(|count| *count > 1) {
@@ -49,7 +49,7 @@ pub(super) fn create(
                 "the topic is named more than once in one request",
             ))
         } else {
-            create_one(&mut copy, &mut load, new, defaults)
+            create_one(&mut copy, &mut replica_counts, new, defaults)
         };
         let outcome = outcome.map(|(topic, configs)| {
             let response = CreatedTopic {
@@ -87,10 +87,11 @@ struct Defaults {
     now: TimestampMs,
 }
 
-/// Creates one topic in `state`. `load` counts the replicas on each node during the command.
+/// Creates one topic in `state`. `replica_counts` counts the replicas on each node during the
+/// command.
 fn create_one(
     state: &mut State,
-    load: &mut ReplicaCounts,
+    replica_counts: &mut ReplicaCounts,
     mut new: NewTopic,
     defaults: Defaults,
 ) -> Result<(Topic, ConfigMap), Refusal> {
@@ -105,16 +106,16 @@ fn create_one(
     let replenish_to = replenish::take_target(state, &mut new, defaults.is_factor_configured)?;
     let configs = check_configs(state, &name, &new.configs)?;
     let partitions = if new.assignments.is_empty() {
-        placed_partitions(state, load, &new, defaults)?
+        auto_placed_partitions(state, replica_counts, &new, defaults)?
     } else {
-        assigned_partitions(state, &new)?
+        manually_assigned_partitions(state, &new)?
     };
     check_bounds(state, partitions.len())?;
     if new.id.is_zero() || state.topic_names.contains_key(&new.id) {
         // The proposer generates random ids, so this is its mistake, not a client's.
         return Err(Refusal::new(RefusalKind::InvalidRequest, "the topic id is not a new one"));
     }
-    load.add(state, &new.name, &partitions)?;
+    replica_counts.add(state, &new.name, &partitions)?;
     // Leader epochs start above those of a deleted topic with the same name.
     let first_epoch = state.first_epochs.of(name.as_str());
     let topic = Topic {
@@ -196,9 +197,9 @@ fn check_configs(
 }
 
 /// The partitions of a new topic whose replicas the controller chooses.
-fn placed_partitions(
+fn auto_placed_partitions(
     state: &State,
-    load: &mut ReplicaCounts,
+    replica_counts: &mut ReplicaCounts,
     new: &NewTopic,
     defaults: Defaults,
 ) -> Result<Vec<Partition>, Refusal> {
@@ -223,11 +224,11 @@ fn placed_partitions(
     check_bounds(state, count)?;
     let request =
         partitions::PlacementRequest { topic: &new.name, id: new.id, first: 0, count, factor };
-    partitions::place_new(state, load, &request)
+    partitions::place_new(state, replica_counts, &request)
 }
 
 /// The partitions of a new topic whose replicas the request lists.
-fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
+fn manually_assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
     let invalid = |what: &str| {
         let message = format!("where replicas are given by hand, the {what} must be -1");
         Err(Refusal::new(RefusalKind::InvalidRequest, message))

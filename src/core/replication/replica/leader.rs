@@ -30,7 +30,7 @@ pub struct Progress {
     /// The follower's current broker epoch; `None` while it is fenced or unknown.
     pub broker_epoch: Option<BrokerEpoch>,
     /// The broker epoch in which this progress was reported. It is kept during fencing.
-    registration: Option<BrokerEpoch>,
+    reported_in_broker_epoch: Option<BrokerEpoch>,
     /// The end of its log; `None` until it fetched in this epoch.
     pub end: Option<Offset>,
     /// The offset below which the follower's log is on disk.
@@ -39,12 +39,13 @@ pub struct Progress {
     pub caught_up_ms: i64,
     /// The leader's log end at an earlier fetch of this follower, and the time of that fetch. Once
     /// the follower reaches that offset, it counts as having been caught up at that time.
-    last_fetch: Option<(Offset, i64)>,
+    leader_end_at_earlier_fetch: Option<(Offset, i64)>,
     /// Whether the follower has fetched from below its earlier log end, which means that it lost
     /// records. A flush report from before the loss may still arrive, so such reports are ignored
     /// until a fetch has shown progress.
-    fell_back: bool,
-    /// When a periodic check first saw unflushed records, since `flushed` last changed.
+    has_lost_records: bool,
+    /// When a periodic check first saw that the follower has unflushed records. It is reset
+    /// whenever `flushed` advances.
     unflushed_since_ms: Option<i64>,
     /// Whether `unflushed_since_ms` is longer ago than `replica.lag.time.max.ms`.
     pub(super) flush_overdue: bool,
@@ -95,9 +96,9 @@ impl Leader {
         self.isr.counts(node)
     }
 
-    /// The log end offset of a follower that cannot be elected, because it is in neither the ISR,
-    /// nor a pending proposal, nor the eligible leader replicas (KIP-966). No commit depends on
-    /// what it has above that offset. `None` for any other follower, or if the offset is unknown.
+    /// The log end offset of a follower that cannot be elected. No commit depends on what it has
+    /// above that offset. Returns `None` if the offset is unknown, or if the follower is in the
+    /// ISR, a pending proposal or the eligible leader replicas (KIP-966).
     #[must_use]
     pub fn unneeded_above(&self, follower: NodeId) -> Option<Offset> {
         let counts = self.waits_for(follower) || self.isr.elr.contains(&follower);
@@ -134,12 +135,12 @@ impl Progress {
         // A new leader gives everybody the full lag time before it proposes a smaller ISR.
         Self {
             broker_epoch,
-            registration: broker_epoch,
+            reported_in_broker_epoch: broker_epoch,
             end: None,
             flushed: None,
             caught_up_ms: now_ms,
-            last_fetch: None,
-            fell_back: false,
+            leader_end_at_earlier_fetch: None,
+            has_lost_records: false,
             unflushed_since_ms: None,
             flush_overdue: false,
             catch_up: CatchUp::default(),
@@ -148,7 +149,7 @@ impl Progress {
 
     /// Whether a flush report would count. Otherwise the follower must repeat it in a fetch.
     pub(crate) fn accepts_reports(&self) -> bool {
-        self.end.is_some() && (!self.fell_back || Mutant::ReportAfterLossCounted.is_active())
+        self.end.is_some() && (!self.has_lost_records || Mutant::ReportAfterLossCounted.is_active())
     }
 
     /// Sets `flush_overdue` if the follower's flush has made no progress for `lag_ms_max`. A
@@ -168,7 +169,7 @@ impl Progress {
     fn note(&mut self, report: Report, log: LogView) {
         if report.end >= log.end {
             self.caught_up_ms = self.caught_up_ms.max(report.now_ms);
-        } else if let Some((earlier_end, at_ms)) = self.last_fetch
+        } else if let Some((earlier_end, at_ms)) = self.leader_end_at_earlier_fetch
             && report.end >= earlier_end
         {
             self.caught_up_ms = self.caught_up_ms.max(at_ms);
@@ -178,12 +179,12 @@ impl Progress {
             (self.unflushed_since_ms, self.flush_overdue) = (None, false);
         }
         if report.fetch {
-            // `last_fetch` is kept until the follower reaches its offset, which takes several
-            // fetches if they are pipelined.
-            let unreached = self.last_fetch.filter(|(earlier_end, _)| report.end < *earlier_end);
-            self.last_fetch = unreached.or(Some((log.end, report.now_ms)));
+            // `leader_end_at_earlier_fetch` is kept until the follower reaches its offset, which
+            // takes several fetches if they are pipelined.
+            let unreached = self.leader_end_at_earlier_fetch.filter(|(earlier_end, _)| report.end < *earlier_end);
+            self.leader_end_at_earlier_fetch = unreached.or(Some((log.end, report.now_ms)));
             let is_truncated = self.end > Some(report.end);
-            self.fell_back = is_truncated || (self.fell_back && self.end == Some(report.end));
+            self.has_lost_records = is_truncated || (self.has_lost_records && self.end == Some(report.end));
             self.flushed = if is_truncated { flushed } else { self.flushed.max(flushed) };
             self.end = Some(report.end);
         } else {
@@ -217,7 +218,7 @@ pub(super) fn lead(
             // A follower with a new broker epoch may have lost its log. Other progress must be
             // kept, because a follower that has everything does not report it again. A replica that
             // was removed and added again, with its log deleted, comes with another leader epoch.
-            let same = broker_epoch.is_none() || broker_epoch == progress.registration;
+            let same = broker_epoch.is_none() || broker_epoch == progress.reported_in_broker_epoch;
             let same = same || Mutant::ProgressKeptOverRegistration.is_active();
             same.then_some(Progress { broker_epoch, ..progress })
         };

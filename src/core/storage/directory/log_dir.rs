@@ -1,4 +1,4 @@
-//! A log's directory, and what all of the log's parts need to work in it.
+//! A log's directory, with the disk, clock and shared resources that the log uses.
 //!
 //! `durable-offsets` and `epoch-starts` are files that all logs of a data directory share. They
 //! record how far each log was flushed, and where its leader epochs begin.
@@ -74,9 +74,9 @@ impl LogDir {
         self.shared.job_memory.clone()
     }
 
-    /// Counts `bytes` against the budget of the cache of recent batches. They are the rest of a
-    /// request's buffer, which stays in memory because [slices](crate::IncomingBatch::part) of it
-    /// were appended without a copy.
+    /// Counts `bytes` against the budget of the cache of recent batches. When
+    /// [slices](crate::IncomingBatch::part) of a request's buffer are appended without a copy, the
+    /// whole buffer stays in memory. `bytes` is the size of the rest of that buffer.
     pub fn charge_tail(&self, bytes: usize) {
         self.shared.tail_budget.charge(bytes);
     }

@@ -29,9 +29,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const UNPACKED_BYTES_MAX: usize = 4 << 20;
 
 /// Limits the node's tasks that revoke locks. When no permit is free, locks are left to expire.
-struct Revocations(Arc<Semaphore>);
+struct RevocationPermits(Arc<Semaphore>);
 
-impl Default for Revocations {
+impl Default for RevocationPermits {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(1024)))
     }
@@ -73,15 +73,15 @@ pub(super) struct Acquisition {
 pub(super) struct Locks {
     /// The node's HTTP server.
     port: Arc<Port>,
-    /// The state that one caller's requests for this group and topic share. It sends the
+    /// The state that is shared by one caller's requests for this group and topic. It sends the
     /// acknowledgements.
     wait_queue: Arc<WaitQueue>,
     holder: Holder,
     /// Partitions for which the fetch has no definite result. On drop, all of the holder's locks in
     /// them are revoked.
-    unconfirmed: Vec<i32>,
-    /// The known locks whose jobs have not reached the client, by partition and offset, each with
-    /// the acknowledgement to send on drop.
+    uncertain_partitions: Vec<i32>,
+    /// The known locks whose jobs have not reached the client, by partition and offset. The value
+    /// is the acknowledgement to send on drop.
     unsent: BTreeMap<(i32, Offset), Verb>,
 }
 
@@ -99,7 +99,7 @@ impl Acquisition {
             port: Arc::clone(port),
             wait_queue: Arc::clone(wait_queue),
             holder: Holder(u128::from_be_bytes(rng::id_bytes()) as u64),
-            unconfirmed: Vec::new(),
+            uncertain_partitions: Vec::new(),
             unsent: BTreeMap::new(),
         };
         let task = spawn::spawn("http take", async move {
@@ -123,11 +123,11 @@ impl Acquisition {
             bytes_max: limits.bytes_max,
             wait: Duration::ZERO,
         };
-        locks.unconfirmed = partitions;
-        let call = source.fetch(&connection, &locks.unconfirmed, fetch);
+        locks.uncertain_partitions = partitions;
+        let call = source.fetch(&connection, &locks.uncertain_partitions, fetch);
         let response =
             leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
-        locks.unconfirmed.clear();
+        locks.uncertain_partitions.clear();
         leaders.end_fetch(node, connection, response.throttle_time_ms);
         let mut acquisition = Self {
             jobs: Vec::new(),
@@ -142,7 +142,7 @@ impl Acquisition {
             let checked = source.check(Some(index), row.error_code, row.error_message.as_deref());
             if checked.as_ref().is_err_and(Error::is_retriable) {
                 // A leader may have stored the locks just before it was replaced.
-                acquisition.locks.unconfirmed.push(index);
+                acquisition.locks.uncertain_partitions.push(index);
             }
             if let Err(error) = checked {
                 acquisition.error = Some(error);
@@ -151,7 +151,7 @@ impl Acquisition {
             acquisition
                 .locks
                 .unsent
-                .extend(acquired(&row).into_keys().map(|at| ((index, at), Verb::Revoke)));
+                .extend(delivery_counts(&row).into_keys().map(|at| ((index, at), Verb::Revoke)));
             acquisition.rows.push(row);
         }
         Ok(acquisition)
@@ -161,7 +161,7 @@ impl Acquisition {
     pub(super) async fn unpack(&mut self, memory: &mut Reservation) -> Result<(), crate::Error> {
         for mut row in std::mem::take(&mut self.rows) {
             let index = row.partition_index.0;
-            let mut unmatched_offsets = acquired(&row);
+            let mut unmatched_offsets = delivery_counts(&row);
             let verb = loop {
                 if unmatched_offsets.is_empty() || row.records.is_empty() {
                     self.has_gaps |= !unmatched_offsets.is_empty();
@@ -225,7 +225,7 @@ impl Acquisition {
         let batch = Slice::new(topic, offset, data)?.next_batch(decompressed_bytes_max);
         for record in batch.transpose()?.into_iter().flatten() {
             let record = record?;
-            self.bytes += size(&record);
+            self.bytes += record_bytes(&record);
             if let Some(deliveries) = unmatched_offsets.remove(&record.offset) {
                 self.jobs.push(Job { record, deliveries });
             }
@@ -240,7 +240,7 @@ impl Acquisition {
 }
 
 /// The delivery count of each locked record.
-fn acquired(row: &ShareFetchedPartition) -> BTreeMap<Offset, i16> {
+fn delivery_counts(row: &ShareFetchedPartition) -> BTreeMap<Offset, i16> {
     let offsets = row.acquired_records.iter().flat_map(|span| {
         (span.first_offset.0..=span.last_offset.0).map(|at| (Offset(at), span.delivery_count))
     });
@@ -248,7 +248,7 @@ fn acquired(row: &ShareFetchedPartition) -> BTreeMap<Offset, i16> {
 }
 
 /// The bytes of a record's key, value and headers.
-fn size(record: &ConsumerRecord) -> usize {
+fn record_bytes(record: &ConsumerRecord) -> usize {
     let values =
         record.headers.iter().map(|header| &header.value).chain([&record.key, &record.value]);
     let names: usize = record.headers.iter().map(|header| header.key.len()).sum();
@@ -270,7 +270,7 @@ impl Locks {
         }
         let port = Arc::clone(&self.port);
         let wait_queue = Arc::clone(&self.wait_queue);
-        Self { port, wait_queue, holder: self.holder, unconfirmed: Vec::new(), unsent }
+        Self { port, wait_queue, holder: self.holder, uncertain_partitions: Vec::new(), unsent }
     }
 
     /// Keeps the locks from being revoked on drop, because the client has received their receipts.
@@ -287,11 +287,11 @@ impl Drop for Locks {
             acks.entry(index).or_default().push(Ack { holder, first: at, last: at, verb });
         }
         let all = Ack { holder, first: Offset(0), last: Offset(i64::MAX - 1), verb: Verb::Revoke };
-        acks.extend(self.unconfirmed.iter().map(|index| (*index, vec![all])));
+        acks.extend(self.uncertain_partitions.iter().map(|index| (*index, vec![all])));
         if acks.is_empty() || tokio::runtime::Handle::try_current().is_err() {
             return;
         }
-        let Ok(permit) = Arc::clone(&self.port.state::<Revocations>().0).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.port.state::<RevocationPermits>().0).try_acquire_owned() else {
             return;
         };
         let wait_queue = Arc::clone(&self.wait_queue);

@@ -26,12 +26,12 @@ use tokio::time::sleep;
 
 /// The shortest time between two downloads from the bucket whose only purpose is to learn the age
 /// of a queue's oldest record.
-const AGE_DOWNLOAD_MS: i64 = 300_000;
+const AGE_DOWNLOAD_INTERVAL_MS: i64 = 300_000;
 /// The most share-partitions that `discover` loads at once.
 const DISCOVERY_LOADS_MAX: usize = 64;
-/// Share-partitions for which there is no free slot are loaded only once in this many rounds of
-/// `discover`, since each load writes to the store.
-const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
+/// Share-partitions without a free slot take turns being loaded. `discover` loads the next ones
+/// only once in this many rounds, because each load writes to the store.
+const DISCOVERY_ROUNDS_PER_ROTATION: usize = 60;
 /// How long the health report shows that the store was full.
 const STORE_FULL_REPORT_MS: i64 = 60_000;
 
@@ -62,10 +62,10 @@ impl Delivery {
                 queues.rotate_left(first);
                 for queue in queues {
                     first += usize::from(!inspection.is_exhausted());
-                    // The error is ignored. If this node no longer leads the partition, `refresh`
-                    // has closed the queue.
-                    let _ = queue.refresh().await;
-                    self.assess(&queue, &mut inspection).await;
+                    // The error is ignored. If this node no longer leads the partition,
+                    // `refresh_oldest` has closed the queue.
+                    let _ = queue.refresh_oldest().await;
+                    self.inspect_and_assess_retention(&queue, &mut inspection).await;
                     if let Ok(mut reader) = queue.reader.try_lock() {
                         reader.recent.expire(self.handles.clock.monotonic_ms());
                     }
@@ -117,10 +117,10 @@ impl Delivery {
         // can displace one without.
         let always_loaded =
             free_slots.max(listed.partition_point(|entry| entry.has_archiving)).min(listed.len());
-        let already_rotated = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;
+        let already_rotated = round / DISCOVERY_ROUNDS_PER_ROTATION * DISCOVERY_LOADS_MAX;
         let turn = already_rotated.checked_rem(listed.len() - always_loaded).unwrap_or(0);
         listed[always_loaded..].rotate_left(turn);
-        let is_turn = round.is_multiple_of(DISCOVERY_ROUNDS_PER_TURN);
+        let is_turn = round.is_multiple_of(DISCOVERY_ROUNDS_PER_ROTATION);
         listed.truncate(if is_turn { always_loaded + DISCOVERY_LOADS_MAX } else { always_loaded });
         for chunk in listed.chunks(DISCOVERY_LOADS_MAX) {
             let loads: Vec<_> = chunk.iter().map(|entry| self.queue(&entry.key, "")).collect();
@@ -131,7 +131,7 @@ impl Delivery {
 
     /// Inspects a queue's log, and finds out which unfinished records retention has deleted, or is
     /// about to delete.
-    async fn assess(&self, queue: &Queue, inspection: &mut Inspection<'_>) {
+    async fn inspect_and_assess_retention(&self, queue: &Queue, inspection: &mut Inspection<'_>) {
         let handles = &self.handles;
         let image = self.handles.metadata.image();
         let Some(topic) = image.topic_by_id(queue.key.topic) else { return };
@@ -164,7 +164,7 @@ impl Delivery {
         queue.lock().risks.assess(&config, &Backlog { oldest, age_ms, bytes });
     }
 
-    /// Forgets the counters of closed queues whose group and topic have no loaded queue left.
+    /// Forgets the counters of closed queues, once no queue of the same group and topic is loaded.
     fn prune_closed_totals(&self) {
         if !self.closed_totals.lock().is_empty() {
             let open: BTreeSet<_> =
@@ -205,8 +205,8 @@ impl Delivery {
         self.store_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
-    /// Whether the store has recently refused, for lack of space, pages of a job index (the stored
-    /// keys and delivery times of waiting jobs).
+    /// Whether the store recently had no space for pages of a job index. That index holds the keys
+    /// and delivery times of waiting jobs.
     pub fn is_index_full(&self) -> bool {
         let now_ms = self.handles.clock.monotonic_ms();
         self.index_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
@@ -225,7 +225,7 @@ impl Queue {
     }
 
     /// Reads the timestamp of the oldest unfinished record, if that has changed.
-    async fn refresh(&self) -> Result<(), Error> {
+    async fn refresh_oldest(&self) -> Result<(), Error> {
         let offset = {
             let mut inner = self.lock_refreshed()?;
             let offset = inner.state.oldest().max(inner.offsets.log_start);
@@ -243,7 +243,7 @@ impl Queue {
         // An idle group's oldest record changes whenever retention deletes a block. Without this
         // pause between downloads, every remote block would be downloaded just before its deletion.
         let is_recent =
-            self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_MS);
+            self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_INTERVAL_MS);
         if is_remote && is_recent {
             return Ok(());
         }

@@ -15,7 +15,7 @@ const HAS_KEY: u8 = 1;
 const HAS_TIME: u8 = 2;
 const FLAG_BITS: u32 = 2;
 
-/// What a leader adds to each page that it writes.
+/// The fields that a leader writes into each page's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PageMetadata {
     pub(super) leader_epoch: LeaderEpoch,
@@ -97,7 +97,7 @@ pub(super) fn jobs_max(stored: &IndexPage) -> i64 {
     stored.bytes.len().min(PAGE_JOBS_MAX) as i64
 }
 
-/// Whether the leader that wrote the page read delivery times.
+/// Whether the page stores delivery times.
 pub(super) fn has_times(stored: &IndexPage) -> bool {
     take_header(&mut &*stored.bytes).is_some_and(|(contents, _)| contents.has_times)
 }

@@ -21,8 +21,8 @@ pub(crate) struct ProduceFailure {
     pub(super) message: Option<String>,
     /// Errors of single records, by their index in the batch (Produce 8 and later).
     pub(super) records: Vec<RecordError>,
-    /// Set if the batch was refused because too many idempotency keys (with which HTTP producers
-    /// avoid duplicates) are remembered. It is the age of the key whose expiry will make room.
+    /// HTTP producers avoid duplicates with idempotency keys. If the batch was refused because too
+    /// many keys are stored, this is the age of the key whose expiry will make room.
     pub(super) key_age_ms: Option<u32>,
 }
 
@@ -42,8 +42,9 @@ impl From<KeyError> for ProduceFailure {
                     ..ErrorCode::ThrottlingQuotaExceeded.into()
                 };
             }
-            // A `KeyError` concerns an idempotency key. In these two cases, the node that sent the
-            // batch or this leader does not know yet of partitions that the topic gained.
+            // A `KeyError` concerns an idempotency key. In these two cases the topic has gained
+            // partitions. Either the node that sent the batch or this leader does not know that
+            // yet.
             KeyError::SenderLags => {
                 (ErrorCode::InvalidPartitions, "partitions were added to the topic")
             }

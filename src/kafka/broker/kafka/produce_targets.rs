@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// First version of Produce that names topics by id.
 pub(crate) const TOPIC_IDS_SINCE: i16 = 13;
 
-/// Topics that a producer's connection keeps resolved. Others are resolved once per request.
+/// The most topics that one connection caches. Others are resolved once per request.
 const PRODUCE_TARGETS_MAX: usize = 32;
 
 /// A topic that the sender is authorised to write to. The topic need not exist.
@@ -49,7 +49,8 @@ pub(super) struct Targets(Mutex<Cache>);
 
 #[derive(Debug, Default)]
 struct Cache {
-    /// The counts of applied metadata entries and of settings reloads that `targets` are valid for.
+    /// The number of applied metadata entries, and the number of settings reloads. `targets` is
+    /// cleared when either changes.
     generation: (u64, u64),
     targets: Vec<Arc<Target>>,
 }

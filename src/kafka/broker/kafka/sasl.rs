@@ -39,7 +39,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Kafka's minimum time between two re-authentications.
-const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Handles the SASL login of one connection, and passes its other requests on once they are
 /// allowed.
@@ -61,16 +61,16 @@ struct State {
     /// The connection's entry among the pending logins, which is held until the first login.
     pending: Option<PendingLogin>,
     /// How many requests the connection has sent before its first login.
-    early_requests: u32,
+    requests_before_login: u32,
     attempt: Option<Box<Attempt>>,
     session: Option<Session>,
     /// The reason to close the connection, set after a response that must be the last.
-    closing: Option<String>,
+    close_reason: Option<String>,
     /// The users and passwords as they were when the login in progress looked up its user. They
     /// show later whether that user has been deleted since.
     rules_at_login_start: Option<Arc<Rules>>,
     /// Whether the latest request may have deleted the session's own user.
-    alters_users: bool,
+    last_request_alters_users: bool,
     /// How long the refusal of a wrong password is delayed, to slow down guessing.
     penalty: Duration,
 }
@@ -93,7 +93,7 @@ struct Session {
     /// When the session ends unless the client re-authenticates, or `None` if it never does.
     expires: Option<Instant>,
     /// The earliest time at which a re-authentication is served.
-    renewable: Instant,
+    renewable_at: Instant,
     /// The users and passwords as they were at the login, which show whether the user has been
     /// deleted since. A session from an OAuth token has none.
     rules: Option<Arc<Rules>>,
@@ -106,7 +106,8 @@ enum Reply {
     Message { bytes: Vec<u8>, lifetime_ms: u64 },
     /// The login has failed, with this error code and message.
     Refusal(ErrorCode, String),
-    /// Close without a response, because clients retry after that, but give up after a refusal.
+    /// The connection is closed without a response, because clients retry after that, but give up
+    /// after a refusal.
     Close(&'static str),
 }
 
@@ -130,7 +131,7 @@ impl Service for LoginGate<'_> {
     fn next(&self) -> NextFrame {
         let Some(sasl) = &self.listener.sasl else { return NextFrame::Request };
         let mut state = self.state.lock();
-        match state.closing.take() {
+        match state.close_reason.take() {
             Some(why) => NextFrame::Close(why),
             None if state.session.is_some() => NextFrame::Request,
             None => NextFrame::Login { bytes_max: sasl.settings.frame_bytes_max },
@@ -148,7 +149,7 @@ impl Service for LoginGate<'_> {
             "the login has {bytes} bytes, and the limit is {bytes_max}; raise \
              {SASL_SERVER_MAX_RECEIVE_SIZE}, or have the identity provider list fewer groups"
         );
-        self.report(Some(mechanism), &Rejection::malformed(&message));
+        self.report_failure(Some(mechanism), &Rejection::malformed(&message));
     }
 
     async fn call(&self, frame: Bytes) -> Outcome {
@@ -195,12 +196,12 @@ impl<'a> LoginGate<'a> {
         let mut deletions = self.port.deletions.subscribe();
         while deletions.changed().await.is_ok() && !self.is_user_deleted() {}
         let message = "the user was deleted";
-        self.close("user_deleted", message);
+        self.report_and_close("user_deleted", message);
         let has_pending_response = {
             let mut state = self.state.lock();
             state.session = None;
-            state.closing = Some(message.to_owned());
-            state.alters_users
+            state.close_reason = Some(message.to_owned());
+            state.last_request_alters_users
         };
         // If the latest request may be the one that deleted the user, the close is delayed so that
         // the client still gets the response. No further request is served.
@@ -223,25 +224,25 @@ impl<'a> LoginGate<'a> {
             return !is_sasl(frame);
         }
         let mut state = self.state.lock();
-        state.alters_users = is_api(frame, ApiKey::AlterUserScramCredentials);
+        state.last_request_alters_users = is_api(frame, ApiKey::AlterUserScramCredentials);
         state.session.as_ref().is_some_and(is_valid)
     }
 
     /// Handles a frame that `may_pass_through` held back: a SASL message, or a request without a
     /// valid session.
     async fn intercept(&self, frame: Bytes) -> Outcome {
-        let (has_session, is_raw, early_requests) = {
+        let (has_session, is_raw, requests_before_login) = {
             let mut state = self.state.lock();
             let is_early = state.pending.is_some();
-            state.early_requests += u32::from(is_early);
+            state.requests_before_login += u32::from(is_early);
             let is_raw = state.attempt.as_ref().is_some_and(|attempt| attempt.is_raw);
-            (state.session.is_some(), is_raw, state.early_requests)
+            (state.session.is_some(), is_raw, state.requests_before_login)
         };
-        if early_requests > LOGIN_REQUESTS_MAX {
-            return self.close("malformed", "too many requests before the login");
+        if requests_before_login > LOGIN_REQUESTS_MAX {
+            return self.report_and_close("malformed", "too many requests before the login");
         }
         if is_raw {
-            return match self.advance(&frame).await {
+            return match self.handle_sasl_message(&frame).await {
                 Reply::Message { bytes, .. } => {
                     let length = (bytes.len() as u32).to_be_bytes();
                     let chunks = vec![[&length[..], &bytes].concat().into()];
@@ -252,17 +253,17 @@ impl<'a> LoginGate<'a> {
         }
         if !is_sasl(&frame) {
             return match (has_session, is_api(&frame, ApiKey::ApiVersions)) {
-                (true, _) => self.close("session_expired", "the client did not re-authenticate"),
+                (true, _) => self.report_and_close("session_expired", "the client did not re-authenticate"),
                 (false, true) => self.requests.call(frame).await,
-                (false, false) => self.close("no_login", "the client did not use SASL"),
+                (false, false) => self.report_and_close("no_login", "the client did not use SASL"),
             };
         }
         Metrics::add(&self.context.metrics.requests, 1);
-        let outcome = self.handle(frame).await;
-        outcome.unwrap_or_else(|_| self.close("malformed", "a SASL request does not decode"))
+        let outcome = self.handle_sasl_request(frame).await;
+        outcome.unwrap_or_else(|_| self.report_and_close("malformed", "a SASL request does not decode"))
     }
 
-    async fn handle(&self, frame: Bytes) -> Result<Outcome, DecodeError> {
+    async fn handle_sasl_request(&self, frame: Bytes) -> Result<Outcome, DecodeError> {
         let started_at = Instant::now();
         let mut reader = Reader::new(frame);
         let header = RequestHeader::decode(&mut reader)?;
@@ -278,7 +279,7 @@ impl<'a> LoginGate<'a> {
         } else {
             let request: SaslAuthenticateRequest = decode_request(&mut reader, header.api_version)?;
             let mut response = SaslAuthenticateResponse::default();
-            match self.advance(&request.auth_bytes).await {
+            match self.handle_sasl_message(&request.auth_bytes).await {
                 Reply::Message { bytes, lifetime_ms } => {
                     response.auth_bytes = bytes.into();
                     response.session_lifetime_ms = lifetime_ms.cast_signed();
@@ -306,7 +307,7 @@ impl<'a> LoginGate<'a> {
         let (is_repeated, earlier) = {
             let state = self.state.lock();
             let earlier =
-                state.session.as_ref().map(|session| (session.mechanism, session.renewable));
+                state.session.as_ref().map(|session| (session.mechanism, session.renewable_at));
             (state.attempt.is_some(), earlier)
         };
         if is_repeated || earlier.is_some_and(|(used, _)| used != mechanism || version == 0) {
@@ -314,8 +315,8 @@ impl<'a> LoginGate<'a> {
             self.refuse(Some(mechanism), &rejection).await;
             return ErrorCode::IllegalSaslState;
         }
-        if let Some((_, renewable)) = earlier {
-            sleep_until(renewable).await;
+        if let Some((_, renewable_at)) = earlier {
+            sleep_until(renewable_at).await;
         }
         let attempt = Attempt {
             mechanism,
@@ -327,7 +328,7 @@ impl<'a> LoginGate<'a> {
     }
 
     /// Handles one message of the mechanism.
-    async fn advance(&self, message: &[u8]) -> Reply {
+    async fn handle_sasl_message(&self, message: &[u8]) -> Reply {
         let Some(sasl) = &self.listener.sasl else {
             return Reply::Refusal(ErrorCode::IllegalSaslState, "this listener has no SASL".into());
         };
@@ -346,9 +347,9 @@ impl<'a> LoginGate<'a> {
             );
         }
         let limit = Duration::from_millis(LOGIN_THROTTLE_MS_MAX);
-        let Ok(Some(step)) = timeout(limit, self.step(sasl, exchange, message)).await else {
+        let Ok(Some(step)) = timeout(limit, self.check_exchange_step(sasl, exchange, message)).await else {
             let why = "too many logins from this address failed, or the node is overloaded";
-            self.report(Some(mechanism), &Rejection::new("throttled", why));
+            self.report_failure(Some(mechanism), &Rejection::new("throttled", why));
             return Reply::Close(why);
         };
         let rejection = match step {
@@ -356,18 +357,18 @@ impl<'a> LoginGate<'a> {
                 // The failure is reported now, because some clients disconnect instead of
                 // acknowledging the error.
                 if let Exchange::AwaitingErrorAck(rejection) = &exchange {
-                    self.report(Some(mechanism), rejection);
+                    self.report_failure(Some(mechanism), rejection);
                 }
                 self.state.lock().attempt = Some(Box::new(Attempt { mechanism, exchange, is_raw }));
                 return Reply::Message { bytes, lifetime_ms: 0 };
             }
-            Step::Accept(bytes, login) => match self.accept(sasl, mechanism, login) {
+            Step::Accept(bytes, login) => match self.begin_session(sasl, mechanism, login) {
                 Ok(lifetime_ms) => return Reply::Message { bytes, lifetime_ms },
                 Err(rejection) => rejection,
             },
             Step::Reject(rejection) => rejection,
             Step::Acknowledged(rejection) => {
-                self.end().await;
+                self.close_after_response().await;
                 return Reply::Refusal(ErrorCode::SaslAuthenticationFailed, rejection.message);
             }
             Step::CheckPassword { .. } | Step::CheckToken { .. } => {
@@ -380,7 +381,7 @@ impl<'a> LoginGate<'a> {
 
     /// Takes one step of the SASL exchange. A password check first waits until the throttle on
     /// failed logins admits this address and user. Slow checks run on a blocking thread.
-    async fn step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
+    async fn check_exchange_step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
         let port = Arc::clone(self.port);
         let peer = self.peer;
         let image = self.context.metadata.image();
@@ -450,7 +451,7 @@ impl<'a> LoginGate<'a> {
     }
 
     /// Begins a session, and returns its lifetime; 0 if it does not end.
-    fn accept(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
+    fn begin_session(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
         let image = self.context.metadata.image();
         let mut state = self.state.lock();
         let rules =
@@ -461,25 +462,25 @@ impl<'a> LoginGate<'a> {
             return Err(Rejection::bad_credentials(&login.user));
         }
         let now = Instant::now();
-        let renewable = match &state.session {
+        let renewable_at = match &state.session {
             Some(session) if session.user != login.user => {
                 let message = "re-authentication must not change the user";
                 return Err(Rejection::new("impersonation", message).of(&login.user));
             }
-            Some(_) => now + RENEWAL_INTERVAL_MIN,
+            Some(_) => now + REAUTHENTICATION_INTERVAL_MIN,
             None => now,
         };
         let lifetime_ms =
             [login.valid_ms, sasl.settings.session_ms_max].into_iter().flatten().min();
         let expires = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
         self.requests.authenticate(Principal::user(&login.user), login.groups);
-        state.session = Some(Session { mechanism, user: login.user, expires, renewable, rules });
-        (state.pending, state.early_requests) = (None, 0);
+        state.session = Some(Session { mechanism, user: login.user, expires, renewable_at, rules });
+        (state.pending, state.requests_before_login) = (None, 0);
         Ok(lifetime_ms.unwrap_or(0))
     }
 
     /// Records a failed login in the metrics and in the audit log.
-    fn report(&self, mechanism: Option<Mechanism>, rejection: &Rejection) {
+    fn report_failure(&self, mechanism: Option<Mechanism>, rejection: &Rejection) {
         let mechanism = mechanism.map_or("none", Mechanism::name);
         let Rejection { reason, message, user } = rejection;
         metrics::authentication_failed(mechanism, reason);
@@ -488,22 +489,22 @@ impl<'a> LoginGate<'a> {
 
     /// Reports a failure, and makes the next response the last.
     async fn refuse(&self, mechanism: Option<Mechanism>, rejection: &Rejection) {
-        self.report(mechanism, rejection);
-        self.end().await;
+        self.report_failure(mechanism, rejection);
+        self.close_after_response().await;
     }
 
     /// Makes the next response the connection's last, and delays it as a failed login requires.
-    async fn end(&self) {
-        self.state.lock().closing = Some("login failed".to_owned());
+    async fn close_after_response(&self) {
+        self.state.lock().close_reason = Some("login failed".to_owned());
         let delay_ms = self.listener.sasl.as_ref().map_or(0, |sasl| sasl.settings.failure_delay_ms);
         let penalty = self.state.lock().penalty;
         sleep(Duration::from_millis(delay_ms).max(penalty)).await;
     }
 
     /// Reports a failure, and returns the outcome that closes the connection without a response.
-    fn close(&self, reason: &'static str, message: &str) -> Outcome {
+    fn report_and_close(&self, reason: &'static str, message: &str) -> Outcome {
         let mechanism = self.state.lock().session.as_ref().map(|session| session.mechanism);
-        self.report(mechanism, &Rejection::new(reason, message));
+        self.report_failure(mechanism, &Rejection::new(reason, message));
         Outcome::Close(message.to_owned())
     }
 }

@@ -16,7 +16,7 @@ use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// Marks the requests of a login. Other requests count up from 0.
+/// The correlation id of all login requests. The ids of other requests count up from 0.
 pub(super) const CORRELATION_ID: i32 = -2;
 
 /// A login response, and a guard that pauses the reader task until it is dropped.
@@ -39,12 +39,12 @@ pub(super) struct Session {
     /// recorded before the disconnect that follows it.
     reader_guard: Option<oneshot::Sender<()>>,
     /// When the next login is due, or `None` if the session never expires.
-    due: Option<Instant>,
+    next_login_at: Option<Instant>,
 }
 
 impl Session {
     pub(super) fn new(responses: mpsc::Receiver<Response>) -> Self {
-        Self { responses, reader_guard: None, due: Some(Instant::now()) }
+        Self { responses, reader_guard: None, next_login_at: Some(Instant::now()) }
     }
 
     /// Logs in if that is due. The login has no timeout of its own, because the requests that wait
@@ -56,11 +56,11 @@ impl Session {
     ) -> Result<(), Error> {
         let Some(config) = shared.login.get() else { return Ok(()) };
         let started = Instant::now();
-        if self.due.is_some_and(|due| due <= started) {
+        if self.next_login_at.is_some_and(|next_login_at| next_login_at <= started) {
             let lifetime_ms = Box::pin(self.log_in(config, shared, socket)).await?;
             self.reader_guard = None;
             let lifetime = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);
-            self.due =
+            self.next_login_at =
                 lifetime.and_then(|ms| started.checked_add(Duration::from_millis(ms / 3 * 2)));
         }
         Ok(())

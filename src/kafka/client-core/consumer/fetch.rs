@@ -52,7 +52,7 @@ pub(super) struct FetchedBatches {
     /// The aborted transactions still to come, the earliest last. `None` with `read_uncommitted`.
     aborted: Option<Vec<AbortedTransaction>>,
     /// The producers that are inside an aborted transaction at the current read position.
-    aborting: BTreeSet<ProducerId>,
+    producers_in_aborted_transaction: BTreeSet<ProducerId>,
 }
 
 pub(super) async fn fetch(
@@ -63,16 +63,16 @@ pub(super) async fn fetch(
 ) -> Result<FetchResult, Error> {
     let connection = cluster.connection(node, Purpose::Fetch).await?;
     let naming = TopicNaming::for_topics(requested.iter().map(|wanted| wanted.topic_id));
-    let request = request(cluster, requested, options);
+    let request = build_request(cluster, requested, options);
     let slack = cluster.options().request_timeout_ms;
     let timeout = Duration::from_millis(options.fetch_wait_ms_max.saturating_add(slack));
     let topics = || requested.iter().map(|wanted| &*wanted.topic).collect();
     let response = reader::send(cluster, &connection, &request, naming, timeout, topics).await?;
     check(response.error_code(), None, || format!("fetching from broker {node}"))?;
-    Ok(parts(requested, response, options))
+    Ok(split_by_partition(requested, response, options))
 }
 
-fn request(
+fn build_request(
     cluster: &Cluster,
     requested: &[PartitionRequest],
     options: &ConsumerOptions,
@@ -97,7 +97,7 @@ fn request(
 }
 
 /// Splits a response into one result for each partition.
-fn parts(
+fn split_by_partition(
     requested: &[PartitionRequest],
     response: reader::Response,
     options: &ConsumerOptions,
@@ -157,7 +157,7 @@ pub(super) fn fetched(
             Err(cause) => {
                 // If valid batches precede the error, it is reported once they have been read.
                 if next_offset.is_none() {
-                    return Err(corrupt(request, cause));
+                    return Err(corrupt_batch_error(request, cause));
                 }
             }
         }
@@ -175,11 +175,11 @@ pub(super) fn fetched(
         decompressed_bytes_max: purlin_base::limits::DECOMPRESSED_BYTES_MAX,
         rest,
         aborted,
-        aborting: BTreeSet::new(),
+        producers_in_aborted_transaction: BTreeSet::new(),
     })
 }
 
-fn corrupt(request: &PartitionRequest, cause: BatchError) -> Error {
+fn corrupt_batch_error(request: &PartitionRequest, cause: BatchError) -> Error {
     Error::Corrupt {
         topic: request.topic.to_string(),
         partition: request.partition,
@@ -250,16 +250,16 @@ impl FetchedBatches {
     fn track_aborts(&mut self, header: &BatchHeader, bytes: &Bytes) -> Result<bool, BatchError> {
         let Some(aborted) = &mut self.aborted else { return Ok(false) };
         while let Some(next) = aborted.pop_if(|next| next.first_offset <= header.last_offset()) {
-            self.aborting.insert(next.producer_id);
+            self.producers_in_aborted_transaction.insert(next.producer_id);
         }
-        if header.is_control() && is_abort(bytes)? {
-            self.aborting.remove(&header.producer_id);
+        if header.is_control() && is_abort_marker(bytes)? {
+            self.producers_in_aborted_transaction.remove(&header.producer_id);
         }
-        Ok(header.is_transactional() && self.aborting.contains(&header.producer_id))
+        Ok(header.is_transactional() && self.producers_in_aborted_transaction.contains(&header.producer_id))
     }
 }
 
-fn is_abort(bytes: &Bytes) -> Result<bool, BatchError> {
+fn is_abort_marker(bytes: &Bytes) -> Result<bool, BatchError> {
     let Some(record) = decode_records(bytes, purlin_base::limits::DECOMPRESSED_BYTES_MAX)?.next()
     else {
         return Ok(false);

@@ -144,7 +144,7 @@ pub(super) async fn commits(
             continue;
         }
         let outcome = tokio::select! {
-            outcome = commit(&shared, &coordinator) => outcome,
+            outcome = commit_with_retries(&shared, &coordinator) => outcome,
             () = stopped.wait() => return,
         };
         if let Err(error) = &outcome {
@@ -155,9 +155,9 @@ pub(super) async fn commits(
     }
 }
 
-/// Sends the commit until the coordinator has accepted every partition, refuses one permanently, or
-/// the request timeout has passed.
-async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error> {
+/// Sends the commit, and retries until the coordinator has accepted every partition. It gives up if
+/// a partition is refused permanently, or the request timeout has passed.
+async fn commit_with_retries(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error> {
     let what = || format!("committing offsets of group '{}'", coordinator.group);
     let reassigned_error = || {
         let message = Some("the group has given the partitions to others meanwhile");

@@ -35,7 +35,7 @@ pub(super) struct Accumulator {
     /// Wakes the sender.
     pub(super) work: Notify,
     /// Wakes the callers of `flush` when a batch is resolved.
-    done: Notify,
+    batch_resolved: Notify,
     /// The free buffer memory, with one permit for each byte.
     memory: Arc<Semaphore>,
     /// The number of live [`SkipLingerGuard`] guards.
@@ -45,8 +45,8 @@ pub(super) struct Accumulator {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) topics: HashMap<Arc<str>, TopicQueue>,
-    /// The batches that are neither acknowledged nor failed: each batch number, with how many parts
-    /// of it remain. A batch has several parts after it was split for being too large.
+    /// For each unresolved batch, by number, how many of its parts remain. A batch has several
+    /// parts after it was split for being too large.
     unresolved: BTreeMap<u64, usize>,
     next_batch_number: u64,
     /// Whether the producer was closed, and so accepts no more records.
@@ -72,8 +72,8 @@ pub(super) struct TopicQueue {
     pub(super) partitions: Vec<PartitionQueue>,
     /// The partition for records without a key. It changes once it has got a batch's worth of
     /// bytes.
-    sticky: usize,
-    /// The bytes that have gone to `sticky` since it was chosen.
+    sticky_partition: usize,
+    /// The bytes that have gone to `sticky_partition` since it was chosen.
     sticky_bytes: usize,
 }
 
@@ -85,11 +85,11 @@ pub(super) struct PartitionQueue {
     pub(super) in_flight: BTreeSet<BatchOrder>,
     /// Whether the batch in flight is a retry. No other batch is sent while it is.
     pub(super) is_retry_in_flight: bool,
+    /// The producer id and epoch with which the partition's batches are stamped.
     pub(super) identity: Option<Identity>,
-    /// The producer id under which the partition last stored a batch. Until it equals `identity`,
-    /// the id that the partition's batches are stamped with, only one batch is sent at a time.
-    /// Brokers accept any first sequence from an id that they do not know, so a second batch could
-    /// overtake a first that was refused (KAFKA-14359).
+    /// The producer id under which the partition last stored a batch. Only one batch is sent at a
+    /// time until it equals `identity`. Brokers accept any first sequence from an id that they do
+    /// not know, so a second batch could overtake a first that was refused (KAFKA-14359).
     pub(super) last_stored_identity: Option<Identity>,
     /// The first sequence number of the next batch that is stamped.
     pub(super) next_sequence: Sequence,
@@ -120,7 +120,7 @@ impl Accumulator {
             session,
             state: Mutex::default(),
             work: Notify::new(),
-            done: Notify::new(),
+            batch_resolved: Notify::new(),
             memory,
             linger_skippers: AtomicUsize::new(0),
         }
@@ -138,8 +138,8 @@ impl Accumulator {
     pub(super) fn update_topic(&self, topic: &TopicInfo) {
         let mut state = self.lock();
         let queue = state.topics.entry(Arc::from(topic.name.as_str())).or_insert_with(|| {
-            let sticky = rng::positive_i32() as usize % topic.partitions.len().max(1);
-            TopicQueue { id: topic.id, partitions: Vec::new(), sticky, sticky_bytes: 0 }
+            let sticky_partition = rng::positive_i32() as usize % topic.partitions.len().max(1);
+            TopicQueue { id: topic.id, partitions: Vec::new(), sticky_partition, sticky_bytes: 0 }
         });
         queue.id = topic.id;
         // Partitions are only ever added.
@@ -207,7 +207,7 @@ impl Accumulator {
         let last = self.lock().next_batch_number;
         let _skip_linger = self.skip_linger();
         loop {
-            let woken = self.done.notified();
+            let woken = self.batch_resolved.notified();
             if self.lock().unresolved.keys().next().is_none_or(|oldest| *oldest >= last) {
                 return;
             }
@@ -279,7 +279,7 @@ impl Accumulator {
             }
         }
         self.memory.add_permits(batch.memory);
-        self.done.notify_waiters();
+        self.batch_resolved.notify_waiters();
     }
 }
 
@@ -309,15 +309,15 @@ impl TopicQueue {
         if let Some(partition) = partitioner.by_key(record.key.as_deref(), count) {
             return Ok(partition.0 as usize);
         }
-        let chosen = self.sticky % count;
+        let chosen = self.sticky_partition % count;
         if partitioner == Partitioner::RoundRobin {
-            self.sticky = (chosen + 1) % count;
+            self.sticky_partition = (chosen + 1) % count;
             return Ok(chosen);
         }
         self.sticky_bytes += bytes;
         if self.sticky_bytes >= batch_bytes && count > 1 {
             let step = 1 + rng::positive_i32() as usize % (count - 1);
-            self.sticky = (chosen + step) % count;
+            self.sticky_partition = (chosen + step) % count;
             self.sticky_bytes = 0;
         }
         Ok(chosen)

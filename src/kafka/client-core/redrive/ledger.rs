@@ -2,9 +2,9 @@
 //! group's dead letters (the records that it gave up on) back to their source partitions.
 //!
 //! A *run* is one execution of a redrive. A dead letter is *done* once it needs no redrive any
-//! more. The offsets of done letters are stored as a share group's state, which does not expire.
-//! The *intent*, the batch that a run is about to write, is the metadata of a committed offset. The
-//! transaction that commits it fences earlier runs.
+//! more. The offsets of done letters are stored as a share group's state, which does not expire. An
+//! *intent* describes the batch that a run is about to write. It is stored as the metadata of a
+//! committed offset. The transaction that commits it fences earlier runs.
 
 use super::RUNNING_PREFIX;
 use crate::coordinator::Coordinator;
@@ -23,9 +23,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The producer epochs that batches get. Epoch 0 is left out because a copy of a batch whose
-/// producer id was stripped could not be recognised under that epoch. The last epochs are left for
-/// later runs to fence with, because the producer id changes after them.
+/// The producer epochs that batches get. A copy of a batch can lose its producer id, and with epoch
+/// 0 such a copy could not be recognised. The last epochs are left for later runs to fence with,
+/// because the producer id changes after them.
 const BATCH_EPOCHS: RangeInclusive<i16> = 1..=32_000;
 
 /// The progress in one partition of the dead-letter topic.
@@ -82,7 +82,7 @@ impl Ledger {
 
     /// Reads the committed offsets that carry the intents. With `is_stable`, it waits for those of
     /// an open transaction.
-    async fn committed(
+    async fn read_intent_offsets(
         &self,
         is_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
@@ -101,7 +101,7 @@ impl Ledger {
     /// Reads the stored progress, by partition of the dead-letter topic.
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, PartitionProgress>, Error> {
         // Intents are read first, because a run saves its progress before it clears its intent.
-        let intents = self.committed(self.producer.is_some()).await?;
+        let intents = self.read_intent_offsets(self.producer.is_some()).await?;
         let share_state = or_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, PartitionProgress>::new();
         for ((_, partition), committed) in
@@ -126,7 +126,7 @@ impl Ledger {
         Ok(all)
     }
 
-    fn writer(&mut self) -> Result<&mut TransactionalProducer, TransactionError> {
+    fn producer_or_error(&mut self) -> Result<&mut TransactionalProducer, TransactionError> {
         self.producer.as_mut().ok_or(TransactionError::State("a dry run writes nothing"))
     }
 
@@ -137,7 +137,7 @@ impl Ledger {
 
     /// Raises the producer's epoch for the next batch. Fails if a later run has begun.
     pub(super) async fn next_producer(&mut self) -> Result<Producer, TransactionError> {
-        let writer = self.writer()?;
+        let writer = self.producer_or_error()?;
         for _ in 0..i16::MAX {
             writer.raise_epoch().await?;
             if BATCH_EPOCHS.contains(&writer.producer_id().1.0) {
@@ -149,7 +149,7 @@ impl Ledger {
 
     /// Makes `target` refuse the batches of earlier runs.
     pub(super) async fn fence(&mut self, target: &TopicPartition) -> Result<(), TransactionError> {
-        self.writer()?.fence_partition(&target.0, target.1).await
+        self.producer_or_error()?.fence_partition(&target.0, target.1).await
     }
 
     /// Commits a new intent. The outcome of the previous one must already be saved.
@@ -167,7 +167,7 @@ impl Ledger {
 
     /// Commits the offsets in a transaction. Fails if a later run has begun.
     async fn commit(&mut self, position: &GroupOffsets) -> Result<(), TransactionError> {
-        let producer = self.writer()?;
+        let producer = self.producer_or_error()?;
         producer.begin().await?;
         producer.send_offsets(position).await?;
         producer.commit().await
@@ -208,7 +208,7 @@ impl Ledger {
     /// a later run's intents.
     pub(super) async fn close(mut self) -> Option<()> {
         self.producer.as_ref()?;
-        let mut intents = self.committed(true).await.ok()?;
+        let mut intents = self.read_intent_offsets(true).await.ok()?;
         intents.retain(|topic_partition, _| topic_partition.0 == self.topic);
         intents.first_key_value()?;
         let mut position = GroupOffsets::new(self.intent_group.group.as_str());
@@ -218,6 +218,6 @@ impl Ledger {
         self.commit(&position).await.ok()?;
         // This read waits for the transaction's commit marker, so that a dry run or a listing sees
         // the result.
-        self.committed(true).await.ok().map(drop)
+        self.read_intent_offsets(true).await.ok().map(drop)
     }
 }

@@ -36,7 +36,7 @@ const LOGO: &str = include_str!("logo.svg");
 const SHORT_RUN_S: f64 = 150.0;
 
 /// A longer run is also drawn in parts, whose length is a multiple of this many seconds.
-const PART_S: f64 = 120.0;
+const CHART_PART_SECONDS: f64 = 120.0;
 /// The most parts in which a run is drawn.
 const PARTS_MAX: f64 = 15.0;
 
@@ -218,7 +218,7 @@ fn charts(timeline: &Timeline, results: &CheckResults) -> String {
     let whole = Span { from_s: 0.0, to_s: timeline.end_s };
     let mut html = Chart::draw(timeline, results, whole);
     if timeline.end_s > SHORT_RUN_S {
-        let part_s = (timeline.end_s / PARTS_MAX / PART_S).ceil() * PART_S;
+        let part_s = (timeline.end_s / PARTS_MAX / CHART_PART_SECONDS).ceil() * CHART_PART_SECONDS;
         for number in 0..(timeline.end_s / part_s).ceil() as u32 {
             let from_s = f64::from(number) * part_s;
             let part = Span { from_s, to_s: from_s + part_s };

@@ -1,7 +1,7 @@
 //! The cluster under test: its processes, the network between them, the disks below them.
 //!
-//! With root each node has a network namespace and a disk whose power can be cut; without, all are on the
-//! loopback, behind relays, and faults of disks are left out.
+//! If the run has root rights, each node has a network namespace, and a disk whose power can be
+//! cut. Otherwise all nodes are on loopback behind relays, and there are no disk faults.
 //!
 //! Invariant: a node that the run has ended is marked as down. Any other exit is reported as a
 //! failure of the test.
@@ -60,7 +60,7 @@ pub enum Error {
 /// The configuration of the cluster to start.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
-    /// Where logs, and data unless it is on disks of its own, go.
+    /// The directory for the nodes' logs and data.
     pub(super) folder: PathBuf,
     /// The number of nodes at the start.
     pub(super) nodes: usize,
@@ -80,7 +80,7 @@ pub(super) struct Plan {
     pub(super) has_http: bool,
     /// The proxy in front of the HTTP ports, if any.
     pub(super) proxy: Option<ProxyKind>,
-    /// Arguments of every node.
+    /// The command-line arguments that give every node its settings.
     pub(super) settings: Vec<String>,
     /// The environment variables of every node.
     pub(super) variables: Vec<(String, String)>,
@@ -88,7 +88,7 @@ pub(super) struct Plan {
     pub(super) secrets: Option<Secrets>,
     /// Whether this process runs in the namespaces of `network::enter`.
     pub(super) uses_namespaces: bool,
-    /// Whether each node's disk forgets what was not synced when its power is cut.
+    /// Whether each node gets a simulated disk, which loses unsynced data when its power is cut.
     pub(super) has_disks: bool,
     /// The real file system on that disk, if any.
     pub(super) file_system: Option<FileSystem>,

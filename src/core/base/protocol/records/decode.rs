@@ -19,9 +19,9 @@ pub struct Header {
 /// One record. Key, value and headers share the bytes of the batch (or of what it unpacked to).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record {
-    /// Offset, less the batch's base offset.
+    /// The offset minus the batch's base offset.
     pub offset_delta: i32,
-    /// Timestamp, less the batch's base timestamp. See [`BatchHeader::record_timestamp`].
+    /// The timestamp minus the batch's base timestamp. See [`BatchHeader::record_timestamp`].
     pub timestamp_delta: i64,
     /// The key, which may be null.
     pub key: Option<Bytes>,
@@ -39,7 +39,7 @@ pub struct Records {
     /// The position of the next record in `body`.
     at: usize,
     /// How many records have not been taken yet.
-    left: usize,
+    records_left: usize,
 }
 
 /// Unpacks the records of one whole batch. Compressed batches are unpacked at once, to at most
@@ -50,22 +50,22 @@ pub struct Records {
 /// [`BatchError::Malformed`]. The records themselves are checked as they are taken.
 pub fn decode_records(batch: &Bytes, bytes_max: usize) -> Result<Records, BatchError> {
     let header = BatchHeader::parse(batch)?;
-    let (left, body) = records_of(&header, batch)?;
-    if left == 0 {
-        return Ok(Records { body: Bytes::new(), at: 0, left: 0 });
+    let (records_left, body) = records_of(&header, batch)?;
+    if records_left == 0 {
+        return Ok(Records { body: Bytes::new(), at: 0, records_left: 0 });
     }
     let body = match header.compression()? {
         Compression::None => batch.slice_ref(body),
         codec => Bytes::from(decompress(codec, body, bytes_max)?),
     };
-    Ok(Records { body, at: 0, left })
+    Ok(Records { body, at: 0, records_left })
 }
 
 impl Records {
     /// Records not taken yet, by the batch's own count.
     #[must_use]
     pub fn remaining(&self) -> usize {
-        self.left
+        self.records_left
     }
 
     fn take_record(&mut self) -> Result<Record, BatchError> {
@@ -75,8 +75,8 @@ impl Records {
         let start = self.body.len() - rest.len();
         let (record, _) = rest.split_at_checked(length).ok_or(ENDS_EARLY)?;
         self.at = start + length;
-        let mut fields = Fields { body: &self.body, rest: record };
-        let record = fields.record()?;
+        let mut fields = FieldReader { body: &self.body, rest: record };
+        let record = fields.read_record()?;
         if fields.rest.is_empty() {
             Ok(record)
         } else {
@@ -89,16 +89,16 @@ impl Iterator for Records {
     type Item = Result<Record, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.left == 0 {
+        if self.records_left == 0 {
             return None;
         }
-        self.left -= 1;
+        self.records_left -= 1;
         let mut record = self.take_record();
-        if record.is_ok() && self.left == 0 && self.at < self.body.len() {
+        if record.is_ok() && self.records_left == 0 && self.at < self.body.len() {
             record = Err(BatchError::Malformed("bytes follow the last record"));
         }
         if record.is_err() {
-            self.left = 0;
+            self.records_left = 0;
         }
         Some(record)
     }
@@ -106,18 +106,18 @@ impl Iterator for Records {
 
 /// Reads the fields of one record. `rest` is its unread part, and lies within `body`, the buffer
 /// that the returned keys and values share.
-struct Fields<'a> {
+struct FieldReader<'a> {
     body: &'a Bytes,
     rest: &'a [u8],
 }
 
-impl Fields<'_> {
-    fn record(&mut self) -> Result<Record, BatchError> {
+impl FieldReader<'_> {
+    fn read_record(&mut self) -> Result<Record, BatchError> {
         self.rest = self.rest.get(1..).ok_or(ENDS_EARLY)?; // attributes, unused
         let timestamp_delta = read_long(&mut self.rest)?;
         let offset_delta = read_int(&mut self.rest)?;
-        let key = self.bytes()?;
-        let value = self.bytes()?;
+        let key = self.read_nullable_bytes()?;
+        let value = self.read_nullable_bytes()?;
         let count = read_length(&mut self.rest)?.ok_or(NEGATIVE_HEADERS)?;
         // Each header takes at least two bytes, so a count above half of the remaining bytes is
         // refused before memory is allocated for it.
@@ -126,13 +126,13 @@ impl Fields<'_> {
         }
         let mut headers = Vec::with_capacity(count);
         for _ in 0..count {
-            headers.push(Header { key: self.bytes()?.ok_or(NULL_HEADER)?, value: self.bytes()? });
+            headers.push(Header { key: self.read_nullable_bytes()?.ok_or(NULL_HEADER)?, value: self.read_nullable_bytes()? });
         }
         Ok(Record { offset_delta, timestamp_delta, key, value, headers })
     }
 
     /// Reads a key or a value with its length prefix. Returns `None` for null.
-    fn bytes(&mut self) -> Result<Option<Bytes>, BatchError> {
+    fn read_nullable_bytes(&mut self) -> Result<Option<Bytes>, BatchError> {
         let Some(length) = read_length(&mut self.rest)? else { return Ok(None) };
         let (bytes, rest) = self.rest.split_at_checked(length).ok_or(ENDS_EARLY)?;
         self.rest = rest;

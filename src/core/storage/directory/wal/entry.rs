@@ -20,10 +20,10 @@ use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::sync::Arc;
 
 /// Bytes of a header without the name.
-const FIXED_BYTES: usize = 89;
-pub(super) const HEADER_BYTES_MAX: usize = FIXED_BYTES + u8::MAX as usize;
+const FIXED_HEADER_BYTES: usize = 89;
+pub(super) const HEADER_BYTES_MAX: usize = FIXED_HEADER_BYTES + u8::MAX as usize;
 /// The position in a header from which its CRC covers it: after the salt and the CRC itself.
-const CHECKED_FROM: usize = 12;
+const CRC_COVERAGE_START: usize = 12;
 
 /// Identifies a write-ahead log file. A file that is reused gets a new id, and so a new name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,12 +109,12 @@ pub(super) struct Header<'a> {
 
 impl<'a> Header<'a> {
     pub(super) fn bytes(&self) -> usize {
-        FIXED_BYTES + self.name.len()
+        FIXED_HEADER_BYTES + self.name.len()
     }
 
     pub(super) fn encode(&self, salt: u64, out: &mut Vec<u8>) {
         // The fields go into an array first, which avoids a vector's capacity check for each field.
-        let mut fixed = [0; FIXED_BYTES];
+        let mut fixed = [0; FIXED_HEADER_BYTES];
         let mut rest = &mut fixed[..];
         rest.put_u64_le(salt);
         for number in [0, self.number, self.synced, self.length, self.crc] {
@@ -131,13 +131,13 @@ impl<'a> Header<'a> {
         let start = out.len();
         out.put_slice(&fixed);
         out.put_slice(self.name.as_bytes());
-        let crc = crc32c::crc32c(&out[start + CHECKED_FROM..]);
-        out[start + 8..start + CHECKED_FROM].copy_from_slice(&crc.to_le_bytes());
+        let crc = crc32c::crc32c(&out[start + CRC_COVERAGE_START..]);
+        out[start + 8..start + CRC_COVERAGE_START].copy_from_slice(&crc.to_le_bytes());
     }
 
     /// The intact header at the start of `bytes`.
     pub(super) fn decode(salt: u64, bytes: &'a [u8]) -> Option<Self> {
-        let end = FIXED_BYTES + usize::from(*bytes.get(FIXED_BYTES - 1)?);
+        let end = FIXED_HEADER_BYTES + usize::from(*bytes.get(FIXED_HEADER_BYTES - 1)?);
         let mut rest = bytes.get(..end)?;
         if rest.get_u64_le() != salt || rest.get_u32_le() != crc32c::crc32c(rest) {
             return None;
@@ -184,7 +184,7 @@ mod tests {
             &[7, 8, 9, 10].map(wide).concat(),
             b"\x03t-0",
         ];
-        assert_eq!((&bytes[..8], &bytes[CHECKED_FROM..]), (&wide(11)[..], &expected.concat()[..]));
+        assert_eq!((&bytes[..8], &bytes[CRC_COVERAGE_START..]), (&wide(11)[..], &expected.concat()[..]));
         assert_eq!(Header::decode(12, &bytes), None, "another use of the file");
         assert_eq!(Header::decode(11, &bytes), Some(header));
         for bit in 0..bytes.len() * 8 {

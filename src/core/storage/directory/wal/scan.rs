@@ -5,7 +5,8 @@
 //! number by which entries are found. An entry with a higher generation cancels its log's earlier
 //! entries.
 //!
-//! A *masked* file is one whose unreadable blocks read as corrupt bytes instead of failing.
+//! Files are scanned through a *mask*: reading a bad disk block then returns corrupt bytes instead
+//! of an error.
 
 use super::entry::{EntryLocation, FileId, HEADER_BYTES_MAX, Header};
 use crate::batch::scan::Scanner;
@@ -109,7 +110,7 @@ impl Contents {
         self.files.push((id, length));
         let bad_blocks = BadBlocks::new(path.to_owned(), Arc::default());
         let masked_file = bad_blocks.mask(Arc::clone(file));
-        let (scanned, synced) = entries(&masked_file, length, id.salt)?;
+        let (scanned, synced) = scan_entries(&masked_file, length, id.salt)?;
         let unreadable = bad_blocks.ranges();
         if unreadable.contains(&(0..length)) {
             // A file that is wholly unreadable is an error rather than corruption. A disk outage is
@@ -177,7 +178,7 @@ pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<
     let id = path.file_name().and_then(|name| FileId::parse(name.to_str()?));
     let id = id.ok_or(io::ErrorKind::InvalidFilename)?;
     let length = file.len()?;
-    let (scanned, synced) = entries(file, length, id.salt)?;
+    let (scanned, synced) = scan_entries(file, length, id.salt)?;
     let row = |entry: &ScannedEntry| {
         let ScannedEntry { name, generation, topic_id, stored, .. } = entry;
         let EntryLocation { from, upto, segment, position, epoch } = stored.location;
@@ -239,7 +240,7 @@ fn is_torn(
 
 /// The entries with an intact header, and how many of the file's entries are known to have been
 /// durable.
-fn entries(
+fn scan_entries(
     file: &Arc<dyn DiskFile>,
     length: u64,
     salt: u64,
@@ -254,7 +255,7 @@ fn entries(
     {
         at = start + 1;
         let head = source.bytes(start, HEADER_BYTES_MAX)?;
-        let Some(header) = Header::decode(salt, head).filter(is_plausible) else { continue };
+        let Some(header) = Header::decode(salt, head).filter(is_header_plausible) else { continue };
         let Header { number, crc, generation, topic_id, location, .. } = header;
         let name = header.name.to_owned();
         let from = start + header.bytes() as u64;
@@ -282,7 +283,7 @@ fn entries(
 
 /// Whether the writer could have made this header. This is checked because the header's log name
 /// and position decide where replay writes.
-fn is_plausible(header: &Header<'_>) -> bool {
+fn is_header_plausible(header: &Header<'_>) -> bool {
     u64::from(header.length) <= WAL_ENTRY_BYTES_MAX
         && header.generation < u64::MAX / 2
         && header.location.position <= u64::from(u32::MAX)

@@ -60,8 +60,8 @@ pub(super) struct Connector {
     dialect: Dialect,
     /// SQL that selects the rows which a truncation deletes.
     truncate_where: Option<String>,
-    /// Whether the user accepts that the sink cannot change rows that row-level security hides from
-    /// it.
+    /// Row-level security can hide rows from the sink, which then cannot change them. This is set
+    /// if the user accepts that.
     skips_hidden_rows: bool,
 }
 
@@ -191,7 +191,7 @@ impl SinkConnector for Connector {
                 decoder,
                 rules,
                 bypass: TriggerBypass::probe(&connection, fires_triggers).await?,
-                partition: None,
+                first_checked_partition: None,
                 transforms: context.transforms,
                 state,
                 settings: self.clone(),
@@ -226,7 +226,7 @@ struct Writer {
     /// The partition of the first replicated change that was applied with foreign keys on. A
     /// cascading foreign key needs all such changes in order, so a second partition may stop the
     /// sink.
-    partition: Option<AssignedPartition>,
+    first_checked_partition: Option<AssignedPartition>,
     /// Whether the pipeline's jq program rewrites the records' values. They then need not have the
     /// columns of their source table.
     transforms: bool,
@@ -326,7 +326,7 @@ impl Writer {
                 Err(cause) => rejected.push((index, cause)),
             }
         }
-        rejected.extend(self.validate(&mut changes, records).await?);
+        rejected.extend(self.prepare_changes(&mut changes, records).await?);
         if !rejected.is_empty() {
             return Err(WriteError::Rejected(rejected));
         }
@@ -366,7 +366,7 @@ impl Writer {
 
     /// Prepares the changes for the triggers and foreign keys that they will meet. Returns the
     /// records that cannot be applied safely.
-    async fn validate(
+    async fn prepare_changes(
         &mut self,
         changes: &mut [Change<'_>],
         records: &[Record],
@@ -416,7 +416,7 @@ impl Writer {
         let mut rejected = Vec::new();
         for change in changes.iter_mut().filter(|change| is_replicated_and_checked(change)) {
             if let Some((topic, index)) = records[change.record].origin.partition() {
-                let first = self.partition.get_or_insert_with(|| (topic.clone(), index));
+                let first = self.first_checked_partition.get_or_insert_with(|| (topic.clone(), index));
                 if (&first.0, first.1) != (topic, index) {
                     self.rules.refuse_several_partitions(bypass)?;
                 }
@@ -462,11 +462,11 @@ impl Writer {
                 Failure::Conflict(Conflict::Identity) => conflicts::identity,
                 Failure::Conflict(Conflict::Spelling) => conflicts::spelling,
                 Failure::Conflict(Conflict::MissingRow) => {
-                    rejected.push((change.record, self.explain(change, None)));
+                    rejected.push((change.record, self.rejection_reason(change, None)));
                     continue;
                 }
                 Failure::Server(error) => {
-                    rejected.push((change.record, self.explain(change, error.as_db_error())));
+                    rejected.push((change.record, self.rejection_reason(change, error.as_db_error())));
                     continue;
                 }
             };
@@ -482,9 +482,8 @@ impl Writer {
         Ok(rejected)
     }
 
-    /// Says why a change is bad. Without a `server_error` from the server, the cause is a missing
-    /// row.
-    fn explain(&self, change: &Change<'_>, server_error: Option<&DbError>) -> String {
+    /// Says why a change is bad. Without a `server_error`, the cause is a missing row.
+    fn rejection_reason(&self, change: &Change<'_>, server_error: Option<&DbError>) -> String {
         let table = self.decoder.tables[change.table].label();
         let cause = match server_error {
             Some(server_error) => {

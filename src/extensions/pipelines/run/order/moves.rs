@@ -5,11 +5,13 @@
 //! ends* are the end offsets that the partitions had at each addition of partitions. A record is
 //! *obsolete* if the sink already has a later record of its key.
 //!
-//! The first rule that applies decides which of two records is the earlier one: 1. Their sequences,
-//! if both are events of one stream. 2. The recorded ends, if one record was written before an
-//! addition and the other after it. 3. Their timestamps, and then the partition count that placed
-//! them. This rule applies only if the timestamps are likely to come from one writer's clock, as
-//! shown by a recorded addition of partitions, or a change event.
+//! The first rule that applies decides which of two records is the earlier one:
+//!
+//! 1. Their sequences, if both are events of one stream.
+//! 2. The recorded ends, if one record was written before an addition and the other after it.
+//! 3. Their timestamps, and then the partition count that placed them. This rule applies only if
+//!    the timestamps are likely to come from one writer's clock, as shown by a recorded addition of
+//!    partitions, or a change event.
 
 use super::gates::Gates;
 use crate::events::Sequence;
@@ -60,7 +62,7 @@ impl RecordOrderInfo {
 #[derive(Debug, Clone, Copy)]
 struct Run {
     /// The first of these records that the sink has yet to apply.
-    unread: Option<RecordOrderInfo>,
+    first_unapplied: Option<RecordOrderInfo>,
     /// The latest of these records.
     last: RecordOrderInfo,
 }
@@ -87,13 +89,13 @@ impl Runs {
                 if order_info.deletes && run.last.deletes {
                     order_info.sequence = order_info.sequence.or(run.last.sequence);
                 }
-                run.unread = run.unread.or((!is_applied).then_some(order_info));
+                run.first_unapplied = run.first_unapplied.or((!is_applied).then_some(order_info));
                 run.last = order_info;
             }
             None => {
                 self.bytes += size_of::<Run>();
                 runs.reserve_exact(1);
-                runs.push(Run { unread: (!is_applied).then_some(order_info), last: order_info });
+                runs.push(Run { first_unapplied: (!is_applied).then_some(order_info), last: order_info });
             }
         }
     }
@@ -119,7 +121,7 @@ pub(super) struct Rules<'a> {
 impl Rules<'_> {
     /// Finds the latest of the topic's partition counts under which `key` hashes to `partition`.
     /// Returns how many additions it took to reach that count.
-    fn layout(&self, key: &Identity, partition: usize) -> Option<usize> {
+    fn placing_count_index(&self, key: &Identity, partition: usize) -> Option<usize> {
         let fits = |added: &usize| {
             let count = self.additions.get(*added).map_or(self.count, Vec::len);
             let hashed_partition = self.partitioner.by_key(key.key.as_deref(), count);
@@ -129,8 +131,8 @@ impl Rules<'_> {
         (0..=self.additions.len()).rfind(fits)
     }
 
-    /// How many of the recorded ends a record is beyond.
-    fn period(&self, record: RecordOrderInfo) -> usize {
+    /// How many additions of partitions came before the record, according to the recorded ends.
+    fn additions_before(&self, record: RecordOrderInfo) -> usize {
         let is_beyond = |ends: &&Vec<Offset>| {
             ends.get(record.partition).is_none_or(|end| record.offset >= *end)
         };
@@ -147,11 +149,11 @@ impl Rules<'_> {
     ) -> Option<Ordering> {
         let decided = |order: Ordering| Some(order).filter(|order| order.is_ne());
         let by_sequence = a.sequence.zip(b.sequence).and_then(|(a, b)| a.order(b));
-        let layouts = self.layout(key, a.partition).zip(self.layout(key, b.partition));
+        let layouts = self.placing_count_index(key, a.partition).zip(self.placing_count_index(key, b.partition));
         let by_layout = layouts.and_then(|(a, b)| decided(a.cmp(&b)));
         // After a mirror's failover, new records may lie below a recorded end. So the ends are
         // ignored if the partition counts that placed the two records give the opposite order.
-        let by_ends = decided(self.period(a).cmp(&self.period(b)))
+        let by_ends = decided(self.additions_before(a).cmp(&self.additions_before(b)))
             .filter(|order| by_layout != Some(order.reverse()));
         let by_time = a.timestamp_ms.zip(b.timestamp_ms).and_then(|(a, b)| decided(a.cmp(&b)));
         let trusts_time =
@@ -175,8 +177,8 @@ pub(super) struct MovedKeyOrder {
 }
 
 impl MovedKeyOrder {
-    /// Compares each key's runs in different partitions, and records which must wait, which are
-    /// obsolete and which conflict.
+    /// Compares each key's runs in different partitions. It notes the records that must wait, are
+    /// obsolete or conflict.
     pub(super) fn extend(&mut self, runs: Runs, rules: Rules<'_>) {
         for (key, runs) in runs.by_key {
             for (index, first) in runs.iter().enumerate() {
@@ -198,13 +200,13 @@ impl MovedKeyOrder {
     /// Orders two runs of one key. The later run waits for the earlier one. If the sink already has
     /// the later run, the earlier one is obsolete.
     fn add(&mut self, key: &Identity, [a, b]: [Run; 2], rules: Rules<'_>) {
-        let are_both_unapplied = a.unread.is_some() && b.unread.is_some();
+        let are_both_unapplied = a.first_unapplied.is_some() && b.first_unapplied.is_some();
         let (earlier, later) = match rules.order(key, [a.last, b.last], are_both_unapplied) {
             Some(Ordering::Less) => (a, b),
             Some(_) => (b, a),
             None => {
                 let is_late = |late: Run, applied: Run| {
-                    late.unread.is_some() && late.last.timestamp_ms < applied.last.timestamp_ms
+                    late.first_unapplied.is_some() && late.last.timestamp_ms < applied.last.timestamp_ms
                 };
                 let are_alike = a.last.deletes && b.last.deletes;
                 if !are_alike && (are_both_unapplied || is_late(a, b) || is_late(b, a)) {
@@ -215,7 +217,7 @@ impl MovedKeyOrder {
         };
         let partition = earlier.last.partition;
         let last = earlier.last.offset;
-        match (earlier.unread, later.unread) {
+        match (earlier.first_unapplied, later.first_unapplied) {
             (None, _) => {}
             (Some(_), Some(first)) => {
                 // If the runs overlap, as after a connector has repeated events, the last record

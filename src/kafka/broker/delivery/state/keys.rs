@@ -48,7 +48,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Creates a set that has space for `keys` keys until [`Self::shrink`] is called.
+    /// Reserves space for `keys` keys. [`Self::shrink`] gives unused space back.
     pub(super) fn with_capacity(keys: usize) -> Self {
         let mut this = Self::default();
         this.present.resize(keys);
@@ -75,7 +75,7 @@ impl Keys {
         }
         self.unsorted.push((key, offset));
         if self.unsorted.len() >= UNSORTED_MAX {
-            self.sort();
+            self.flush_unsorted();
         }
         if Mutant::ShareKeyOrderIgnored.is_active() { Readiness::Free } else { Readiness::Behind }
     }
@@ -83,7 +83,7 @@ impl Keys {
     /// Forgets a record, which must have been added and not yet removed. If it was the first of its
     /// key, returns the next.
     pub(super) fn remove(&mut self, key: KeyHash, offset: Offset) -> Option<Offset> {
-        self.sort();
+        self.flush_unsorted();
         if self.later.remove((key, offset)).is_some() {
             return None;
         }
@@ -97,7 +97,7 @@ impl Keys {
 
     /// The record of `key` that follows its record at `offset`.
     pub(super) fn after(&mut self, key: KeyHash, offset: Offset) -> Option<Offset> {
-        self.sort();
+        self.flush_unsorted();
         self.later
             .from((key, offset.next()))
             .next()
@@ -106,7 +106,7 @@ impl Keys {
     }
 
     /// Moves the records in `unsorted` into `later`.
-    fn sort(&mut self) {
+    fn flush_unsorted(&mut self) {
         self.unsorted.sort_unstable();
         for record in std::mem::take(&mut self.unsorted) {
             self.later.insert(record);
@@ -142,12 +142,12 @@ impl KeySet {
 
     fn remove(&mut self, key: KeyHash) {
         let mut at = self.find_slot(key);
-        assert!(self.slot(at).take().is_some(), "a record is removed from its key once");
+        assert!(self.slot_mut(at).take().is_some(), "a record is removed from its key once");
         self.len -= 1;
         // Reinsert the keys that follow, because their probes may have passed this slot.
         loop {
-            at = self.next(at);
-            let Some(other) = self.slot(at).take() else { break };
+            at = self.next_slot(at);
+            let Some(other) = self.slot_mut(at).take() else { break };
             self.put(other);
         }
         self.shrink();
@@ -176,10 +176,10 @@ impl KeySet {
     /// Stores the key without growing the table or updating `len`. Returns whether it is new.
     fn put(&mut self, key: KeyHash) -> bool {
         let at = self.find_slot(key);
-        self.slot(at).replace(key).is_none()
+        self.slot_mut(at).replace(key).is_none()
     }
 
-    fn slot(&mut self, at: usize) -> &mut Option<KeyHash> {
+    fn slot_mut(&mut self, at: usize) -> &mut Option<KeyHash> {
         let page = &mut self.pages[at / PAGE_SLOTS];
         let within = at % PAGE_SLOTS;
         if page.is_empty() {
@@ -199,13 +199,13 @@ impl KeySet {
     /// The slot that has the key, or else the free one for it.
     fn find_slot(&mut self, key: KeyHash) -> usize {
         let mut at = self.first_slot(key);
-        while self.slot(at).is_some_and(|other| other != key) {
-            at = self.next(at);
+        while self.slot_mut(at).is_some_and(|other| other != key) {
+            at = self.next_slot(at);
         }
         at
     }
 
-    fn next(&self, at: usize) -> usize {
+    fn next_slot(&self, at: usize) -> usize {
         if at + 1 == self.slots { 0 } else { at + 1 }
     }
 }

@@ -37,9 +37,9 @@ const TOPIC_IDS_SINCE: i16 = 12;
 /// First version that knows LISTENER_NOT_FOUND, for a leader that lacks the client's listener.
 const LISTENER_ERROR_SINCE: i16 = 6;
 
-/// How long a response waits for newer metadata if it would name a suspected leader, which is one
-/// whose connections just broke.
-const SUSPICION_WAIT: Duration =
+/// How long a response waits for newer metadata if it would name a suspected leader. A node is
+/// suspected if its connections just broke.
+const SUSPECTED_LEADER_WAIT: Duration =
     Duration::from_millis(purlin_metadata::limits::METADATA_SUSPICION_MS.unsigned_abs());
 
 /// Handles the request.
@@ -50,7 +50,7 @@ pub(in crate::kafka) async fn handle(
 ) -> MetadataResponse {
     // The timeout runs from the request's arrival, and so includes any wait for memory. If it began
     // here, each of a connection's queued requests would add a full wait.
-    let timeout = SUSPICION_WAIT.saturating_sub(call.received_at.elapsed());
+    let timeout = SUSPECTED_LEADER_WAIT.saturating_sub(call.received_at.elapsed());
     crate::kafka::read_only::wait_for_outage_decision(broker, call).await;
     let context = &broker.context;
     let deadline = Instant::now() + timeout;
@@ -66,7 +66,7 @@ pub(in crate::kafka) async fn handle(
         // metadata, because a slightly later response is better than a wrong one.
         let suspected_nodes = context.metadata.suspected_nodes();
         let left = deadline.saturating_duration_since(Instant::now());
-        if !names_leader(&topics, &suspected_nodes)
+        if !has_leader_among(&topics, &suspected_nodes)
             || !context.metadata.wait_applied_beyond(image.applied_count(), left).await
         {
             break (image, topics);
@@ -84,7 +84,7 @@ pub(in crate::kafka) async fn handle(
         if request.include_cluster_authorized_operations { CLUSTER_OPERATIONS } else { i32::MIN };
     let cluster_authorized_operations = call.access.operations(operations, Resource::CLUSTER);
     let mut response = MetadataResponse {
-        brokers: brokers(view, mode.as_ref().filter(|_| !is_all_unknown(&topics))),
+        brokers: broker_rows(view, mode.as_ref().filter(|_| !is_all_unknown(&topics))),
         cluster_id: Some(Str::from(image.cluster_id().to_string())),
         controller_id: view.controller(),
         topics,
@@ -102,7 +102,7 @@ pub(in crate::kafka) async fn handle(
 }
 
 /// Whether a topic has a partition that one of `nodes` leads.
-fn names_leader(topics: &[MetadataResponseTopic], nodes: &BTreeSet<NodeId>) -> bool {
+fn has_leader_among(topics: &[MetadataResponseTopic], nodes: &BTreeSet<NodeId>) -> bool {
     let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
     !nodes.is_empty() && partitions.any(|partition| nodes.contains(&partition.leader_id))
 }
@@ -113,7 +113,7 @@ fn is_all_unknown(topics: &[MetadataResponseTopic]) -> bool {
     !topics.is_empty() && topics.iter().all(|topic| topic.error_code.is_err())
 }
 
-fn brokers(view: View<'_>, mode: Option<&ReadOnlyMode<'_>>) -> Vec<MetadataResponseBroker> {
+fn broker_rows(view: View<'_>, mode: Option<&ReadOnlyMode<'_>>) -> Vec<MetadataResponseBroker> {
     let addresses = mode.and_then(|mode| mode.brokers(view)).unwrap_or_else(|| {
         view.brokers_and_departed().into_iter().filter_map(|broker| view.address(broker)).collect()
     });
@@ -156,7 +156,7 @@ impl Lookup<'_> {
             }
         };
         if named.iter().any(|topic| self.is_malformed(topic)) {
-            return named.iter().map(|topic| failed(topic, ErrorCode::InvalidRequest)).collect();
+            return named.iter().map(|topic| failed_topic_row(topic, ErrorCode::InvalidRequest)).collect();
         }
         let may_create = request.allow_auto_topic_creation
             && AUTO_CREATE_TOPICS_ENABLE.get(&self.broker.context.config);
@@ -221,7 +221,7 @@ impl Lookup<'_> {
         }
         let name = topic.name.as_deref().unwrap_or_default();
         if !may_describe(name) {
-            let denied = failed(topic, ErrorCode::TopicAuthorizationFailed);
+            let denied = failed_topic_row(topic, ErrorCode::TopicAuthorizationFailed);
             return MetadataResponseTopic { is_internal: false, ..denied };
         }
         if let Some(existing) = self.view.image.topic_by_name(name) {
@@ -232,23 +232,23 @@ impl Lookup<'_> {
         let creates =
             may_create && !topics::is_internal(name) && name != topics::CLUSTER_METADATA_TOPIC;
         if creates && !access.may_create_topic(name) {
-            return failed(topic, ErrorCode::TopicAuthorizationFailed);
+            return failed_topic_row(topic, ErrorCode::TopicAuthorizationFailed);
         }
         let Ok(valid) = TopicName::new(name) else {
-            return failed(topic, ErrorCode::InvalidTopicException);
+            return failed_topic_row(topic, ErrorCode::InvalidTopicException);
         };
         if creates && !self.broker.context.metadata.image().state().is_topic_name_reserved(name) {
             missing.push(valid);
         }
         match self.mode.is_some_and(ReadOnlyMode::has_outdated_metadata) {
-            true => failed(topic, ErrorCode::LeaderNotAvailable),
-            false => failed(topic, ErrorCode::UnknownTopicOrPartition),
+            true => failed_topic_row(topic, ErrorCode::LeaderNotAvailable),
+            false => failed_topic_row(topic, ErrorCode::UnknownTopicOrPartition),
         }
     }
 
     fn topic_row(&self, topic: &Topic) -> MetadataResponseTopic {
         let rows = topic.partitions().map(|(index, state)| {
-            let mut row = partition(self.view, self.version, index, state);
+            let mut row = partition_row(self.view, self.version, index, state);
             if let Some(mode) = self.mode
                 && let replica = self.broker.context.partitions.by_id(topic.id, index)
                 && let Some(stand_in) =
@@ -269,7 +269,7 @@ impl Lookup<'_> {
     }
 }
 
-fn partition(
+fn partition_row(
     view: View<'_>,
     version: i16,
     index: PartitionIndex,
@@ -295,7 +295,7 @@ fn partition(
 }
 
 /// The row of a requested topic that gets an error instead of partitions.
-fn failed(topic: &MetadataRequestTopic, error_code: ErrorCode) -> MetadataResponseTopic {
+fn failed_topic_row(topic: &MetadataRequestTopic, error_code: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic {
         error_code,
         name: Some(topic.name.clone().unwrap_or_default()),
@@ -329,7 +329,7 @@ fn begin_auto_creation(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>
     let session = Arc::clone(&call.session);
     let client_id = call.client_id.clone();
     spawn::spawn("topic creation", async move {
-        create(&pending.broker, &pending.names, &session, client_id.as_deref()).await;
+        auto_create_topics(&pending.broker, &pending.names, &session, client_id.as_deref()).await;
     });
 }
 
@@ -348,7 +348,7 @@ impl Drop for PendingCreation {
     }
 }
 
-async fn create(broker: &Broker, names: &[TopicName], session: &Session, client_id: Option<&str>) {
+async fn auto_create_topics(broker: &Broker, names: &[TopicName], session: &Session, client_id: Option<&str>) {
     let context = &broker.context;
     let topics = names.iter().map(|name| NewTopic {
         name: name.as_str().to_owned(),

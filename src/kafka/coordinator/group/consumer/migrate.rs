@@ -6,8 +6,9 @@
 //! Invariants:
 //! - A member keeps every partition that it may own: its last assignment, and those that it
 //!   reported when it last joined.
-//! - The group epoch continues from the classic generation, and the reverse, even in an empty
-//!   group. Otherwise a late commit of a removed member could pass for a current member's commit.
+//! - A conversion turns the classic generation into the group epoch, or the epoch into the
+//!   generation, even in an empty group. Otherwise a late commit of a removed member could pass for
+//!   a current member's commit.
 
 use super::ConsumerGroups;
 use super::classic::{to_assignment, to_partitions};
@@ -86,8 +87,8 @@ impl ConsumerGroups<'_> {
         Ok(())
     }
 
-    /// Tells members of a classic group that wait for a response to join again, and ends the
-    /// group's timers.
+    /// Ends a classic group's rebalance, and clears its timers. Members that wait for a response
+    /// are told to join again.
     fn abort_classic_rebalance(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(Group::Classic(group)) = self.table.groups.get(name) else { return };
         let error_code = ErrorCode::RebalanceInProgress;
@@ -135,8 +136,8 @@ impl ConsumerGroups<'_> {
         self.write_epoch(step, name, generation, 0);
     }
 
-    /// Makes the group classic, if all its members are, except one that is `leaving`. Returns
-    /// whether it did.
+    /// Converts the group to a classic one, if all members other than `leaving` use the classic
+    /// protocol. Returns whether it did.
     pub(super) fn try_downgrade_to_classic(
         &mut self,
         step: &mut Step<'_>,

@@ -173,8 +173,8 @@ impl StoredOffset {
         Some(self.details.expire_time).filter(|timestamp| *timestamp != TimestampMs::NONE)
     }
 
-    /// Whether replacing this offset's metadata with `metadata` may take more memory: the offset
-    /// would need other details, while its old ones stay in use by other offsets.
+    /// Whether replacing this offset's metadata with `metadata` may take more memory. It may if the
+    /// metadata differs, and other offsets keep the current details alive.
     pub(super) fn would_unshare_details(&self, metadata: &str) -> bool {
         !is_last_reference(&self.details) && self.details.metadata.as_str() != metadata
     }
@@ -262,9 +262,9 @@ impl Store {
     pub(super) fn set(&mut self, key: &OffsetKey, value: &OffsetValue) {
         let OffsetValue { offset, leader_epoch, commit_time, .. } = *value;
         let partition = key.partition;
-        let details = self.details(value);
+        let details = self.intern_details(value);
         let committed = StoredOffset { offset, leader_epoch, commit_time, partition, details };
-        let block_key = BlockKey::new(self.name(&key.group), self.name(&key.topic), partition);
+        let block_key = BlockKey::new(self.intern_name(&key.group), self.intern_name(&key.topic), partition);
         let block = self.offsets.entry(block_key).or_default();
         match search(block, partition) {
             Ok(index) => {
@@ -292,14 +292,14 @@ impl Store {
             self.bytes -= BLOCK_BYTES;
             // The names are released one at a time, because the group and the topic may share one.
             let BlockKey { group, topic, .. } = block_key;
-            self.release(topic);
-            self.release(group);
+            self.release_name(topic);
+            self.release_name(group);
         }
         self.release_details(old);
     }
 
     /// Returns the shared details that equal those of `value`, and adds them if they are new.
-    fn details(&mut self, value: &OffsetValue) -> Arc<SharedDetails> {
+    fn intern_details(&mut self, value: &OffsetValue) -> Arc<SharedDetails> {
         let OffsetValue { topic_id, expire_time, .. } = *value;
         let author = Author::of(value);
         let metadata = value.metadata.clone();
@@ -328,7 +328,7 @@ impl Store {
     }
 
     /// Returns the shared copy of a name, and adds it if it is new.
-    fn name(&mut self, name: &Str) -> Name {
+    fn intern_name(&mut self, name: &Str) -> Name {
         if let Some(name) = self.names.get(name.as_str()) {
             return name.clone();
         }
@@ -339,7 +339,7 @@ impl Store {
     }
 
     /// Removes a name if no other offset has it.
-    fn release(&mut self, name: Name) {
+    fn release_name(&mut self, name: Name) {
         if is_last_reference(&name.0) {
             self.names.remove(&name);
             self.bytes -= NAME_BYTES + name.0.len();

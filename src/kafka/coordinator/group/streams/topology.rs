@@ -91,7 +91,7 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
         .flat_map(|subtopology| &subtopology.source_topics)
         .map(|topic| (topic.clone(), 1))
         .collect_tree();
-    propagate(parts, &mut counts, &|_| 0);
+    derive_repartition_counts(parts, &mut counts, &|_| 0);
     if let Some(name) =
         parts.iter().flat_map(Subtopology::inputs).find(|topic| !counts.contains_key(*topic))
     {
@@ -139,11 +139,11 @@ fn max_input_partitions(part: &Subtopology, counts: &Counts) -> Option<i32> {
     part.inputs().filter_map(|topic| counts.get(topic)).max().copied()
 }
 
-/// Gives each repartition topic without a fixed partition count the task count of the subtopology
-/// that writes it, or `min_partitions` if that is more. A subtopology is resolved as soon as the
-/// count of one of its inputs is known, because a foreign-key join makes the inputs depend on each
-/// other in a cycle.
-fn propagate(parts: &[Subtopology], counts: &mut Counts, min_partitions: &dyn Fn(&Str) -> i32) {
+/// Sets the partition count of each repartition topic. Unless its count is fixed, a topic gets the
+/// task count of the subtopology that writes it, but at least `min_partitions`. A subtopology is
+/// resolved as soon as the count of one of its inputs is known, because a foreign-key join makes
+/// the inputs depend on each other in a cycle.
+fn derive_repartition_counts(parts: &[Subtopology], counts: &mut Counts, min_partitions: &dyn Fn(&Str) -> i32) {
     let fixed = parts
         .iter()
         .flat_map(|subtopology| &subtopology.repartition_source_topics)
@@ -216,7 +216,7 @@ impl Layout {
                 format!("create the missing source topics: {}", summarize_names(absent)),
             ));
         }
-        propagate(parts, &mut partitions, min_partitions);
+        derive_repartition_counts(parts, &mut partitions, min_partitions);
         for part in parts {
             for copartitioned in
                 part.copartition_groups.iter().filter_map(|group| copartitioned_topics(part, group))

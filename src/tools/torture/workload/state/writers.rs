@@ -33,17 +33,17 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Most writes go to a small range of hot keys, which moves on this often. Earlier keys are rarely
 /// written again, so that no later write hides a lost value, or a deleted one that has come back.
-const HOT_MS: i64 = 4_000;
+const HOT_KEYS_PERIOD_MS: i64 = 4_000;
 
 /// A writer's bursts per second, for each 1,000 records per second of `--rate`.
-const BURSTS_PER_THOUSAND: u64 = 12;
+const BURSTS_PER_THOUSAND_RECORDS: u64 = 12;
 
 /// A write that is in the history.
 struct Write {
     id: u64,
     topic_partition: PartitionIncarnation,
     /// The key, if it is a tombstone outside a transaction.
-    deletes: Option<u64>,
+    deleted_key: Option<u64>,
 }
 
 /// Writes records, transactions and offset commits.
@@ -59,7 +59,7 @@ impl Writer {
     }
 
     /// Draws a record, and notes it as sent.
-    fn draw(
+    fn draw_and_note_record(
         &self,
         topic: &Topic,
         index: i32,
@@ -67,7 +67,7 @@ impl Writer {
         rng: &mut Seeded,
     ) -> (Write, ProducerRecord) {
         let hot_keys = self.context.state.swarm.hot_keys;
-        let first_hot = (self.context.now() / HOT_MS).unsigned_abs() * hot_keys;
+        let first_hot = (self.context.now() / HOT_KEYS_PERIOD_MS).unsigned_abs() * hot_keys;
         let is_cold = first_hot > 0 && rng.chance(25);
         let key = if is_cold { rng.below(first_hot) } else { first_hot + rng.below(hot_keys) };
         let tombstone =
@@ -94,14 +94,14 @@ impl Writer {
             Write {
                 id,
                 topic_partition,
-                deletes: (tombstone && transaction.is_none()).then_some(key),
+                deleted_key: (tombstone && transaction.is_none()).then_some(key),
             },
             record,
         )
     }
 
     /// Waits for the response, and notes it. Returns the offset.
-    async fn acknowledge(&self, write: Write, delivery: Delivery) -> Option<i64> {
+    async fn await_acknowledgement(&self, write: Write, delivery: Delivery) -> Option<i64> {
         let stored = delivery.wait().await.ok();
         let Some(offset) = stored.map(|stored| stored.offset.0).filter(|at| *at >= 0) else {
             self.context.record_reached("write indeterminate");
@@ -110,7 +110,7 @@ impl Writer {
         self.context.record(&Event::Acknowledged { id: write.id, offset });
         let mut known = self.context.known();
         known.has_written = true;
-        if let Some(key) = write.deletes {
+        if let Some(key) = write.deleted_key {
             known.tombstones.insert(
                 write.id,
                 Tombstone { topic_partition: write.topic_partition, key, offset },
@@ -119,13 +119,13 @@ impl Writer {
         Some(offset)
     }
 
-    async fn producer(&self, delivery_timeout_ms: u64) -> Result<Producer, Error> {
+    async fn start_producer(&self, delivery_timeout_ms: u64) -> Result<Producer, Error> {
         let options = ProducerOptions { linger_ms: 0, ..producer_options(delivery_timeout_ms) };
         Producer::start(self.context.world.cluster("torture-state").await?, options).await
     }
 
     /// Writes one record to each of these partitions. Returns their offsets, if all were stored.
-    async fn burst(
+    async fn write_burst(
         &self,
         producer: &Producer,
         topic: &Topic,
@@ -134,21 +134,21 @@ impl Writer {
     ) -> Option<BTreeMap<i32, i64>> {
         let mut in_flight = Vec::new();
         for index in partitions {
-            let (write, record) = self.draw(topic, index, None, rng);
+            let (write, record) = self.draw_and_note_record(topic, index, None, rng);
             in_flight.push((index, write, producer.send(record).await.ok()?));
         }
         let mut offsets = Vec::new();
         for (index, write, delivery) in in_flight {
-            offsets.push(self.acknowledge(write, delivery).await.map(|offset| (index, offset)));
+            offsets.push(self.await_acknowledgement(write, delivery).await.map(|offset| (index, offset)));
         }
         offsets.into_iter().collect()
     }
 
     /// Waits for `periods` intervals between bursts, and for the end of a pause. Returns false once
     /// the run is over.
-    async fn pace(&self, periods: u64) -> bool {
+    async fn wait_for_next_burst(&self, periods: u64) -> bool {
         let period_ms =
-            (1_000_000 / BURSTS_PER_THOUSAND / self.context.world.load.rate.max(1)).min(1_000);
+            (1_000_000 / BURSTS_PER_THOUSAND_RECORDS / self.context.world.load.rate.max(1)).min(1_000);
         while self.context.sleep_unless_over(periods * period_ms).await {
             if self.context.now() >= self.context.known().paused_until {
                 return true;
@@ -164,10 +164,10 @@ impl Writer {
 
     /// A producer that is connected to every leader.
     pub(crate) async fn connected_producer(&self) -> Option<Producer> {
-        let producer = self.producer(DELIVERY_MS_MAX).await.ok()?;
+        let producer = self.start_producer(DELIVERY_MS_MAX).await.ok()?;
         let mut rng = self.context.new_rng();
         for topic in self.context.permanent_topics() {
-            self.burst(&producer, &topic, (0..PARTITIONS).collect(), &mut rng).await?;
+            self.write_burst(&producer, &topic, (0..PARTITIONS).collect(), &mut rng).await?;
         }
         Some(producer)
     }
@@ -178,7 +178,7 @@ impl Writer {
         for _ in 0..4 {
             for topic in self.context.permanent_topics() {
                 for index in 0..PARTITIONS {
-                    let (_, record) = self.draw(&topic, index, None, &mut rng);
+                    let (_, record) = self.draw_and_note_record(&topic, index, None, &mut rng);
                     // The result is ignored, because the history leaves this write's outcome
                     // unknown either way.
                     let _ = producer.send(record).await;
@@ -198,11 +198,11 @@ impl Writer {
                 recreate_at = self.context.now() + 5_000 + rng.below(15_000).cast_signed();
             }
             let Some(topic) = self.context.topic(role) else { continue };
-            let Ok(producer) = self.producer(DELIVERY_MS_MAX).await else { continue };
+            let Ok(producer) = self.start_producer(DELIVERY_MS_MAX).await else { continue };
             let Ok(admin) = self.context.admin().await else { continue };
-            while self.pace(1).await {
-                let partitions = (0..=rng.below(6)).map(|_| partition(&mut rng)).collect();
-                let Some(offsets) = self.burst(&producer, &topic, partitions, &mut rng).await
+            while self.wait_for_next_burst(1).await {
+                let partitions = (0..=rng.below(6)).map(|_| random_partition(&mut rng)).collect();
+                let Some(offsets) = self.write_burst(&producer, &topic, partitions, &mut rng).await
                 else {
                     break;
                 };
@@ -225,9 +225,9 @@ impl Writer {
         let mut rng = self.context.new_rng();
         let mut left = self.context.permanent_topics();
         while let Some(topic) = left.last() {
-            if let Ok(producer) = self.producer(CLIENT_TIMEOUT_MS).await {
+            if let Ok(producer) = self.start_producer(CLIENT_TIMEOUT_MS).await {
                 let partitions = (0..PARTITIONS).collect();
-                if self.burst(&producer, topic, partitions, &mut rng).await.is_some() {
+                if self.write_burst(&producer, topic, partitions, &mut rng).await.is_some() {
                     left.pop();
                     continue;
                 }
@@ -241,7 +241,7 @@ impl Writer {
     }
 
     /// The name of the consumer group for this kind of offset commits.
-    fn group(&self, kind: &str) -> String {
+    fn group_name(&self, kind: &str) -> String {
         format!("{}-{kind}{}", self.context.world.name, self.context.group_suffix())
     }
 
@@ -252,7 +252,7 @@ impl Writer {
         offset: i64,
     ) {
         let id = self.context.next_id();
-        let group = self.group("plain");
+        let group = self.group_name("plain");
         self.context.known().groups.insert(group.clone());
         let offsets = BTreeMap::of([(
             (topic_partition.topic.clone(), topic_partition.index),
@@ -287,8 +287,8 @@ impl Writer {
                 tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             };
-            while self.pace(2).await {
-                if self.transaction(&mut producer, slot, &mut rng).await.is_none() {
+            while self.wait_for_next_burst(2).await {
+                if self.run_transaction(&mut producer, slot, &mut rng).await.is_none() {
                     break;
                 }
             }
@@ -296,7 +296,7 @@ impl Writer {
     }
 
     /// Runs one transaction. Returns `None` if the producer cannot continue.
-    async fn transaction(
+    async fn run_transaction(
         &self,
         producer: &mut TransactionalProducer,
         slot: u32,
@@ -312,12 +312,12 @@ impl Writer {
                 _ => Role::Table,
             };
             let topic = self.context.topic(role)?;
-            let index = partition(rng);
-            let (write, record) = self.draw(&topic, index, Some(transaction), rng);
-            let offset = self.acknowledge(write, producer.send(record).await.ok()?).await?;
+            let index = random_partition(rng);
+            let (write, record) = self.draw_and_note_record(&topic, index, Some(transaction), rng);
+            let offset = self.await_acknowledgement(write, producer.send(record).await.ok()?).await?;
             if role == Role::Log && index == 0 && self.context.has(Feature::Offsets) {
                 let id = self.context.next_id();
-                let group = self.group(&format!("slot{slot}"));
+                let group = self.group_name(&format!("slot{slot}"));
                 self.context.known().transactional_groups.insert(group.clone());
                 let mut offsets = GroupOffsets::new(group.clone());
                 offsets.set(&topic.name, index, Offset(offset));
@@ -364,6 +364,6 @@ impl Writer {
     }
 }
 
-fn partition(rng: &mut Seeded) -> i32 {
+fn random_partition(rng: &mut Seeded) -> i32 {
     i32::try_from(rng.below(PARTITIONS.unsigned_abs().into())).unwrap_or_default()
 }

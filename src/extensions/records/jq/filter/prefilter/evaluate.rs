@@ -26,8 +26,8 @@ const PREFILTER_DEPTH_MAX: usize = 96;
 type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;
 
 /// The state of one evaluation. `numbers` locates the strings that the record's schema declares
-/// numeric. With `wants_warning`, a comparison for which jq might warn that text was meant as a
-/// number is left to jq.
+/// numeric. For some comparisons, jq may warn that text was meant as a number. If `wants_warning`
+/// is set, those comparisons are left to jq.
 pub(super) struct Evaluation<'a> {
     record: &'a ConsumerRecord,
     numbers: &'a Numbers,
@@ -48,9 +48,9 @@ impl<'a> Evaluation<'a> {
         Self { record, numbers, wants_warning, bytes_left, depth: Cell::new(0) }
     }
 
-    /// Whether a field that its schema declares numeric begins at this part of the key or the
-    /// value.
-    fn is_declared(&self, part: &[u8]) -> bool {
+    /// Whether the record's schema declares this JSON string numeric. `part` must be a slice of the
+    /// record's key or value, because its address identifies the field.
+    fn is_declared_numeric(&self, part: &[u8]) -> bool {
         [(&self.record.key, &self.numbers.key), (&self.record.value, &self.numbers.value)]
             .into_iter()
             .filter(|(_, offsets)| !offsets.is_empty())
@@ -104,7 +104,7 @@ impl<'a> Evaluation<'a> {
 
     /// Runs `work` one nesting level deeper, after charging the size of `input`.
     #[inline]
-    fn nested(&self, input: Value<'_>, work: impl FnOnce() -> Option<()>) -> Option<()> {
+    fn run_nested(&self, input: Value<'_>, work: impl FnOnce() -> Option<()>) -> Option<()> {
         let depth = self.depth.replace(self.depth.get() + 1);
         self.charge(input.size()).filter(|()| depth < PREFILTER_DEPTH_MAX)?;
         work().map(|()| self.depth.set(depth))
@@ -117,7 +117,7 @@ impl<'a> Evaluation<'a> {
         input: Value<'_>,
         emit: Emit<'_>,
     ) -> Option<()> {
-        self.nested(input, || match expression {
+        self.run_nested(input, || match expression {
             Expression::Path(steps) => self.walk(steps, input, emit),
             Expression::Pipe(operands) => {
                 self.run(&operands[0], input, &mut |value| self.run(&operands[1], value, emit))
@@ -151,7 +151,7 @@ impl<'a> Evaluation<'a> {
                 })?;
                 if has_result { Some(()) } else { self.run(&operands[1], input, emit) }
             }
-            Expression::Logic { stop, terms } => self.logic(*stop, terms, input, emit),
+            Expression::Logic { stop, terms } => self.run_and_or_chain(*stop, terms, input, emit),
             // This is jq's `any` if `stop` is true, and `all` if it is false.
             Expression::Quantifier { stop, results } => {
                 let mut is_found = false;
@@ -161,14 +161,14 @@ impl<'a> Evaluation<'a> {
                 })?;
                 emit(Value::Bool(is_found == *stop))
             }
-            _ => self.apply(expression, input, emit),
+            _ => self.run_leaf(expression, input, emit),
         })
     }
 
     /// Evaluates a chain of `and` or `or`, which ends at the first operand whose truth equals
     /// `stop`. Operands with several results are left to jq, so that a long chain needs no
     /// recursion.
-    fn logic(
+    fn run_and_or_chain(
         &self,
         stop: bool,
         terms: &[Expression],
@@ -190,7 +190,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Evaluates an expression that contains no other.
-    fn apply(&self, expression: &Expression, input: Value<'_>, emit: Emit<'_>) -> Option<()> {
+    fn run_leaf(&self, expression: &Expression, input: Value<'_>, emit: Emit<'_>) -> Option<()> {
         use Expression as E;
         match (expression, input) {
             (E::Null, _) => emit(Value::Null),
@@ -198,13 +198,13 @@ impl<'a> Evaluation<'a> {
             (E::Integer(number), _) => emit(Value::Integer(*number)),
             (E::Float(bits), _) => emit(Value::Float(f64::from_bits(*bits))),
             (E::Text(text), _) => emit(Value::Text(text.as_bytes())),
-            (E::Find(needles), Value::Text(text)) => emit(Value::Bool(self.find(needles, text)?)),
+            (E::Find(needles), Value::Text(text)) => emit(Value::Bool(self.contains_any(needles, text)?)),
             (E::Has(name), Value::Headers) => emit(Value::Bool(self.header(name)?.is_some())),
             (E::Has(name), Value::Object(text)) => {
                 emit(Value::Bool(json::member(text, name.as_bytes())?.is_some()))
             }
             (E::Find(_) | E::ToString | E::ToNumber | E::Length, Value::Declared(text)) => {
-                self.apply(expression, Value::Text(text), emit)
+                self.run_leaf(expression, Value::Text(text), emit)
             }
             (E::Only(kind), _) if *kind != input.kind() => Some(()),
             (E::Only(_), _)
@@ -228,7 +228,7 @@ impl<'a> Evaluation<'a> {
 
     /// Whether `text` contains one of `needles`, each of which may be anchored to the start or the
     /// end.
-    fn find(&self, needles: &[Needle], text: &[u8]) -> Option<bool> {
+    fn contains_any(&self, needles: &[Needle], text: &[u8]) -> Option<bool> {
         let text = str::from_utf8(text).ok()?;
         self.charge((text.len() + PREFILTER_STEP_BYTES).saturating_mul(needles.len()))?;
         Some(needles.iter().any(|needle| match (needle.at_start, needle.at_end) {
@@ -239,7 +239,8 @@ impl<'a> Evaluation<'a> {
         }))
     }
 
-    /// The value of the last header with this name, if there is one.
+    /// The value of the last header with this name. The result is `Some(None)` if there is no such
+    /// header.
     fn header(&self, name: &str) -> Option<Option<&[u8]>> {
         let headers = &self.record.headers;
         self.charge(headers.len() * (1 + name.len()))?;
@@ -251,7 +252,7 @@ impl<'a> Evaluation<'a> {
     fn walk(&self, steps: &[(Step, bool)], input: Value<'_>, emit: Emit<'_>) -> Option<()> {
         let [(step, is_optional), rest @ ..] = steps else { return emit(input) };
         let record = self.record;
-        self.nested(input, || match (step, input) {
+        self.run_nested(input, || match (step, input) {
             (Step::Name(name), Value::Record) => match name.as_str() {
                 "value" => self.walk_field(rest, record.value.as_deref(), emit),
                 "key" => self.walk_field(rest, record.key.as_deref(), emit),
@@ -311,7 +312,7 @@ impl<'a> Evaluation<'a> {
         let text = text.unwrap_or(b"null");
         let unescaped: String;
         let value = match text {
-            [b'"', inner @ .., b'"'] if self.is_declared(text) => Value::Declared(inner),
+            [b'"', inner @ .., b'"'] if self.is_declared_numeric(text) => Value::Declared(inner),
             [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => Value::Text(inner),
             [b'"', ..] => {
                 unescaped = serde_json::from_slice(text).ok()?;
