@@ -53,7 +53,8 @@ impl Delivery {
     }
 }
 
-/// The deliveries of one connection whose bodies hyper has taken, and has yet to flush.
+/// One connection's deliveries that are in hyper's buffer: hyper has taken the body, but has not
+/// flushed it.
 #[derive(Clone, Default)]
 pub(super) struct BufferedDeliveries(Arc<Mutex<Vec<Delivery>>>);
 
@@ -99,8 +100,7 @@ impl HttpBody for TrackedBody {
     }
 }
 
-/// The deliveries of one connection whose bytes are in its socket. The socket must outlive this
-/// value.
+/// One connection's deliveries that are in the socket's buffer. The socket must outlive this value.
 pub(super) struct FlushedDeliveries {
     socket: RawFd,
     buffered: BufferedDeliveries,

@@ -28,10 +28,10 @@ const VERSION: u32 = 1;
 /// The name in `requires` for a snapshot that has share groups.
 const SHARE_GROUPS: &str = "share_groups";
 /// The names in `requires` that this release can restore.
-const EXTENSIONS: [&str; 4] =
+const KNOWN_EXTENSIONS: [&str; 4] =
     [access::EXTENSION, SHARE_GROUPS, schemas::EXTENSION, access::MEMBERSHIPS];
-/// The name, both in `requires` and of the field that lists the parts, for a tier's catalog whose
-/// large fields are stored as separate objects.
+/// A tier's catalog may store its large fields as separate objects, called parts. It then has this
+/// name in `requires`, and a field of this name lists the parts.
 pub(super) const PARTS: &str = "parts";
 
 /// The names of a backup's files.
@@ -85,8 +85,9 @@ pub(super) struct Snapshot {
     pub(super) full: bool,
     /// Whether no transaction committed while the end offsets were read.
     pub(super) atomic: bool,
-    /// Whether the run was able to read beyond its end offsets where compaction had replaced
-    /// records during the copy. It is false in snapshots of the early release at commit 1691147.
+    /// Compaction during the copy can replace records by later ones beyond the end offsets. This
+    /// says whether the run was able to read on and save those. It is false in snapshots of the
+    /// early release at commit 1691147.
     #[serde(default)]
     pub(super) caught_up: bool,
     /// The run's `--topic` patterns. Empty if it saved every topic.
@@ -238,7 +239,7 @@ impl Snapshot {
     /// Drops offsets of partitions that the snapshot lacks, and lowers offsets beyond a
     /// partition's end, which would skip the first records written after a restore.
     pub(super) fn clamp_group_offsets(&mut self) {
-        let ends = ends(&self.topics);
+        let ends = end_offsets(&self.topics);
         for group in &mut self.groups {
             group.offsets.retain_mut(|entry| {
                 let Some(end) = ends.get(&(&entry.topic, entry.partition)).copied() else {
@@ -267,7 +268,7 @@ impl Snapshot {
             self.schemas.is_empty(),
             self.access.memberships.is_empty(),
         ];
-        let used = EXTENSIONS.iter().zip(is_unused).filter(|(_, is_unused)| !is_unused);
+        let used = KNOWN_EXTENSIONS.iter().zip(is_unused).filter(|(_, is_unused)| !is_unused);
         self.requires = used.map(|(name, _)| (*name).to_owned()).collect();
     }
 
@@ -285,7 +286,7 @@ impl Snapshot {
                 return Err(Error::corrupt(path, format!("topic {:?} is invalid", topic.name)));
             }
         }
-        let ends = ends(&self.topics);
+        let ends = end_offsets(&self.topics);
         for group in &self.groups {
             let fits = |entry: &GroupOffset| {
                 let end = ends.get(&(&entry.topic, entry.partition)).copied();
@@ -308,7 +309,7 @@ impl Snapshot {
 }
 
 /// The end offset of each partition, by topic name and partition number.
-fn ends(topics: &[Topic]) -> BTreeMap<(&String, i32), Offset> {
+fn end_offsets(topics: &[Topic]) -> BTreeMap<(&String, i32), Offset> {
     let all = topics.iter().flat_map(|topic| {
         (0..).zip(&topic.partitions).map(|(index, partition)| ((&topic.name, index), partition.end))
     });
@@ -349,7 +350,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], path: &Path) -> Result<T
     }
     let invalid = |error: serde_json::Error| Error::corrupt(path, error.to_string());
     let Extensions { mut requires } = serde_json::from_slice(body).map_err(invalid)?;
-    requires.retain(|name| name != PARTS && !EXTENSIONS.contains(&name.as_str()));
+    requires.retain(|name| name != PARTS && !KNOWN_EXTENSIONS.contains(&name.as_str()));
     if !requires.is_empty() {
         return Err(too_new(format!("it holds {requires:?}, which this release cannot restore")));
     }

@@ -91,7 +91,7 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         if found.is_ok() {
             add("source", run::expired::check(cluster, pipeline, topic).await.map(|()| Vec::new()));
         }
-        add("source", found.map(|info| exists(topic, info.partitions.len())));
+        add("source", found.map(|info| describe_existing_topic(topic, info.partitions.len())));
     }
     // The error is ignored, because an unreachable source has been reported above.
     let sources = Sources::load(cluster, pipeline).await.unwrap_or_default();
@@ -125,7 +125,7 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         Route::Import(_, sink) | Route::Copy(_, sink) => {
             add("sink", check_topic(cluster, &sources.sink_topic(sink), |_| Ok(())).await);
             if let (Route::Copy(source, _), Ok(steps)) = (&pipeline.route, &mut steps) {
-                let ages = check_ages(cluster, &pipeline.name, source, &sources, sink, steps).await;
+                let ages = check_not_expired_at_sink(cluster, &pipeline.name, source, &sources, sink, steps).await;
                 add("sink", ages.map(|()| Vec::new()));
             }
         }
@@ -180,7 +180,7 @@ async fn dry_run(
 }
 
 /// Fails if the next records are so old that the sink's topic would delete them at once.
-async fn check_ages(
+async fn check_not_expired_at_sink(
     cluster: &Arc<Cluster>,
     pipeline: &str,
     source: &TopicSource,
@@ -207,7 +207,7 @@ async fn check_topic(
     verify: fn(&topics::Topic) -> Result<(), Error>,
 ) -> Result<Vec<String>, Error> {
     if let Some(found) = topics::find(cluster, &topic.name).await? {
-        return verify(&found).map(|()| exists(&topic.name, found.partitions));
+        return verify(&found).map(|()| describe_existing_topic(&topic.name, found.partitions));
     }
     Admin::new(cluster.clone()).create_topic(topic, true).await?;
     let configs = topic.configs.iter().filter(|_| topic.name != STATE_TOPIC);
@@ -217,7 +217,7 @@ async fn check_topic(
 }
 
 /// Returns the finding for a topic that exists.
-fn exists(topic: &str, partitions: usize) -> Vec<String> {
+fn describe_existing_topic(topic: &str, partitions: usize) -> Vec<String> {
     let plural = if partitions == 1 { "" } else { "s" };
     vec![format!("topic {topic} has {partitions} partition{plural}")]
 }
@@ -277,7 +277,7 @@ pub async fn delete(
         None => (None, statuses.first().and_then(|status| status.external_state.clone())),
     };
     if topics::find(cluster, STATE_TOPIC).await?.is_some() {
-        delete_stored(cluster, name).await?;
+        delete_state_topic_entries(cluster, name).await?;
     }
     Ok(Some(Deleted { name: name.to_owned(), removed, remaining }))
 }
@@ -295,7 +295,7 @@ async fn delete_external(pipeline: &Pipeline) -> Result<Option<String>, Error> {
 
 /// Removes the pipeline's entries from the state topic. It uses the source's transactional id,
 /// which fences an instance that is still running.
-async fn delete_stored(cluster: &Arc<Cluster>, name: &str) -> Result<(), Error> {
+async fn delete_state_topic_entries(cluster: &Arc<Cluster>, name: &str) -> Result<(), Error> {
     let mut producer = writer::producer(cluster, store::client_name(name), 0, None).await?;
     let stored = store::load(cluster, name, View::Complete).await?;
     let positions = stored.positions.keys().map(|key| Entry::Position(key));

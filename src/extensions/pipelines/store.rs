@@ -24,12 +24,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a dead instance's transaction may keep the stored positions from being read.
-const LOAD_MS_MAX: u64 = TRANSACTION_MS + 30_000;
+const LOAD_WAIT_MS_MAX: u64 = TRANSACTION_MS + 30_000;
 
 /// The topic's name.
 pub const STATE_TOPIC: &str = purlin_base::types::point::PIPELINES_TOPIC;
 
-/// The prefix of the names of those positions that are copies of the consumer group's offsets.
+/// Some positions are copies of the consumer group's offsets. Their names have this prefix.
 pub(super) const OFFSET_PREFIX: &str = "offset/";
 
 /// The partition count of the state topic. A dead instance's open transaction delays only the
@@ -91,13 +91,13 @@ pub(super) fn client_name(pipeline: &str) -> String {
     format!("{PIPELINE_GROUP_PREFIX}{pipeline}")
 }
 
-/// The record that sets an entry.
+/// Builds the record that sets an entry. It does not write it.
 pub(super) fn set(pipeline: &str, entry: Entry<'_>, value: &impl Serialize) -> ProducerRecord {
     let json = serde_json::to_vec(value).expect("invariant: stored values have string keys");
     ProducerRecord { value: Some(Bytes::from(json)), ..remove(pipeline, entry) }
 }
 
-/// The tombstone of an entry.
+/// Builds the tombstone of an entry. It does not write it.
 pub(super) fn remove(pipeline: &str, entry: Entry<'_>) -> ProducerRecord {
     let key = match entry {
         Entry::Position(name) => format!("{pipeline}/position/{name}"),
@@ -283,7 +283,7 @@ async fn read(
         consumer.stop_at(STATE_TOPIC, partition, end);
     }
     let mut by_pipeline: BTreeMap<String, Stored> = BTreeMap::new();
-    let wait = Duration::from_millis(LOAD_MS_MAX);
+    let wait = Duration::from_millis(LOAD_WAIT_MS_MAX);
     let blocked = |_| {
         Error::Outage(format!("an open transaction blocks {STATE_TOPIC}; see `purlin txn list`"))
     };

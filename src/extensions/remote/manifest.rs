@@ -85,7 +85,7 @@ impl Manifest {
         self.non_transactional_from.map_or(self.end, |offset| offset.min(self.end))
     }
 
-    /// Ascending ranges that include every idempotency key which was written at `time` or later.
+    /// Ascending offset ranges that cover every batch with an idempotency key from `time` on.
     pub fn keys_since(&self, time: TimestampMs) -> impl Iterator<Item = Range<Offset>> {
         self.keys.since(time)
     }
@@ -193,8 +193,8 @@ impl Manifest {
         Some((entry, bytes))
     }
 
-    /// Drops the offsets from `end` on. Returns the index of a page that has to be unfolded before
-    /// another call can finish.
+    /// Drops the offsets from `end` on. If `end` lies inside an index page, it returns the position
+    /// of that page's entry. The caller must then unfold the page, and call this again.
     pub fn truncate(&mut self, end: Offset) -> Option<usize> {
         if end < self.end {
             (self.start, self.end) = (self.start.min(end), end);
@@ -228,8 +228,8 @@ impl Manifest {
             .for_each(|transaction| transaction.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }
 
-    /// Encodes the manifest, and returns the `Pointer` by which the cluster's metadata names it,
-    /// and the bytes to store as the object `manifest`.
+    /// Encodes the manifest. Returns a `Pointer` to it for the cluster's metadata, and the bytes to
+    /// store as the object `manifest`.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
         let keys =
             self.non_transactional_from.and(Some(&self.keys)).filter(|keys| !keys.is_empty());

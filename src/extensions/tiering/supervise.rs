@@ -40,7 +40,7 @@ const FENCED_RETRY_MS: u64 = 60_000;
 struct TieringRuntime(Option<Runtime>);
 
 impl TieringRuntime {
-    fn handle(&mut self) -> io::Result<Handle> {
+    fn start_or_get_handle(&mut self) -> io::Result<Handle> {
         if let Some(runtime) = &self.0 {
             return Ok(runtime.handle().clone());
         }
@@ -136,12 +136,12 @@ impl Tiering {
 
     /// Calls `reconcile` after changes of the metadata, and periodically. Never returns.
     async fn supervise(self: &Arc<Self>) {
-        let mut threads = TieringRuntime::default();
+        let mut tiering_runtime = TieringRuntime::default();
         let mut connection = None;
         loop {
             let image = self.metadata.image();
             let started_at = Instant::now();
-            if let Err(error) = self.reconcile(&image, &mut threads, &mut connection) {
+            if let Err(error) = self.reconcile(&image, &mut tiering_runtime, &mut connection) {
                 self.set_problem(Some(format!("cannot start threads: {error}")));
             }
             let applied = image.applied_count();
@@ -157,16 +157,16 @@ impl Tiering {
     fn reconcile(
         self: &Arc<Self>,
         image: &Image,
-        threads: &mut TieringRuntime,
+        tiering_runtime: &mut TieringRuntime,
         connection: &mut Option<AbortHandle>,
     ) -> io::Result<()> {
         let settings = self.settings(image);
         let wanted_tasks = self.task_settings(image, &settings);
-        if settings.url.is_none() && wanted_tasks.is_empty() && threads.0.is_none() {
+        if settings.url.is_none() && wanted_tasks.is_empty() && tiering_runtime.0.is_none() {
             return Ok(());
         }
         let is_simulated = self.metadata.simulated_bucket().is_some();
-        let runtime = if is_simulated { Handle::current() } else { threads.handle()? };
+        let runtime = if is_simulated { Handle::current() } else { tiering_runtime.start_or_get_handle()? };
         self.points.maintain(image, self.host.node);
         let _runtime_guard = runtime.enter();
         self.remote.maintain(&settings);
@@ -280,7 +280,7 @@ impl Tiering {
                 self.competitors.forget();
             }
             let verification = async {
-                self.find_marker(store).await?;
+                self.find_or_write_marker(store).await?;
                 self.verify_and_claim(store).await?;
                 self.withdraw_dispute(store, prefix).await
             };
@@ -336,7 +336,7 @@ impl Tiering {
     /// nothing was uploaded yet. A node with a wrong endpoint, or a directory that is not shared,
     /// would upload where the others cannot read. So one node writes a marker before the first
     /// upload, and all must see it.
-    async fn find_marker(&self, store: &Store) -> Result<(), Error> {
+    async fn find_or_write_marker(&self, store: &Store) -> Result<(), Error> {
         let cluster = self.metadata.image().bucket_prefix();
         let name = format!("{cluster}/owner");
         // If the bucket is a local directory, other users of the machine are kept out of the

@@ -47,7 +47,7 @@ pub(crate) async fn run_retention(
         let decide =
             move || retain(&node, &handle.image(), !handle.may_be_fenced(), saved.as_ref());
         let commands = spawn::blocking("retention", decide).await.unwrap_or_default();
-        if commit(&metadata, commands, &mut shutdown).await {
+        if propose_bounds(&metadata, commands, &mut shutdown).await {
             let partitions = Arc::clone(&reconciler.table);
             let image = metadata.image();
             spawn::blocking("retention", move || adopt(&partitions, &image)).await;
@@ -65,12 +65,12 @@ pub(crate) async fn advance_horizons(
     let table = Arc::clone(table);
     let image = metadata.image();
     let commands = spawn::blocking("horizons", move || horizons(&table, &image)).await;
-    commit(metadata, commands.unwrap_or_default(), shutdown).await;
+    propose_bounds(metadata, commands.unwrap_or_default(), shutdown).await;
 }
 
 /// Proposes `commands` to the metadata quorum, and returns whether they were committed. A failed
 /// proposal is made again in the next pass.
-async fn commit(
+async fn propose_bounds(
     metadata: &purlin_metadata::Handle,
     commands: Vec<AdvanceBounds>,
     shutdown: &mut Shutdown,
@@ -89,8 +89,8 @@ async fn commit(
 
 /// One retention pass: removes what was decided earlier, and returns this leader's new decisions.
 /// `saved` has the offset up to which each partition is backed up in object storage. If it is
-/// given, a topic with such backups (snapshots) loses no record beyond that offset. Nothing new is
-/// decided without `has_lease`, which says that this node is sure not to be fenced.
+/// given, a topic with such backups (snapshots) keeps every record beyond that offset. `has_lease`
+/// says that this node is sure not to be fenced. Without it, nothing new is decided.
 pub(crate) fn retain<P>(
     node: &Reconciler<P>,
     image: &Image,
@@ -111,9 +111,9 @@ pub(crate) fn retain<P>(
         else {
             continue;
         };
-        // A topic that is being restored is skipped. Its log may already have its retention
-        // settings from a later image, while this image lacks the pauses that come with them: the
-        // periods that do not count towards a record's age.
+        // A topic that is being restored is skipped. Its log may already have retention settings
+        // from a later image, and this image may lack their pauses. A pause is a period that does
+        // not count towards a record's age.
         if image.running_restore(&topic.name).is_some() {
             continue;
         }

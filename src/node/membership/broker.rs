@@ -92,7 +92,7 @@ pub(crate) struct Broker {
     ready: AtomicBool,
     disk_healthy: AtomicBool,
     /// Whether heartbeats ask the controller for a controlled shutdown.
-    leaving: AtomicBool,
+    is_stop_requested: AtomicBool,
     /// Makes the next heartbeat go out at once.
     heartbeat_now: Notify,
     status: watch::Sender<RegistrationStatus>,
@@ -115,7 +115,7 @@ impl Broker {
             responses: AtomicU64::new(0),
             ready: AtomicBool::new(false),
             disk_healthy: AtomicBool::new(true),
-            leaving: AtomicBool::new(false),
+            is_stop_requested: AtomicBool::new(false),
             heartbeat_now: Notify::new(),
             status: watch::Sender::new(RegistrationStatus::default()),
         }
@@ -268,7 +268,7 @@ impl Broker {
         let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
             let response =
-                tokio::time::timeout(timeout, self.metadata.heartbeat(self.heartbeat())).await;
+                tokio::time::timeout(timeout, self.metadata.heartbeat(self.build_heartbeat())).await;
             if matches!(response, Ok(Ok(_))) {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }
@@ -317,7 +317,7 @@ impl Broker {
         }
     }
 
-    fn heartbeat(&self) -> Heartbeat {
+    fn build_heartbeat(&self) -> Heartbeat {
         // A bad disk clears `ready` only while the node is unfenced. It must not keep a fenced node
         // fenced, because the node may hold the only copy of a partition.
         let is_disk_usable =
@@ -328,13 +328,13 @@ impl Broker {
             incarnation: self.registration.incarnation,
             applied_count: self.metadata.image().applied_count(),
             ready: is_disk_usable && self.ready.load(Ordering::Acquire),
-            wants_shutdown: self.leaving.load(Ordering::Acquire),
+            wants_shutdown: self.is_stop_requested.load(Ordering::Acquire),
         }
     }
 
     /// Asks the controller from now on to move away what this node leads.
     pub(crate) fn request_stop(&self) {
-        self.leaving.store(true, Ordering::Release);
+        self.is_stop_requested.store(true, Ordering::Release);
         self.heartbeat_now.notify_one();
     }
 }

@@ -63,7 +63,7 @@ pub(super) struct PasswordArgs {
     #[arg(long, value_name = "FILE")]
     client_file: Option<PathBuf>,
     /// PBKDF2 iterations, from 4096 to 16384
-    #[arg(long, value_name = "N", default_value_t = *SCRAM_ITERATIONS.start(), value_parser = iterations)]
+    #[arg(long, value_name = "N", default_value_t = *SCRAM_ITERATIONS.start(), value_parser = parse_iterations)]
     iterations: u32,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -89,7 +89,7 @@ pub(super) fn user_name(text: &str) -> Result<String, String> {
     check_user_name(text).map(|()| text.to_owned())
 }
 
-fn iterations(text: &str) -> Result<u32, String> {
+fn parse_iterations(text: &str) -> Result<u32, String> {
     let (min, max) = SCRAM_ITERATIONS.into_inner();
     let count = text.parse().ok().filter(|count| SCRAM_ITERATIONS.contains(count));
     count.ok_or_else(|| format!("expected a number from {min} to {max}"))

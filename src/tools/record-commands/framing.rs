@@ -98,12 +98,12 @@ pub(crate) struct Frames<R> {
     /// Whether the current call may read from the stream, which can block.
     may_read: bool,
     /// Whether a read has reached the end of the stream.
-    ended: bool,
+    is_at_end: bool,
 }
 
 impl<R: Read> Frames<R> {
     pub(crate) fn new(from: R, framing: Framing) -> Self {
-        Self { from, framing, buffer: BytesMut::new(), searched: 0, may_read: true, ended: false }
+        Self { from, framing, buffer: BytesMut::new(), searched: 0, may_read: true, is_at_end: false }
     }
 
     /// Reads the next frame. Returns `None` at the end of the stream.
@@ -154,7 +154,7 @@ impl<R: Read> Frames<R> {
 
     fn take_delimited(&mut self, delimiter: &[u8]) -> io::Result<Option<Frame>> {
         loop {
-            if let Some(at) = find(&self.buffer[self.searched..], delimiter) {
+            if let Some(at) = find_delimiter(&self.buffer[self.searched..], delimiter) {
                 let value = self.buffer.split_to(self.searched + at).freeze();
                 self.buffer.advance(delimiter.len());
                 self.searched = 0;
@@ -162,9 +162,9 @@ impl<R: Read> Frames<R> {
             }
             self.searched = (self.buffer.len() + 1).saturating_sub(delimiter.len());
             if self.buffer.len() > purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX {
-                return Err(too_long(self.buffer.len()));
+                return Err(too_long_error(self.buffer.len()));
             }
-            if self.fill()? == 0 {
+            if self.read_once()? == 0 {
                 let rest = self.buffer.split().freeze();
                 self.searched = 0;
                 // The last record needs no delimiter.
@@ -185,7 +185,7 @@ impl<R: Read> Frames<R> {
         let length = usize::try_from(length)
             .ok()
             .filter(|length| *length <= purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX)
-            .ok_or_else(|| too_long(length as u32 as usize))?;
+            .ok_or_else(|| too_long_error(length as u32 as usize))?;
         if !self.fill_to(at + 4 + length)? {
             return Err(truncated_error());
         }
@@ -201,7 +201,7 @@ impl<R: Read> Frames<R> {
     /// Reads until the buffer has `count` bytes. Returns false if the stream ends first.
     fn fill_to(&mut self, count: usize) -> io::Result<bool> {
         while self.buffer.len() < count {
-            if self.fill()? == 0 {
+            if self.read_once()? == 0 {
                 return Ok(false);
             }
         }
@@ -210,8 +210,8 @@ impl<R: Read> Frames<R> {
 
     /// Reads once into the buffer, and returns the number of new bytes, which is 0 at the end of
     /// the stream. Fails with `WouldBlock` unless `may_read` is set.
-    fn fill(&mut self) -> io::Result<usize> {
-        if self.ended {
+    fn read_once(&mut self) -> io::Result<usize> {
+        if self.is_at_end {
             return Ok(0);
         }
         if !self.may_read {
@@ -227,12 +227,12 @@ impl<R: Read> Frames<R> {
         };
         self.buffer.truncate(buffered + count.as_ref().map_or(0, |count| *count));
         let count = count?;
-        self.ended = count == 0;
+        self.is_at_end = count == 0;
         Ok(count)
     }
 }
 
-fn find(bytes: &[u8], delimiter: &[u8]) -> Option<usize> {
+fn find_delimiter(bytes: &[u8], delimiter: &[u8]) -> Option<usize> {
     let (first, rest) = delimiter.split_first()?;
     let mut from = 0;
     loop {
@@ -249,7 +249,7 @@ fn truncated_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-fn too_long(length: usize) -> io::Error {
+fn too_long_error(length: usize) -> io::Error {
     let message = format!(
         "a record of {length} bytes or more is above the limit of {}; is the input framed as \
          --framing or --delimiter says?",
@@ -262,7 +262,7 @@ fn too_long(length: usize) -> io::Error {
 pub(crate) fn write_length_prefixed(out: &mut impl Write, field: Option<&[u8]>) -> io::Result<()> {
     let length = match field {
         None => -1,
-        Some(field) => i32::try_from(field.len()).map_err(|_| too_long(field.len()))?,
+        Some(field) => i32::try_from(field.len()).map_err(|_| too_long_error(field.len()))?,
     };
     out.write_all(&length.to_be_bytes())?;
     out.write_all(field.unwrap_or_default())

@@ -27,7 +27,8 @@ pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
 /// can accept the risk and end the wait.
 pub(crate) const WAIT_FOR_VOTER_MS: u64 = 30_000;
 
-/// Whether an accepted append ends the cold start of a member whose log now ends at `last`.
+/// Whether an accepted append ends a member's cold start. It does once the log, which now ends at
+/// `last`, has reached the committed entry.
 pub(super) fn ends_cold_start(last: Option<LogId>, committed: Option<LogId>) -> bool {
     committed.is_some() && last >= committed
 }
@@ -113,9 +114,9 @@ impl Responses<'_> {
             report(*id).is_some_and(|report| report.last > self.last)
                 && !Mutant::LongerLogNotAwaited.is_active()
         };
-        let longer = self.poll.keys().copied().filter(is_longer).collect();
+        let voters_with_longer_log = self.poll.keys().copied().filter(is_longer).collect();
         if !self.may_miss_replacement() {
-            return VoteCheck { longer, ..VoteCheck::default() };
+            return VoteCheck { voters_with_longer_log, ..VoteCheck::default() };
         }
         let silent_voters = self.silent_voters();
         let served = |id: &u64| self.serving.contains(id);
@@ -133,11 +134,11 @@ impl Responses<'_> {
             learner.change != self.change && learner.change.max(last) > self.last
         };
         VoteCheck {
-            longer,
+            voters_with_longer_log,
             is_clean: is_clean(self.local_id) && rules::is_quorum(self.voters, is_clean),
             is_contradicted: self.learners.iter().any(contradicts)
                 && !Mutant::NewerMembershipIgnored.is_active(),
-            is_staggered: any_stopped_early
+            has_silent_voter_that_ran_on: any_stopped_early
                 && silent_voters.iter().any(served)
                 && !Mutant::LastVoterNotAwaited.is_active(),
             silent_voters,
@@ -151,12 +152,12 @@ impl Responses<'_> {
 #[derive(Debug, Default)]
 struct VoteCheck {
     /// Voters with a longer log.
-    longer: Vec<u64>,
+    voters_with_longer_log: Vec<u64>,
     /// Whether a learner has a later log than this voter, with a different last membership change.
     is_contradicted: bool,
     /// Whether the group kept running with a voter that is now silent, after one of the responding
     /// voters had stopped.
-    is_staggered: bool,
+    has_silent_voter_that_ran_on: bool,
     /// Whether a quorum stopped cleanly, and no later run of its voters is known.
     is_clean: bool,
     silent_voters: Vec<u64>,
@@ -173,9 +174,9 @@ impl VoteCheck {
             Vec::new()
         } else if self.is_clean
             || ((self.silent_learners.is_empty() || Mutant::SilentLearnerNotAwaited.is_active())
-                && (!self.is_staggered || waited >= Duration::from_millis(WAIT_FOR_VOTER_MS)))
+                && (!self.has_silent_voter_that_ran_on || waited >= Duration::from_millis(WAIT_FOR_VOTER_MS)))
         {
-            self.longer
+            self.voters_with_longer_log
         } else {
             [self.silent_voters, self.silent_learners].concat()
         }
@@ -183,9 +184,10 @@ impl VoteCheck {
 }
 
 /// The facts by which a candidate decides whether to skip terms. If its directory is an old copy,
-/// it may have led the next terms already and forgotten that. Another member may hold entries from
-/// then, which Raft would take for the new ones. Asking all voters does not rule that out, because
-/// the voters may have changed since. Nor does having followed or led since the start.
+/// it may have led the next terms already and forgotten that. Another member may hold entries of
+/// those terms, and Raft would mistake them for the candidate's new entries. Asking all voters does
+/// not rule that out, because the voters may have changed since. It is also possible if the
+/// candidate has followed or led since its start.
 ///
 /// Skipping to a term that was never used keeps the old entries and the new ones apart.
 #[derive(Debug, Clone, Copy)]
@@ -238,7 +240,7 @@ mod tests {
     fn clean_stops_end_only_the_waits_that_rest_on_silence() {
         let vote_check = |is_clean| VoteCheck {
             is_clean,
-            is_staggered: true,
+            has_silent_voter_that_ran_on: true,
             silent_voters: vec![2],
             silent_learners: vec![4],
             ..VoteCheck::default()
@@ -252,7 +254,7 @@ mod tests {
                 ColdStartQuorum::Known,
                 &[2, 4],
             ),
-            (VoteCheck { longer: vec![3], ..vote_check(true) }, ColdStartQuorum::Known, &[3]),
+            (VoteCheck { voters_with_longer_log: vec![3], ..vote_check(true) }, ColdStartQuorum::Known, &[3]),
         ] {
             assert_eq!(vote_check.awaited(required_quorum, Duration::ZERO), awaited);
         }

@@ -1,11 +1,11 @@
 //! Reports what a restore from a tier has restored, how old that is, and what is missing.
 //!
-//! A *tier* is the bucket of a cluster's tiered storage. A *head* in it says what one partition has
-//! uploaded, and the *restore point* has the offsets of all groups and saved partitions as of one
-//! moment. The *catalog* in it has the topics, configs, users and schemas. A partition's *extent*
-//! is the range of offsets to restore, and a *deviation* is a way in which that differs from the
-//! restore point. Records are *attached* if the target serves them from the source's objects. A
-//! restore to a given time (`options.at`) copies them instead.
+//! A *tier* is the bucket of a cluster's tiered storage. It holds a *head* for each partition,
+//! which says what that partition has uploaded. Its *restore point* has the offsets of all groups
+//! and saved partitions as of one moment. Its *catalog* has the topics, configs, users and schemas.
+//! A partition's *extent* is the range of offsets to restore, and a *deviation* is a way in which
+//! that differs from the restore point. Records are *attached* if the target serves them from the
+//! source's objects. A restore to a given time (`options.at`) copies them instead.
 
 use super::contents::Contents;
 use super::extent::PointDeviation;
@@ -37,7 +37,7 @@ pub(super) fn age(time: TimestampMs) -> String {
 }
 
 /// The names of the restored topics that pass `filter`.
-fn names<'a>(job: &RestoreJob<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
+fn topic_names_where<'a>(job: &RestoreJob<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
     job.snapshot
         .topics
         .iter()
@@ -46,7 +46,7 @@ fn names<'a>(job: &RestoreJob<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a s
         .collect()
 }
 
-fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
+fn heads_of_topic<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
     let partition_ids = (0..)
         .take(topic.partitions.len())
         .map(|index| PartitionId::new(topic.id, PartitionIndex(index)));
@@ -70,15 +70,15 @@ impl TierReport {
         if job.snapshot.groups.is_empty() && job.snapshot.share_groups.is_empty() {
             replaying_groups.clear();
         }
-        warn(job, contents);
+        warn_of_source_state(job, contents);
         warn_of_deviations(job, contents);
-        warn_of_point(job, contents, &replaying_groups, is_same_cluster);
+        warn_of_point_gaps(job, contents, &replaying_groups, is_same_cluster);
         let all_heads: Vec<_> =
-            job.snapshot.topics.iter().flat_map(|topic| heads(contents, topic)).collect();
+            job.snapshot.topics.iter().flat_map(|topic| heads_of_topic(contents, topic)).collect();
         let written = || all_heads.iter().map(|head| head.written);
         let catalog_ms = contents.catalog.as_ref().map(|catalog| catalog.taken_ms);
         let url = format!("{}/{}", contents.url, contents.cluster);
-        let empty = names(job, |topic| {
+        let empty = topic_names_where(job, |topic| {
             !contents.extents.contains_key(&PartitionId::new(topic.id, PartitionIndex(0)))
         });
 
@@ -120,7 +120,7 @@ impl TierReport {
             at_ms: job.options.at,
             missing,
             replaying_groups,
-            left_out_offsets: left_out(contents),
+            left_out_offsets: left_out_offset_count(contents),
             copied_bytes: contents
                 .extents
                 .values()
@@ -143,7 +143,7 @@ pub(super) fn is_consistent(contents: &Contents<'_>) -> bool {
             .any(|deviation| matches!(deviation, PointDeviation::Ahead | PointDeviation::Unsaved))
 }
 
-fn deviations<'a>(
+fn deviations_of_topic<'a>(
     contents: &'a Contents<'_>,
     topic: &Topic,
 ) -> impl Iterator<Item = &'a PointDeviation> + use<'a> {
@@ -153,14 +153,14 @@ fn deviations<'a>(
 }
 
 /// The number of offsets that were uploaded after the restore point, and are not restored.
-fn left_out(contents: &Contents<'_>) -> i64 {
+fn left_out_offset_count(contents: &Contents<'_>) -> i64 {
     let all = contents.extents.values().flat_map(|extent| &extent.deviations);
     all.map(|deviation| if let PointDeviation::LeftOut(offsets) = deviation { *offsets } else { 0 })
         .sum()
 }
 
 /// Warns of records and group positions that the restore point does not cover.
-fn warn_of_point(
+fn warn_of_point_gaps(
     job: &RestoreJob<'_>,
     contents: &Contents<'_>,
     replaying: &ReplayingGroups,
@@ -225,7 +225,7 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
         let mut same_topics =
             job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);
         let is_missed = |topic| {
-            deviations(contents, topic).any(|deviation| *deviation == PointDeviation::Unsaved)
+            deviations_of_topic(contents, topic).any(|deviation| *deviation == PointDeviation::Unsaved)
         };
         if job.options.at.is_none_or(|at| at >= former.since_ms)
             && same_topics.any(|topic| former.is_last_copy || is_missed(topic))
@@ -237,7 +237,7 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
     }
     let omission = format!(
         "{} offsets that were uploaded after the restore point are left out, and --later all restores them",
-        left_out(contents)
+        left_out_offset_count(contents)
     );
     for (kind, text) in [
         (PointDeviation::LeftOut(0), omission.as_str()),
@@ -258,8 +258,8 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
              and retention is off until you set it again",
         ),
     ] {
-        let topics = names(job, |topic| {
-            deviations(contents, topic)
+        let topics = topic_names_where(job, |topic| {
+            deviations_of_topic(contents, topic)
                 .any(|deviation| discriminant(deviation) == discriminant(&kind))
         });
         if !topics.is_empty() {
@@ -269,11 +269,11 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
 }
 
 /// Warns if the source was itself being restored, may still run, or left no complete catalog.
-fn warn(job: &RestoreJob<'_>, contents: &Contents<'_>) {
+fn warn_of_source_state(job: &RestoreJob<'_>, contents: &Contents<'_>) {
     let meter = job.session.meter;
     let now = SystemClock.now();
     let is_marked = |topic: &Topic| super::shortfall::was_being_restored(contents, topic);
-    let marked = names(job, |topic| job.options.at.is_some() && is_marked(topic));
+    let marked = topic_names_where(job, |topic| job.options.at.is_some() && is_marked(topic));
     if !marked.is_empty() {
         meter.warn(format!(
             "the source was still restoring these topics, so they may be incomplete: {}",

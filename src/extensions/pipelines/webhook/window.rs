@@ -33,7 +33,7 @@ const BYTES_MAX: usize = 4 * UNRESTRICTED_BYTES;
 
 /// The records of a partition.
 #[derive(Default)]
-struct Pending {
+struct PartitionQueue {
     /// The number and the offset of each record.
     queue: VecDeque<(u64, Offset)>,
     bytes: usize,
@@ -44,12 +44,12 @@ struct Pending {
 pub(crate) struct Window {
     /// The records, by their number.
     records: BTreeMap<u64, Record>,
-    partitions: BTreeMap<AssignedPartition, Pending>,
+    partitions: BTreeMap<AssignedPartition, PartitionQueue>,
     /// Each partition's part of [`RESERVED_BYTES`].
     reserved_bytes: usize,
     /// The unfinished records of each key. The first is ready, or has started.
     keys: BTreeMap<Option<Bytes>, VecDeque<u64>>,
-    /// Whether the records without a key count as having the same one.
+    /// Whether records without a key are sent in order, as if they all had the same key.
     orders_keyless: bool,
     /// The records that may start now.
     ready: BTreeSet<u64>,
@@ -63,9 +63,9 @@ pub(crate) struct Window {
     /// record is.
     skipped_after: BTreeMap<u64, u64>,
     /// The number of skipped records that no unfinished record precedes.
-    skipped: u64,
+    committable_skipped: u64,
     /// The number that the next record gets.
-    next: u64,
+    next_number: u64,
     bytes: usize,
 }
 
@@ -122,7 +122,7 @@ impl Window {
     /// Whether a finished record lies behind an unfinished one, so that it cannot be committed, and
     /// would be sent again after a stop.
     pub(crate) fn has_overtaken(&self) -> bool {
-        self.partitions.values().any(|Pending { queue, .. }| {
+        self.partitions.values().any(|PartitionQueue { queue, .. }| {
             let finished = queue.iter().map(|(number, _)| self.finished.contains(number));
             finished.skip_while(|is_finished| *is_finished).any(|is_finished| is_finished)
         })
@@ -130,11 +130,11 @@ impl Window {
 
     /// Adds a record of a topic.
     pub(crate) fn push(&mut self, mut record: Record) {
-        copy_bytes(&mut record);
+        detach_bytes(&mut record);
         let Origin::Topic { topic, partition, offset } = &record.origin else {
             unreachable!("a webhook's source is a topic")
         };
-        let number = self.next;
+        let number = self.next_number;
         let pending = self.partitions.entry((topic.clone(), *partition)).or_default();
         pending.queue.push_back((number, Offset(*offset)));
         pending.bytes += record.memory();
@@ -144,7 +144,7 @@ impl Window {
             queue.len() == 1
         };
         self.ready.extend(is_first.then_some(number));
-        (self.next, self.bytes) = (number + 1, self.bytes + record.memory());
+        (self.next_number, self.bytes) = (number + 1, self.bytes + record.memory());
         self.records.insert(number, record);
     }
 
@@ -153,13 +153,13 @@ impl Window {
         match self.partitions.get(topic_partition).and_then(|pending| pending.queue.back()) {
             _ if count == 0 => {}
             Some((last, _)) => *self.skipped_after.entry(*last).or_default() += count as u64,
-            None => self.skipped += count as u64,
+            None => self.committable_skipped += count as u64,
         }
     }
 
     /// Returns and resets the number of skipped records that the next commit covers.
     pub(crate) fn take_skipped(&mut self) -> u64 {
-        std::mem::take(&mut self.skipped)
+        std::mem::take(&mut self.committable_skipped)
     }
 
     /// Starts the oldest record that may be sent.
@@ -181,7 +181,7 @@ impl Window {
         self.records.get_mut(&number).expect("invariant: an unfinished record stays")
     }
 
-    /// Records that a record was delivered, or is a dead letter.
+    /// Notes that a record was delivered, or is a dead letter.
     pub(crate) fn finish(&mut self, number: u64) {
         self.finished.insert(number);
         let key = &self.records[&number].key;
@@ -199,7 +199,7 @@ impl Window {
     /// Stops starting records, except those that precede a started one in their partition, so that
     /// a commit can cover all that was sent.
     pub(crate) fn close(&mut self) {
-        for Pending { queue, .. } in self.partitions.values() {
+        for PartitionQueue { queue, .. } in self.partitions.values() {
             let last = queue.iter().rposition(|(number, _)| self.started.contains(number));
             let rest = queue.range(last.map_or(0, |last| last + 1)..).map(|(number, _)| *number);
             // The further results that a transform made of a started record are not withheld,
@@ -216,13 +216,13 @@ impl Window {
         mut on_remove: impl FnMut(&Record),
     ) -> BTreeMap<AssignedPartition, Offset> {
         let mut unfinished = BTreeMap::new();
-        for (topic_partition, Pending { queue, bytes }) in &mut self.partitions {
+        for (topic_partition, PartitionQueue { queue, bytes }) in &mut self.partitions {
             while let Some(number) =
                 queue.front().and_then(|(number, _)| self.finished.take(number))
             {
                 queue.pop_front();
                 self.started.remove(&number);
-                self.skipped += self.skipped_after.remove(&number).unwrap_or(0);
+                self.committable_skipped += self.skipped_after.remove(&number).unwrap_or(0);
                 let record = self.records.remove(&number).expect("invariant: it leaves once");
                 self.bytes -= record.memory();
                 *bytes -= record.memory();
@@ -237,7 +237,7 @@ impl Window {
 
 /// Copies the record's bytes into buffers of their own. Otherwise a single record that a filter has
 /// picked would keep its whole fetch response in memory.
-fn copy_bytes(record: &mut Record) {
+fn detach_bytes(record: &mut Record) {
     let headers = record
         .headers
         .iter_mut()

@@ -21,7 +21,7 @@ use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequenc
 use std::collections::BTreeMap;
 
 /// Offsets that one empty batch spans at most: a segment's relative offsets have 31 bits.
-const FILLER_SPAN_MAX: i32 = i32::MAX;
+const EMPTY_BATCH_SPAN_MAX: i32 = i32::MAX;
 
 /// Rewrites the batches of one partition, in offset order.
 #[derive(Debug, Default)]
@@ -81,10 +81,10 @@ impl Rewriter {
         self.output.reserve_exact(bytes);
     }
 
-    /// Maps a producer id into the range for restored producers, which no cluster allocates. If the
-    /// log has an open transaction under the original id, as when mirroring returns to the cluster
-    /// that the records first came from, that id is used, so that the copied marker ends the
-    /// transaction.
+    /// Maps a producer id into the range for restored producers, which no cluster allocates. But if
+    /// the log has an open transaction under the original id, that id is used, so that the copied
+    /// marker ends the transaction. This happens when mirroring returns to the cluster that the
+    /// records first came from.
     fn map_producer_id(&self, id: ProducerId) -> ProducerId {
         let original_id = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
         if self.open.contains_key(&original_id) {
@@ -136,8 +136,8 @@ impl Rewriter {
         self.emit(&header, &batch[BatchHeader::SIZE..]);
     }
 
-    /// Adds an empty batch with only the idempotency key of a batch whose records stay in the
-    /// backup's bucket.
+    /// Takes the header of a batch whose records stay in the backup's bucket. If it has an
+    /// idempotency key to keep, this adds an empty batch with only that key.
     pub fn push_key(&mut self, header: &BatchHeader) {
         if self.keeps_keys && header.has_idempotency_key() && header.base_offset >= self.next {
             self.fill(header.base_offset);
@@ -148,7 +148,7 @@ impl Rewriter {
                 producer_id: header.producer_id,
                 producer_epoch: header.producer_epoch,
                 base_sequence: header.base_sequence,
-                ..filler(header.base_offset, header.last_offset_delta)
+                ..empty_batch_header(header.base_offset, header.last_offset_delta)
             };
             self.emit(&key, &[]);
         }
@@ -199,8 +199,8 @@ impl Rewriter {
     /// Extends the log to `until` with empty batches.
     pub fn fill(&mut self, until: Offset) {
         while self.next < until {
-            let span = i32::try_from(until.since(self.next)).unwrap_or(FILLER_SPAN_MAX);
-            self.emit(&filler(self.next, span - 1), &[]);
+            let span = i32::try_from(until.since(self.next)).unwrap_or(EMPTY_BATCH_SPAN_MAX);
+            self.emit(&empty_batch_header(self.next, span - 1), &[]);
         }
     }
 
@@ -219,7 +219,7 @@ impl Rewriter {
 }
 
 /// Returns the header of an empty batch that covers these offsets.
-fn filler(base_offset: Offset, last_offset_delta: i32) -> BatchHeader {
+fn empty_batch_header(base_offset: Offset, last_offset_delta: i32) -> BatchHeader {
     BatchHeader {
         base_offset,
         batch_length: (BatchHeader::SIZE - BatchHeader::LENGTH_PREFIX) as i32,

@@ -88,8 +88,8 @@ pub(crate) struct Converter {
 }
 
 impl Converter {
-    /// Creates a converter. The layout's schema must already have `wanted`, the columns that the
-    /// records' schema calls for, and `key` must belong to that schema.
+    /// Creates a converter. `wanted` has the columns that the records' schema needs. The layout's
+    /// schema must already have those, and the columns of `key`.
     pub(crate) fn new(
         layout: &Arc<Layout>,
         wanted: &WantedColumns,
@@ -100,7 +100,7 @@ impl Converter {
         let plan = Plan::new(&schema, wanted.shape())?;
         let mut partition = Vec::new();
         for field in &spec.fields {
-            partition.push((field.clone(), source_of(field, layout)?));
+            partition.push((field.clone(), source_leaf_of(field, layout)?));
         }
         let mut positions = Vec::new();
         for column in key.map_or(&[][..], Key::columns) {
@@ -165,7 +165,7 @@ impl Converter {
             self.row.partition.push(result.transpose()?);
         }
         if !self.key.is_empty() {
-            self.row.key_hash = self.hash()?;
+            self.row.key_hash = self.hash_converted_key()?;
         }
         Ok(&self.row)
     }
@@ -189,7 +189,7 @@ impl Converter {
             };
             shredder.column(&members.nodes[position], part)?;
         }
-        self.hash()
+        self.hash_converted_key()
     }
 
     /// The warnings since the last call. A column has at most one.
@@ -198,7 +198,7 @@ impl Converter {
     }
 
     /// Hashes the key columns that were last converted. Fails if one is null or missing.
-    fn hash(&mut self) -> Result<u128, String> {
+    fn hash_converted_key(&mut self) -> Result<u128, String> {
         let mut missing = None;
         for node in self.key.iter().map(|position| &self.plan.members.nodes[*position]) {
             let leaf = &self.layout.leaves()[node.leaves.start];
@@ -215,7 +215,7 @@ impl Converter {
 }
 
 /// The index of the leaf that a partition field is computed from, or `None` for a `void` transform.
-fn source_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, IncompatibleSchema> {
+fn source_leaf_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, IncompatibleSchema> {
     let PartitionField { name, transform, source_id, .. } = field;
     if *transform == Transform::Void {
         return Ok(None);

@@ -41,10 +41,11 @@ macro_rules! commands {
     };
 }
 
-/// Purlin's own commands. A row gives the *carrier* (the Kafka request that transports the
-/// command), the tag, who may send it, whether the response has only the command's reply or the
-/// carrier's own result too, and the handler. Carriers have the flag `carrier` in the table of
-/// APIs. A reply is charged for its memory as a part of its carrier's response.
+/// Purlin's own commands. Each travels in a tagged field of a Kafka request, its *carrier*. A row
+/// gives the carrier, the tag, who may send the command, the kind of reply, and the handler. A
+/// `CommandOnly` response has only the command's reply, and a `WithCarrier` one also the carrier's
+/// own result. Carriers have the flag `carrier` in the table of APIs. A reply is charged for its
+/// memory as a part of its carrier's response.
 static COMMANDS: &[Command] = commands! {
     DescribeCluster, tags::VERIFY_TAG, Administrator, CommandOnly => commands::verify;
     DescribeCluster, tags::STOP_TAG, Observer, CommandOnly => commands::stop_check;
@@ -186,11 +187,11 @@ pub(super) fn route<'a>(
                 $(messages::$module::$request::KEY => {
                     type R = messages::$module::$request;
                     let mut request = decode::<R>(broker, call, reader)?;
-                    bounded!($bound, $module, request, async move {
+                    with_response_memory!($bound, $module, request, async move {
                         let mut response = match authorize::<R>(call, &mut request, $rule) {
                             AuthDecision::Refuse(response) => response,
                             decision => {
-                                let entry = subjects!(request $(, $flag)*);
+                                let entry = audit_subjects!(request $(, $flag)*);
                                 let entry = audit::Entry::new(call, R::KEY, entry);
                                 let response = handle!($module, request $(, $flag)*).await;
                                 entry.finish_with(&response);
@@ -206,7 +207,7 @@ pub(super) fn route<'a>(
             }
         };
     }
-    macro_rules! bounded {
+    macro_rules! with_response_memory {
         (estimated, $module:ident, $request:ident, $respond:expr) => {
             async move {
                 let estimator: cost::Estimator<R> = handlers::estimates::$module;
@@ -220,7 +221,7 @@ pub(super) fn route<'a>(
             $respond.map(move |encoded| cost::measure(broker, call, encoded)).boxed()
         };
     }
-    macro_rules! subjects {
+    macro_rules! audit_subjects {
         ($request:ident, audited $(, $flag:ident)*) => {
             Audited::subjects(&$request)
         };

@@ -101,12 +101,12 @@ pub struct Connections {
     /// Limits the calls in flight to each node, separately for `Enlist` calls (`true`) and all
     /// others. An `Enlist` may wait for markers, so it must not use up the permits that marker
     /// calls need.
-    slots: Mutex<BTreeMap<(NodeId, bool), Arc<Semaphore>>>,
+    call_permits: Mutex<BTreeMap<(NodeId, bool), Arc<Semaphore>>>,
 }
 
 impl Network {
     pub fn new(peers: Peers) -> Self {
-        Self::Rpc(Box::new(Connections { peers, slots: Mutex::default() }))
+        Self::Rpc(Box::new(Connections { peers, call_permits: Mutex::default() }))
     }
 
     pub(crate) fn node_id(&self) -> NodeId {
@@ -130,7 +130,7 @@ impl Network {
         });
         match self {
             Self::Rpc(rpc) => {
-                let slot = timeout(LIMIT, rpc.slots(node, is_enlistment).acquire_owned()).await;
+                let slot = timeout(LIMIT, rpc.call_permits(node, is_enlistment).acquire_owned()).await;
                 let response = rpc.peers.call(node, request.holding(slot.ok()?.ok()?));
                 let log = |error: &purlin_rpc::Error| purlin_base::debug!(%node, %error, "transaction call failed");
                 response.await.inspect_err(log).ok()
@@ -160,9 +160,9 @@ pub(crate) fn not_completed_error() -> Declined {
 }
 
 impl Connections {
-    fn slots(&self, node: NodeId, is_enlistment: bool) -> Arc<Semaphore> {
-        let mut slots = self.slots.lock();
+    fn call_permits(&self, node: NodeId, is_enlistment: bool) -> Arc<Semaphore> {
+        let mut call_permits = self.call_permits.lock();
         let new = || Arc::new(Semaphore::new(PEER_CALLS_MAX));
-        Arc::clone(slots.entry((node, is_enlistment)).or_insert_with(new))
+        Arc::clone(call_permits.entry((node, is_enlistment)).or_insert_with(new))
     }
 }

@@ -34,12 +34,12 @@ use tokio::time::Instant;
 /// `offsets.commit.timeout.ms`).
 const GROUP_COMMIT_MS_MAX: u64 = 5_000;
 /// Milliseconds before a shard that failed is loaded again.
-const GROUP_RELOAD_MS: i64 = 500;
+const RELOAD_DELAY_MS: i64 = 500;
 /// Milliseconds before a shard with a malformed record is read again.
-const MALFORMED_RELOAD_MS: i64 = 10_000;
+const MALFORMED_RELOAD_DELAY_MS: i64 = 10_000;
 
 /// The longest sleep of a shard's task. For a later timer, it wakes and sleeps again.
-const WAKE_MS_MAX: i64 = 3_600_000;
+const SLEEP_MS_MAX: i64 = 3_600_000;
 
 /// Delay before the next attempt on a partition that cannot commit.
 const STALLED_CHECK_INTERVAL: Duration = Duration::from_millis(GROUP_STALLED_CHECK_MS);
@@ -91,7 +91,7 @@ struct ServingState<M: Machine> {
     /// The ticket of the latest request. Tickets count up from 1.
     last_ticket: u64,
     /// The last append, which must be committed before the next response is sent.
-    written: Option<Appended>,
+    append_to_await: Option<Appended>,
     /// Since when the partition cannot commit.
     stalled_since_ms: Option<i64>,
     /// When the shard's task wakes up.
@@ -102,7 +102,7 @@ struct ServingState<M: Machine> {
 #[derive(Debug)]
 struct Reply<M: Machine> {
     response: M::Response,
-    written: Option<Appended>,
+    append_to_await: Option<Appended>,
     /// Whether the step that made the response also made that append.
     has_written: bool,
 }
@@ -194,7 +194,7 @@ impl<M: Machine> Shard<M> {
     }
 
     fn mark_ended(&self, state: &mut State<M>, failure: Option<String>) {
-        let delay_ms = if failure.is_some() { MALFORMED_RELOAD_MS } else { GROUP_RELOAD_MS };
+        let delay_ms = if failure.is_some() { MALFORMED_RELOAD_DELAY_MS } else { RELOAD_DELAY_MS };
         let reload_at_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
         *state = State::Ended { reload_at_ms, failure };
         self.phase.send_replace(Phase::Ended);
@@ -225,7 +225,7 @@ impl<M: Machine> Shard<M> {
         let machine = self.driver.create();
         let partition = self.partition.topic_partition();
         match loader::load(&self.partition, self.epoch, machine).await {
-            Ok(machine) => self.serve(machine),
+            Ok(machine) => self.start_serving(machine),
             Err(loader::Error::Malformed(error)) => {
                 purlin_base::error!(%partition, %error, "the coordinator cannot load its state");
                 self.mark_ended(&mut self.lock(), Some(format!("{partition} ({error})")));
@@ -248,7 +248,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Starts to serve with the loaded machine, unless the shard has ended in the meantime.
-    fn serve(self: &Arc<Self>, mut machine: M) {
+    fn start_serving(self: &Arc<Self>, mut machine: M) {
         let mut state = self.lock();
         if !matches!(*state, State::Loading { .. }) {
             return;
@@ -260,7 +260,7 @@ impl<M: Machine> Shard<M> {
             machine,
             waiting: BTreeMap::new(),
             last_ticket: 0,
-            written: None,
+            append_to_await: None,
             stalled_since_ms: None,
             wakes_at_ms: i64::MAX,
         }));
@@ -278,10 +278,10 @@ impl<M: Machine> Shard<M> {
         let due_at_ms = serving.machine.due_at_ms().unwrap_or(i64::MAX);
         if due_at_ms > now.monotonic_ms {
             serving.wakes_at_ms = due_at_ms;
-            let wait_ms = due_at_ms.saturating_sub(now.monotonic_ms).min(WAKE_MS_MAX);
+            let wait_ms = due_at_ms.saturating_sub(now.monotonic_ms).min(SLEEP_MS_MAX);
             return Some(Duration::from_millis(wait_ms.unsigned_abs()));
         }
-        match self.check(serving) {
+        match self.check_can_commit(serving) {
             Ok(()) => {}
             Err(Error::Unavailable) => return Some(STALLED_CHECK_INTERVAL),
             Err(_) => {
@@ -301,7 +301,7 @@ impl<M: Machine> Shard<M> {
 
     /// Checks that the partition can commit records now. When it can again after a stall, the
     /// machine's timers are postponed by the length of the stall.
-    fn check(&self, serving: &mut ServingState<M>) -> Result<(), Error> {
+    fn check_can_commit(&self, serving: &mut ServingState<M>) -> Result<(), Error> {
         let now_ms = self.clock.monotonic_ms();
         match self
             .partition
@@ -370,7 +370,7 @@ impl<M: Machine> Shard<M> {
         let State::Serving(serving) = &mut *state else { return Err(partition::Error::NotLeader) };
         let appended =
             self.partition.transactions().append_marker(marker, self.epoch, is_current)?;
-        serving.written = Some(appended);
+        serving.append_to_await = Some(appended);
         let entry = Entry::Marker { producer_id: marker.producer_id, commit: marker.commit };
         serving.machine.replay(entry).expect("invariant: a marker has nothing to decode");
         Ok(appended)
@@ -401,7 +401,7 @@ impl<M: Machine> Shard<M> {
         is_read: bool,
     ) -> Result<&'a mut ServingState<M>, Error> {
         if let State::Serving(serving) = state {
-            match self.check(serving) {
+            match self.check_can_commit(serving) {
                 Ok(()) => {}
                 Err(Error::Unavailable) if is_read => {}
                 Err(Error::Unavailable) => return Err(Error::Unavailable),
@@ -426,7 +426,7 @@ impl<M: Machine> Shard<M> {
     ) -> Result<M::Response, Error> {
         // A dropped sender means that the shard has ended, and another node may coordinate by now.
         let reply = reply.await.map_err(|_| Error::NotCoordinator)?;
-        self.wait_until_committed(reply.written).await?;
+        self.wait_until_committed(reply.append_to_await).await?;
         if must_be_current && !reply.has_written && !self.is_sole_leader() {
             // Another node may have taken over while this one was paused or cut off.
             return Err(Error::NotCoordinator);
@@ -434,7 +434,8 @@ impl<M: Machine> Shard<M> {
         Ok(reply.response)
     }
 
-    /// Whether no other node can lead the partition by now, as far as this one may know.
+    /// Whether the metadata still shows this shard's leader epoch, and this node is sure that it
+    /// has not been fenced.
     fn is_sole_leader(&self) -> bool {
         let image = self.metadata.image();
         let state = image.partition(self.partition.topic_partition());
@@ -455,7 +456,7 @@ impl<M: Machine> Shard<M> {
         if has_written {
             let batch = pack(&output.records, self.clock.now(), guard.map(TxnGuard::producer));
             match self.partition.in_epoch(self.epoch).append_as_coordinator(batch) {
-                Ok(appended) => serving.written = Some(appended),
+                Ok(appended) => serving.append_to_await = Some(appended),
                 Err(error) => {
                     let partition = self.partition.topic_partition();
                     purlin_base::warn!(%partition, %error, "coordinator records were rejected; reloading the shard");
@@ -465,15 +466,15 @@ impl<M: Machine> Shard<M> {
             }
         }
         self.driver.appended(&output.records);
-        let written = serving.written;
+        let append_to_await = serving.append_to_await;
         for (ticket, response) in output.responses {
             if let Some(waiting) = serving.waiting.remove(&ticket) {
                 // The caller may have gone.
-                let _ = waiting.send(Reply { response, written, has_written });
+                let _ = waiting.send(Reply { response, append_to_await, has_written });
             }
         }
         for effect in output.effects {
-            self.start_effect(effect, written);
+            self.start_effect(effect, append_to_await);
         }
         if serving.machine.due_at_ms().is_some_and(|due_at_ms| due_at_ms < serving.wakes_at_ms) {
             self.timer_changed.notify_one();
@@ -481,7 +482,7 @@ impl<M: Machine> Shard<M> {
         Ok(())
     }
 
-    fn start_effect(self: &Arc<Self>, effect: M::Effect, written: Option<Appended>) {
+    fn start_effect(self: &Arc<Self>, effect: M::Effect, append_to_await: Option<Appended>) {
         let shard = Arc::clone(self);
         spawn::spawn("coordinator effect", async move {
             let mut phase = shard.phase.subscribe();
@@ -489,15 +490,16 @@ impl<M: Machine> Shard<M> {
             tokio::select! {
                 biased;
                 () = ended => {}
-                () = shard.perform(effect, written) => {}
+                () = shard.perform(effect, append_to_await) => {}
             }
         });
     }
 
-    /// Performs an effect once `written` is committed, and reports its completion to the state
-    /// machine. It retries without limit, because `start_effect` cancels it when the shard ends.
-    async fn perform(self: &Arc<Self>, effect: M::Effect, written: Option<Appended>) {
-        while self.wait_until_committed(written).await.is_err() {
+    /// Performs an effect once `append_to_await` is committed, and reports its completion to the
+    /// state machine. It retries without limit, because `start_effect` cancels it when the shard
+    /// ends.
+    async fn perform(self: &Arc<Self>, effect: M::Effect, append_to_await: Option<Appended>) {
+        while self.wait_until_committed(append_to_await).await.is_err() {
             tokio::time::sleep(STALLED_CHECK_INTERVAL).await;
         }
         let report = self.driver.perform(effect, self.epoch).await;
@@ -523,15 +525,15 @@ impl<M: Machine> Shard<M> {
         self.effect_done.notify_waiters();
     }
 
-    async fn wait_until_committed(&self, written: Option<Appended>) -> Result<(), Error> {
-        let Some(written) = written else { return Ok(()) };
+    async fn wait_until_committed(&self, append_to_await: Option<Appended>) -> Result<(), Error> {
+        let Some(append_to_await) = append_to_await else { return Ok(()) };
         // A mutant is a deliberate bug that a test can switch on.
         if Mutant::GroupAnswersNotAwaited.is_active() {
             return Ok(());
         }
         match self.partition.leadership() {
             Some((epoch, high_watermark)) if epoch == self.epoch => {
-                if high_watermark > written.last_offset {
+                if high_watermark > append_to_await.last_offset {
                     return Ok(());
                 }
             }
@@ -539,7 +541,7 @@ impl<M: Machine> Shard<M> {
         }
         let deadline = Instant::now() + Duration::from_millis(GROUP_COMMIT_MS_MAX);
         self.partition
-            .committed(&written, deadline)
+            .committed(&append_to_await, deadline)
             .await
             .map_err(|error| to_coordinator_error(&error))
     }

@@ -93,7 +93,7 @@ pub(super) struct TxnShard {
     timers: BTreeSet<(i64, Str)>,
     /// Estimated memory.
     bytes: usize,
-    /// A lower bound for the expiration of ids: the longest that any node is set to. It is `None`
+    /// The largest `transactional.id.expiration.ms` of any node. No id expires sooner. It is `None`
     /// while the wall clock is not trusted, and then no id expires.
     expiration_ms_min: Option<i64>,
     /// The earliest that the true current time can be. A load computes the ages of transactions
@@ -129,7 +129,7 @@ impl Step {
 }
 
 /// Estimates the memory of an id and its transaction.
-fn bytes_of(id: &str, transaction: &Transaction) -> usize {
+fn estimate_bytes(id: &str, transaction: &Transaction) -> usize {
     let partitions = transaction.partitions.iter().map(|name| 48 + name.topic.as_str().len());
     288 + id.len() + partitions.sum::<usize>()
 }
@@ -142,7 +142,7 @@ impl TxnShard {
 
     /// Estimates the memory of an id and its transaction.
     pub(super) fn id_bytes(&self, id: &str) -> Option<usize> {
-        self.ids.get(id).map(|txn_entry| bytes_of(id, &txn_entry.stored))
+        self.ids.get(id).map(|txn_entry| estimate_bytes(id, &txn_entry.stored))
     }
 
     pub(super) fn new(config: Config, since: Moment) -> Self {
@@ -167,13 +167,13 @@ impl TxnShard {
             if value.as_ref().is_none_or(|new| new.producer() != old.stored.producer()) {
                 connections.begin_epoch();
             }
-            self.bytes -= bytes_of(&id, &old.stored);
+            self.bytes -= estimate_bytes(&id, &old.stored);
             if let Some(due_ms) = old.due_ms {
                 self.timers.remove(&(due_ms, id.clone()));
             }
         }
         if let Some(stored) = value {
-            self.bytes += bytes_of(&id, &stored);
+            self.bytes += estimate_bytes(&id, &stored);
             self.ids.insert(id, TxnEntry { stored, due_ms: None, touched_ms: 0, connections });
         }
     }
@@ -197,8 +197,9 @@ impl TxnShard {
         });
     }
 
-    /// Starts what follows the stored state: its markers, its time-out or its expiry. `left_ms`
-    /// says how much remains of the whole time-out or expiration.
+    /// Schedules the next event for `id`. A prepared transaction gets its markers, an ongoing one a
+    /// time-out timer, and any other an expiry timer. `left_ms` is given the full time-out or
+    /// expiration, and returns how much of it remains.
     fn schedule(&mut self, step: &mut Step, id: &str, left_ms: impl Fn(&Transaction, i64) -> i64) {
         let Some((id, TxnEntry { stored, .. })) = self.ids.get_key_value(id) else { return };
         let id = id.clone();

@@ -141,9 +141,9 @@ impl Monitor {
             }
         }
 
-        // Clients are disconnected if other nodes now lead this node's partitions, and either this
-        // node's metadata does not show that yet or its disk hangs. Their requests would only time
-        // out here.
+        // Other nodes may lead this node's partitions by now. Clients are then disconnected if this
+        // node's metadata does not show that yet, or if its disk hangs. Their requests would only
+        // time out here.
         let status = readiness.broker.status().borrow().clone();
         let replaced = status.may_stop || !status.unfenced;
         let has_stale_metadata =

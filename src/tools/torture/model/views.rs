@@ -19,11 +19,11 @@ impl Model {
     pub(super) fn validate(&self, view: &View, earlier: &[View]) -> Vec<Anomaly> {
         let Some(partition_facts) = self.partitions.get(&view.partition) else { return Vec::new() };
         let mut findings = Findings::new();
-        let all = (self.wrong_records(partition_facts, view).into_iter())
-            .chain(self.missing_records(partition_facts, view))
-            .chain(regressed_start(partition_facts, view))
-            .chain(self.stale_end(partition_facts, view))
-            .chain(earlier.iter().find_map(|other| disagreement(view, other)));
+        let all = (self.find_wrong_records(partition_facts, view).into_iter())
+            .chain(self.find_missing_records(partition_facts, view))
+            .chain(find_regressed_start(partition_facts, view))
+            .chain(self.find_stale_end(partition_facts, view))
+            .chain(earlier.iter().find_map(|other| find_disagreement(view, other)));
         for (kind, detail) in all {
             findings.entry(kind).or_insert(detail);
         }
@@ -55,7 +55,7 @@ impl Model {
     }
 
     /// Finds records that the view shows but must not, or shows at the wrong offset.
-    fn wrong_records(&self, partition_facts: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
+    fn find_wrong_records(&self, partition_facts: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
         let mut next = view.start;
         let mut shown = BTreeSet::new();
         let mut validate = |seen: &Seen| {
@@ -98,14 +98,14 @@ impl Model {
 
     /// Finds committed records that the view lacks, and that no deletion, retention or compaction
     /// may have removed.
-    fn missing_records(
+    fn find_missing_records(
         &self,
         partition_facts: &PartitionFacts,
         view: &View,
     ) -> Vec<(Kind, String)> {
         let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect_tree();
         let latest = latest_by_key(&view.records);
-        let superseding = self.compactable(partition_facts, view);
+        let superseding = self.superseding_offsets_by_key(partition_facts, view);
         let deleted = partition_facts.deleted_below(view.ended);
         let validate = |offset: i64, entry: &Entry| {
             let write = &entry.write;
@@ -164,7 +164,7 @@ impl Model {
     }
 
     /// For each key, the writes that could have made compaction remove records from the view.
-    fn compactable(
+    fn superseding_offsets_by_key(
         &self,
         partition_facts: &PartitionFacts,
         view: &View,
@@ -196,7 +196,7 @@ impl Model {
 
     /// Finds a write beyond the view's end that the view had to include, because it was
     /// acknowledged and committed before the view began.
-    fn stale_end(&self, partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
+    fn find_stale_end(&self, partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
         let transactional = partition_facts.writes.values().filter(|entry| {
             let write = &entry.write;
             write.transaction.is_some() && write.sent <= view.ended
@@ -235,7 +235,7 @@ fn must_hold_all_live_keys(view: &View) -> bool {
 }
 
 /// Reports a view that starts below a log start offset that a client was told earlier.
-fn regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
+fn find_regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
     let before = partition_facts.starts.iter().filter(|(_, at)| *at < view.began);
     let reported = before.map(|(offset, _)| *offset).max()?;
     let detail = format!("it starts at {}, but a client was told {reported}", view.start);
@@ -243,9 +243,9 @@ fn regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kin
         .then_some((Kind::StartRegressed, detail))
 }
 
-/// Reports a key that is live in only one of two views that have the same end and must both hold
-/// all live keys. Compaction cannot explain such a difference.
-fn disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
+/// Compares two views that have the same end and must both hold all live keys. Reports a key that
+/// is live in only one of them. Compaction cannot explain such a difference.
+fn find_disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
     let comparable = view.partition == other.partition && view.end == other.end;
     if !comparable
         || !must_hold_all_live_keys(view)

@@ -26,7 +26,7 @@ pub(crate) struct Plan {
 }
 
 /// Whether the partition can be moved now: it has a leader, no offline replica and no reassignment.
-fn is_available(partition: &Partition) -> bool {
+fn is_movable(partition: &Partition) -> bool {
     partition.leader.is_some() && partition.offline.is_empty() && !partition.is_reassigning()
 }
 
@@ -68,7 +68,7 @@ impl Plan {
             replicas: partition.target(),
             leader: partition.leader,
             bytes: sizes.of(topic.id, index),
-            fixed: topic.is_pinned(index) || !is_available(partition),
+            fixed: topic.is_pinned(index) || !is_movable(partition),
         };
         let items: Vec<Item> = partitions(state).map(item).collect();
         let capacity = capacity(state, sizes);
@@ -77,7 +77,7 @@ impl Plan {
         let moves = partitions(state).zip(layout).filter_map(|((_, topic, index, current), to)| {
             let elects =
                 preferred_leader(state, current, &to).is_some_and(|id| current.leader != Some(id));
-            (is_available(current) && (elects || to != current.replicas)).then(|| Move {
+            (is_movable(current) && (elects || to != current.replicas)).then(|| Move {
                 topic: topic.id,
                 partition: index,
                 from: current.replicas.clone(),
@@ -121,15 +121,15 @@ impl Plan {
         for (_, topic, index, partition) in partitions(state) {
             let bytes = sizes.of(topic.id, index);
             let replicas = partition.target();
-            count(&mut before, &replicas, partition.leader, bytes);
+            add_to_loads(&mut before, &replicas, partition.leader, bytes);
             let to = targets.get(&PartitionId::new(topic.id, index)).copied().unwrap_or(&replicas);
             let leader = preferred_leader(state, partition, to)
                 .or(partition.leader.filter(|id| to.contains(id)))
                 .or(partition.leader.and(to.iter().copied().find(|id| state.takes_replicas(*id))));
-            count(&mut after, to, leader, bytes);
+            add_to_loads(&mut after, to, leader, bytes);
             if topic.is_pinned(index) {
                 pinned += 1;
-            } else if !is_available(partition) {
+            } else if !is_movable(partition) {
                 unavailable += 1;
             }
         }
@@ -153,7 +153,7 @@ impl Plan {
 }
 
 /// Adds one partition's replicas, leader and bytes to the nodes' `loads`.
-fn count(
+fn add_to_loads(
     loads: &mut BTreeMap<NodeId, NodeLoad>,
     replicas: &[NodeId],
     leader: Option<NodeId>,

@@ -76,7 +76,7 @@ struct Sessions {
 #[derive(Debug)]
 pub struct PendingFetch {
     session: Arc<Mutex<Session>>,
-    /// The session's partitions that may have something to send, and the wake-up for its requests.
+    /// Lists the session's partitions that may have something to send, and wakes its requests.
     ready: Arc<ReadyQueue>,
     session_epoch: i32,
     bytes_max: usize,
@@ -118,7 +118,7 @@ impl ReplicaServer {
         Self::within(table, clock, MemoryBudget::default())
     }
 
-    /// As [`Self::new`], with the memory for large batches that `budget` allows.
+    /// As [`Self::new`], but `budget` limits the memory for reading large batches.
     pub fn within(table: Arc<Table>, clock: Arc<dyn Clock>, budget: MemoryBudget) -> Arc<Self> {
         let sessions = Mutex::default();
         let request_accepted = Notify::new();
@@ -138,7 +138,7 @@ impl ReplicaServer {
             return Err(ReplicaError::NotReplica);
         }
         let now_ms = self.clock.monotonic_ms();
-        let session = self.session_of(&request, now_ms)?;
+        let session = self.find_or_start_session(&request, now_ms)?;
         let mut locked = lock(&session);
         locked.used_ms = now_ms;
 
@@ -177,7 +177,7 @@ impl ReplicaServer {
     }
 
     /// The session that a request continues, or a new one.
-    fn session_of(
+    fn find_or_start_session(
         &self,
         request: &FetchRequest,
         now_ms: i64,

@@ -27,7 +27,7 @@ pub(super) struct ReclaimHistory {
     /// When the last background reclaim ended, on the monotonic clock.
     ended_ms: Option<i64>,
     /// Why the directory could not be synced. Which of its files are durably gone is then unknown.
-    failure: Option<String>,
+    directory_sync_failure: Option<String>,
     /// Whether the last reclaim failed, so that a lasting fault is logged once.
     is_failing: bool,
 }
@@ -45,7 +45,7 @@ impl Wal {
             let is_busy = since.is_some_and(|since| since.unsigned_abs() < WAL_BUSY_INTERVAL_MS);
             // After a failure `is_reclaiming` stays set, so that no further background reclaim
             // starts. Only `checkpoint` and `clear` try again.
-            if wal.reclaim(&mut history, is_busy, true).is_ok() {
+            if wal.release_sealed_and_log(&mut history, is_busy, true).is_ok() {
                 history.ended_ms = Some(wal.clock.monotonic_ms());
                 wal.is_reclaiming.store(false, Ordering::Release);
                 wal.is_full.store(false, Ordering::Relaxed);
@@ -70,12 +70,12 @@ impl Wal {
         self.release_all(false)
     }
 
-    /// Seals the current file and releases all files. With `reuses`, they are kept as spares.
-    fn release_all(&self, reuses: bool) -> Result<(), Error> {
+    /// Seals the current file and releases all files. With `keeps_spares`, they are kept as spares.
+    fn release_all(&self, keeps_spares: bool) -> Result<(), Error> {
         let mut history = self.reclaim.lock();
         self.writer.lock().seal();
         let was_failing = history.is_failing;
-        self.reclaim(&mut history, false, reuses)?;
+        self.release_sealed_and_log(&mut history, false, keeps_spares)?;
         if was_failing {
             self.is_reclaiming.store(false, Ordering::Release);
         }
@@ -84,13 +84,13 @@ impl Wal {
     }
 
     /// Calls `release_sealed`, and logs a failure unless the previous reclaim failed too.
-    fn reclaim(
+    fn release_sealed_and_log(
         &self,
         history: &mut ReclaimHistory,
         is_busy: bool,
-        reuses: bool,
+        keeps_spares: bool,
     ) -> Result<(), Error> {
-        let result = self.release_sealed(history, is_busy, reuses);
+        let result = self.release_sealed(history, is_busy, keeps_spares);
         if let (Err(error), false) = (&result, history.is_failing) {
             purlin_base::error!(
                 %error,
@@ -104,14 +104,14 @@ impl Wal {
     }
 
     /// Syncs the members' segments, and then releases the sealed files. With `is_busy`, the syncs
-    /// run in parallel. With `reuses`, the files are kept as spares if the disk has space.
+    /// run in parallel. With `keeps_spares`, the files are kept as spares if the disk has space.
     fn release_sealed(
         &self,
         history: &mut ReclaimHistory,
         is_busy: bool,
-        reuses: bool,
+        keeps_spares: bool,
     ) -> Result<(), Error> {
-        if let Some(why) = &history.failure {
+        if let Some(why) = &history.directory_sync_failure {
             return Err(Error::io(&self.dir)(io::Error::other(why.clone())));
         }
         self.replay_all()?;
@@ -126,11 +126,11 @@ impl Wal {
             members.sort_dyn_by(|left, right| left.name.cmp(&right.name));
             self.sync_segments(&members, is_busy)?;
         }
-        let reuses = reuses && self.has_space_for(bytes);
+        let keeps_spares = keeps_spares && self.has_space_for(bytes);
         for _ in 0..count {
-            self.release_oldest(history, reuses).map_err(Error::io(&self.dir))?;
+            self.release_oldest(history, keeps_spares).map_err(Error::io(&self.dir))?;
         }
-        while !reuses && let Some(spare) = self.take_spare() {
+        while !keeps_spares && let Some(spare) = self.take_spare() {
             self.remove(spare).map_err(Error::io(&self.dir))?;
         }
         Ok(())
@@ -142,9 +142,9 @@ impl Wal {
         writer.spare.pop_back()
     }
 
-    /// Syncs one segment at a time, which leaves the device free for the flushes that producers
-    /// wait for, or many at once when that is too slow for the load. `syncfs` is not used, because
-    /// it would also wait for other programs' writes.
+    /// Syncs the members' segments. It normally syncs one at a time, which leaves the device free
+    /// for the flushes that producers wait for. If that is too slow for the load, it syncs many at
+    /// once. `syncfs` is not used, because it would also wait for other programs' writes.
     fn sync_segments(&self, members: &[Arc<WalMember>], is_busy: bool) -> Result<(), Error> {
         let synced = AtomicUsize::new(0);
         let failure = Mutex::new(None);
@@ -176,7 +176,7 @@ impl Wal {
 
     /// Releases the oldest sealed file, durably. Files must go in order, because a later file may
     /// hold the entry that cancels those of an earlier one.
-    fn release_oldest(&self, history: &mut ReclaimHistory, reuses: bool) -> io::Result<()> {
+    fn release_oldest(&self, history: &mut ReclaimHistory, keeps_spares: bool) -> io::Result<()> {
         let (old, id) = {
             let mut writer = self.writer.lock();
             let Some(old) = writer.sealed.front().copied() else { return Ok(()) };
@@ -186,14 +186,14 @@ impl Wal {
         let to = self.dir.join(id.name());
         // Every entry carries the salt from its file's name. The new name has another salt, which
         // invalidates the file's old entries.
-        let is_renamed = reuses && old.is_reusable && self.disk.rename(&from, &to).is_ok();
+        let is_renamed = keeps_spares && old.is_reusable && self.disk.rename(&from, &to).is_ok();
         let spare = File { id, ..old };
         if !is_renamed {
             self.remove(old)?;
         }
         if let Err(error) = self.disk.sync_dir(&self.dir) {
             if !is_descriptor_shortage(&error) {
-                history.failure = Some(error.to_string());
+                history.directory_sync_failure = Some(error.to_string());
             }
             return self.remove(spare).and(Err(error));
         }

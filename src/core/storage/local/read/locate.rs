@@ -29,7 +29,7 @@ const CURSORS_MAX: usize = 256;
 const SEARCH_READS_MAX: usize = 128;
 
 /// The index entries after a cursor that are searched first. They cover 1 MiB by default.
-const NEAR_ENTRIES: u64 = 256;
+const ENTRIES_SEARCHED_FIRST: u64 = 256;
 
 /// Where the last responses of one connection ended. It keeps no file open.
 #[derive(Debug, Default)]
@@ -99,8 +99,9 @@ impl ReadPlan {
         let index = view.files.if_open(FileKind::Index).map(|file| PageCacheFile::of(file, None));
         let search = |entries: Range<u64>, fits: &dyn Fn(PositionEntry) -> bool| match &index {
             Some(index) => last_within(index, view.extent.base, entries, fits).ok(),
-            // The index file is not open. The search can do without it only if the read starts from
-            // an entry that is still buffered (`hint`), because no later entry is in the file then.
+            // The index file is not open. If the read starts from an index entry that is still
+            // buffered (`hint`), the file has no later entry, and is not needed. Otherwise the
+            // search gives up.
             None => view.hint.map(|_| None),
         };
         let entries_max = view.extent.size / BatchHeader::SIZE as u64;
@@ -129,8 +130,8 @@ impl ReadPlan {
 
         let limit = view.extent.size.min(at.saturating_add(self.bytes_max as u64));
         let fits = |entry: PositionEntry| entry.position < limit && entry.offset < self.upto;
-        let index_entry = match search(first_entry..first_entry + NEAR_ENTRIES, &fits)? {
-            Some((last, _)) if last + 1 == first_entry + NEAR_ENTRIES => {
+        let index_entry = match search(first_entry..first_entry + ENTRIES_SEARCHED_FIRST, &fits)? {
+            Some((last, _)) if last + 1 == first_entry + ENTRIES_SEARCHED_FIRST => {
                 search(last..entries_max.max(last + 1), &fits)?
             }
             index_entry => index_entry,

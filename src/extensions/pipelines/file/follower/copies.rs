@@ -152,9 +152,9 @@ impl Follower {
         Ok(accepted)
     }
 
-    /// Whether `discovered` was copied from a file that has been renamed since, and is read under
-    /// that name. The content alone does not show this, because a new log file may start with the
-    /// same lines. But only a copy is created before the last write to the rotated file.
+    /// Whether `discovered` is a copy of a file that has since been rotated, and is followed under
+    /// its new name. The content alone does not show this, because a new log file may start with
+    /// the same lines. But only a copy is created before the last write to the rotated file.
     fn is_copy_of_rotated(&self, discovered: &DiscoveredFile) -> io::Result<bool> {
         let size = discovered.metadata.len();
         let mut originals = self.tails.values().filter(|tail| {
@@ -223,8 +223,8 @@ impl Follower {
     }
 }
 
-/// Whether `discovered` has a rotated name of `live`: beside it, or in a directory that a pattern
-/// names.
+/// Whether `discovered` is named like a rotation of `live`. It must also be in the same directory,
+/// or match a pattern.
 fn may_be_copy(discovered: &DiscoveredFile, live: &Path) -> bool {
     let path = discovered.path();
     names::is_rotated_name(path, live)

@@ -2,10 +2,11 @@
 //! partitions. The sink must get their records in order.
 //!
 //! Such a key has a *displaced* record, which is outside the partition that the key hashes to. So a
-//! scan only hashes keys, and just the keys that it has found displaced are compared.
+//! first scan only hashes the keys. The records are then compared only for the keys that it found
+//! displaced.
 //!
-//! A truncation event of a source table concerns every key. It is in each partition that its writer
-//! knew, so only the rows of partitions that were added later could overtake it.
+//! A truncation event of a source table concerns every key. Its writer put it into each partition
+//! that it knew, so only the rows of partitions that were added later could overtake it.
 //!
 //! A key is a *suspect* if a scan has found that it may be in several partitions. A *truncation*
 //! deletes all rows of a table, and its *copies* are its events in the different partitions.
@@ -29,10 +30,10 @@ use std::ops::Range;
 const PARTITIONERS: [Partitioner; 2] = [Partitioner::Murmur2, Partitioner::Crc32];
 
 /// The number of 64-bit words in `KeyHashScan::suspects`, the bit set of displaced keys.
-const FILTER_WORDS: usize = 1 << 17;
+const SUSPECT_SET_WORDS: usize = 1 << 17;
 
 /// The most tables whose truncations one scan keeps. A source has far fewer.
-const TRUNCATED_MAX: usize = 1 << 14;
+const TRUNCATED_TABLES_MAX: usize = 1 << 14;
 
 /// The partition and the offset of a record of a topic.
 pub(super) fn partition_and_offset(record: &Record) -> (usize, Offset) {
@@ -84,9 +85,9 @@ struct TableTruncations {
 /// The result of hashing the keys of some records: which may be in several partitions.
 #[derive(Default)]
 pub(super) struct KeyHashScan {
-    /// The displaced records under each of [`PARTITIONERS`].
+    /// The number of displaced records under each of [`PARTITIONERS`].
     displaced: [u64; 2],
-    /// Whether there are events of a table without a key.
+    /// Whether the scan found a change event that has no key.
     pub(super) has_keyless: bool,
     /// A bit for the hash of each key that may be in several partitions. Empty if there is none.
     suspects: Vec<u64>,
@@ -125,7 +126,7 @@ impl KeyHashScan {
 
     /// Notes one copy of a truncation of `table`.
     fn add_truncation(&mut self, table: &[u8], copy: RecordOrderInfo) {
-        if self.truncated.len() < TRUNCATED_MAX || self.truncated.contains_key(table) {
+        if self.truncated.len() < TRUNCATED_TABLES_MAX || self.truncated.contains_key(table) {
             let first = || TableTruncations { last: copy, partitions: BTreeSet::new() };
             let truncated = self.truncated.entry(table.into()).or_insert_with(first);
             truncated.partitions.insert(copy.partition);
@@ -151,16 +152,16 @@ impl KeyHashScan {
         }
         if let Some(hash) = is_suspect.then(|| hash(record)).flatten() {
             if self.suspects.is_empty() {
-                self.suspects = vec![0; FILTER_WORDS];
+                self.suspects = vec![0; SUSPECT_SET_WORDS];
             }
-            self.suspects[hash / 64 % FILTER_WORDS] |= 1 << (hash % 64);
+            self.suspects[hash / 64 % SUSPECT_SET_WORDS] |= 1 << (hash % 64);
             self.since_ms = self.since_ms.into_iter().chain(record.timestamp_ms).min();
         }
     }
 
     /// Whether the key with this hash may be in several partitions.
-    fn suspects(&self, hash: usize) -> bool {
-        self.suspects.get(hash / 64 % FILTER_WORDS).is_some_and(|word| word >> (hash % 64) & 1 == 1)
+    fn is_suspect_hash(&self, hash: usize) -> bool {
+        self.suspects.get(hash / 64 % SUSPECT_SET_WORDS).is_some_and(|word| word >> (hash % 64) & 1 == 1)
     }
 }
 
@@ -205,13 +206,13 @@ impl Scanner<'_, '_> {
         let mut moves = MovedKeyOrder::default();
         let mut passes = vec![(0, 1)];
         'passes: while let Some((remainder, modulus)) = passes.pop() {
-            let is_wanted = |hash: usize| hash % modulus == remainder && key_scan.suspects(hash);
+            let is_wanted = |hash: usize| hash % modulus == remainder && key_scan.is_suspect_hash(hash);
             let mut consumer = self.open(ranges).await?;
             let mut runs = Runs::default();
             while let Some(mut batch) = self.next(&mut consumer).await? {
                 batch.retain(|record| hash(record).is_some_and(is_wanted));
-                self.note(batch, positions, &mut runs).await?;
-                if runs.is_full() && modulus < FILTER_WORDS {
+                self.process_into_runs(batch, positions, &mut runs).await?;
+                if runs.is_full() && modulus < SUSPECT_SET_WORDS {
                     passes.extend([(remainder, 2 * modulus), (remainder + modulus, 2 * modulus)]);
                     continue 'passes;
                 }
@@ -268,7 +269,7 @@ impl Scanner<'_, '_> {
 
     /// Runs a batch through the pipeline's steps, and adds the records that would reach the sink to
     /// `runs`, which groups them by key and partition.
-    async fn note(
+    async fn process_into_runs(
         &mut self,
         mut batch: VecDeque<Record>,
         positions: &[Offset],

@@ -52,7 +52,7 @@ struct Rules<'a> {
     patterns: BTreeMap<&'a str, Option<Regex>>,
 }
 
-/// The parts of a subschema and of all in its `allOf`.
+/// The parts of a subschema, including those of the subschemas in its `allOf`.
 fn parts(graph: &Graph, id: NodeId, comparison: &mut Comparison) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut pending = vec![id];
@@ -68,12 +68,12 @@ fn parts(graph: &Graph, id: NodeId, comparison: &mut Comparison) -> Vec<Part> {
 }
 
 /// The keywords that govern properties which a schema does not list.
-const OTHER_PROPERTIES: [&str; 2] = ["additionalProperties", "unevaluatedProperties"];
+const UNLISTED_PROPERTY_KEYWORDS: [&str; 2] = ["additionalProperties", "unevaluatedProperties"];
 
 /// The subschema for a property or item that `node` does not list. `keywords` is a pair such as
 /// `additionalProperties` and `unevaluatedProperties`. The second applies only if the first is
-/// absent, and no other subschema of the same value may evaluate the property or item, which
-/// `evaluates` tests.
+/// absent, and if no other subschema of the same value may evaluate the property or item.
+/// `evaluates` tests that for one subschema.
 fn fallback_subschema(
     graph: &Graph,
     node: &Node,
@@ -93,7 +93,7 @@ fn fallback_subschema(
 }
 
 /// The strings in a JSON array, such as that of `required`.
-fn names(list: Option<&Value>) -> BTreeSet<&str> {
+fn strings_in(list: Option<&Value>) -> BTreeSet<&str> {
     list.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
@@ -197,11 +197,11 @@ impl<'a> Rules<'a> {
             Part::Keywords(FALSE) => self.comparison.record_incompatible(format_args!(
                 "{reader_name} allows no value here, but {writer_name} does"
             )),
-            Part::Keywords(id) if keyword_parts.is_empty() => self.keywords(id, TRUE, types),
+            Part::Keywords(id) if keyword_parts.is_empty() => self.keywords_accept(id, TRUE, types),
             Part::Keywords(id) => {
-                keyword_parts.iter().any(|&written| self.keywords(id, written, types))
+                keyword_parts.iter().any(|&written| self.keywords_accept(id, written, types))
             }
-            Part::Choice(id, keyword) => self.choice(id, keyword, writer, types),
+            Part::Choice(id, keyword) => self.choice_accepts(id, keyword, writer, types),
         };
         if explained {
             self.comparison.discard_messages_since(mark);
@@ -211,7 +211,7 @@ impl<'a> Rules<'a> {
 
     /// Whether the reader's `anyOf` or `oneOf` has a branch that accepts the writer's values, or
     /// such a branch for each of `types`.
-    fn choice(&mut self, id: NodeId, keyword: &str, writer: NodeId, types: Types) -> bool {
+    fn choice_accepts(&mut self, id: NodeId, keyword: &str, writer: NodeId, types: Types) -> bool {
         let branches = self.reader.nodes[id].list(keyword);
         let mut any = |types| {
             branches
@@ -230,23 +230,23 @@ impl<'a> Rules<'a> {
 
     /// Whether the keywords of `reader`, without `allOf`, `anyOf` and `oneOf`, accept the values of
     /// `types` that those of `writer` allow.
-    fn keywords(&mut self, reader: NodeId, writer: NodeId, types: Types) -> bool {
+    fn keywords_accept(&mut self, reader: NodeId, writer: NodeId, types: Types) -> bool {
         let reader = &self.reader.nodes[reader];
         let writer = &self.writer.nodes[writer];
         let mut compatible = keywords::compare(reader, writer, types, self.comparison);
         if types.has(Types::ARRAY) {
-            compatible &= self.items(reader, writer);
+            compatible &= self.accepts_items(reader, writer);
         }
         if types.has(Types::OBJECT) {
-            compatible &= self.properties(reader, writer)
-                & self.required(reader, writer)
-                & self.dependencies(reader, writer);
+            compatible &= self.accepts_properties(reader, writer)
+                & self.accepts_required(reader, writer)
+                & self.accepts_dependencies(reader, writer);
         }
-        compatible & self.negation(reader, writer)
+        compatible & self.accepts_negation(reader, writer)
     }
 
     /// Compares `not`. The reader may exclude only what the writer excludes, so the roles swap.
-    fn negation(&mut self, reader: &Node, writer: &Node) -> bool {
+    fn accepts_negation(&mut self, reader: &Node, writer: &Node) -> bool {
         let &[excluded] = reader.list("not") else { return true };
         let written = writer.list("not").first().copied().unwrap_or(FALSE);
         let mark = self.comparison.mark();
@@ -261,7 +261,7 @@ impl<'a> Rules<'a> {
             ))
     }
 
-    fn items(&mut self, reader: &Node, writer: &Node) -> bool {
+    fn accepts_items(&mut self, reader: &Node, writer: &Node) -> bool {
         let mut rest = |graph, node| {
             fallback_subschema(
                 graph,
@@ -287,7 +287,7 @@ impl<'a> Rules<'a> {
     }
 
     /// The subschema for a property that `node` does not list.
-    fn unlisted(&mut self, graph: &Graph, node: &'a Node, name: &str) -> NodeId {
+    fn unlisted_property_subschema(&mut self, graph: &Graph, node: &'a Node, name: &str) -> NodeId {
         for (pattern, &id) in node.map("patternProperties") {
             self.comparison.spend(1 + pattern.len() * name.len() / 64);
             let regex = self.patterns.entry(pattern).or_insert_with(|| Regex::new(pattern).ok());
@@ -296,12 +296,12 @@ impl<'a> Rules<'a> {
                 return id;
             }
         }
-        fallback_subschema(graph, node, OTHER_PROPERTIES, self.comparison, |other| {
+        fallback_subschema(graph, node, UNLISTED_PROPERTY_KEYWORDS, self.comparison, |other| {
             other.map("properties").contains_key(name) || !other.map("patternProperties").is_empty()
         })
     }
 
-    fn properties(&mut self, reader: &'a Node, writer: &'a Node) -> bool {
+    fn accepts_properties(&mut self, reader: &'a Node, writer: &'a Node) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
         let reader_entries = reader.map("properties");
@@ -314,7 +314,7 @@ impl<'a> Rules<'a> {
             let before = written
                 .get(name)
                 .copied()
-                .unwrap_or_else(|| self.unlisted(self.writer, writer, name));
+                .unwrap_or_else(|| self.unlisted_property_subschema(self.writer, writer, name));
             if written.contains_key(name) || !parts(self.writer, before, self.comparison).is_empty()
             {
                 compatible &= self.accepts_at(name, property, before);
@@ -332,7 +332,7 @@ impl<'a> Rules<'a> {
         for (name, &property) in
             written.iter().filter(|(name, _)| !reader_entries.contains_key(*name))
         {
-            compatible &= match self.unlisted(self.reader, reader, name) {
+            compatible &= match self.unlisted_property_subschema(self.reader, reader, name) {
                 FALSE if property != FALSE => self.comparison.record_incompatible(format_args!(
                     "{reader_name} is closed and lacks the property {}, which {writer_name} allows",
                     quoted(name)
@@ -343,7 +343,7 @@ impl<'a> Rules<'a> {
         let reader_entries = reader.map("patternProperties");
         let written = writer.map("patternProperties");
         let mut rest = |graph, node| {
-            fallback_subschema(graph, node, OTHER_PROPERTIES, self.comparison, |_| false)
+            fallback_subschema(graph, node, UNLISTED_PROPERTY_KEYWORDS, self.comparison, |_| false)
         };
         let rest = (rest(self.reader, reader), rest(self.writer, writer));
         for pattern in reader_entries
@@ -361,11 +361,11 @@ impl<'a> Rules<'a> {
 
     /// Whether each property that the reader requires is required by the writer too, or has a
     /// default.
-    fn required(&mut self, reader: &Node, writer: &Node) -> bool {
+    fn accepts_required(&mut self, reader: &Node, writer: &Node) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
-        let reader_entries = names(reader.constraints.get("required"));
-        let written = names(writer.constraints.get("required"));
+        let reader_entries = strings_in(reader.constraints.get("required"));
+        let written = strings_in(writer.constraints.get("required"));
         let mut compatible = self.comparison.spend(reader_entries.len() + written.len());
         for name in reader_entries.difference(&written) {
             let property = reader.map("properties").get(*name).map(|&id| &self.reader.nodes[id]);
@@ -382,15 +382,15 @@ impl<'a> Rules<'a> {
         compatible
     }
 
-    fn dependencies(&mut self, reader: &Node, writer: &Node) -> bool {
+    fn accepts_dependencies(&mut self, reader: &Node, writer: &Node) -> bool {
         let reader_name = self.comparison.reader;
         let writer_name = self.comparison.writer;
         let mut compatible = true;
         let lists = reader.constraints.get("dependentRequired").and_then(Value::as_object);
         for (key, list) in lists.into_iter().flatten() {
-            let reader_entries = names(Some(list));
+            let reader_entries = strings_in(Some(list));
             let written =
-                names(writer.constraints.get("dependentRequired").and_then(|all| all.get(key)));
+                strings_in(writer.constraints.get("dependentRequired").and_then(|all| all.get(key)));
             self.comparison.spend(1 + reader_entries.len() + written.len());
             if let Some(name) = reader_entries.difference(&written).next() {
                 let key = quoted(key);

@@ -54,7 +54,7 @@ impl ShareGroups<'_> {
         limits: MemberLimits,
         backlogs: &Assignment,
     ) -> Result<ShareResponse, Refusal> {
-        check(request).map_err(|why| (ErrorCode::InvalidRequest, why.to_owned()))?;
+        check_request_fields(request).map_err(|why| (ErrorCode::InvalidRequest, why.to_owned()))?;
         let name = request.group_id.detach();
         let id = request.member_id.detach();
         if request.member_epoch == EPOCH_JOIN {
@@ -77,9 +77,9 @@ impl ShareGroups<'_> {
         }
 
         let old = group.members.get(&id).and_then(|member| member.metadata.as_ref());
-        let mut new = metadata(old, caller, request, limits);
+        let mut new = updated_member_value(old, caller, request, limits);
         if request.unknown_tagged_fields.get(RECEIPT_TAG).is_some() {
-            new = with_receipts(old, new, step.topics);
+            new = receipt_member_value(old, new, step.topics);
         }
         let session_ms = i64::from(new.session_timeout_ms);
         let is_resubscribed = old.is_none_or(|old| old.topics != new.topics);
@@ -89,8 +89,8 @@ impl ShareGroups<'_> {
         }
         let timer = Timer::Session { group: name.clone(), member: id.clone() };
         self.timers.set(timer, step.now.monotonic_ms + session_ms);
-        self.raise_share_epoch(step, &name, is_resubscribed);
-        let due_in_ms = self.reassign(step, &name, limits);
+        self.raise_share_epoch_if_changed(step, &name, is_resubscribed);
+        let due_in_ms = self.reassign_if_due(step, &name, limits);
         let (mut response, topics) =
             self.reconcile_share_member(step, &name, &id, request, backlogs);
         // If the next assignment was deferred, the interval is shortened, so that the member's next
@@ -137,7 +137,7 @@ impl ShareGroups<'_> {
         self.table.write_share(step, name, &ShareRecord::CurrentMember(id.clone(), None));
         self.table.write_share(step, name, &ShareRecord::TargetMember(id.clone(), None));
         self.table.write_share(step, name, &ShareRecord::Member(id.clone(), None));
-        self.raise_share_epoch(step, name, true);
+        self.raise_share_epoch_if_changed(step, name, true);
         if let Some(group) =
             self.table.share_group_mut(name).filter(|group| group.members.is_empty())
         {
@@ -148,7 +148,7 @@ impl ShareGroups<'_> {
     }
 
     /// Raises the group epoch if the members or their topics have changed.
-    fn raise_share_epoch(&mut self, step: &mut Step<'_>, name: &Str, members_changed: bool) {
+    fn raise_share_epoch_if_changed(&mut self, step: &mut Step<'_>, name: &Str, members_changed: bool) {
         let Some(group) = self.table.share_group(name) else { return };
         let topics_hash = group.hash_topics(step.topics);
         if members_changed || topics_hash != group.topics_hash {
@@ -159,7 +159,7 @@ impl ShareGroups<'_> {
     }
 
     /// Computes new targets if they are outdated. Returns the delay, if it is too early for that.
-    fn reassign(&mut self, step: &mut Step<'_>, name: &Str, limits: MemberLimits) -> Option<i32> {
+    fn reassign_if_due(&mut self, step: &mut Step<'_>, name: &Str, limits: MemberLimits) -> Option<i32> {
         let group = self
             .table
             .share_group_mut(name)
@@ -172,7 +172,7 @@ impl ShareGroups<'_> {
         }
         group.assigned_at_ms = Some(now_ms);
         let mut records = Vec::new();
-        for ((id, member), target) in group.members.iter().zip(group.targets(step.topics)) {
+        for ((id, member), target) in group.members.iter().zip(group.compute_targets(step.topics)) {
             if target != member.target {
                 let value =
                     TargetMemberValue { partitions: to_stored(&target), ..Default::default() };
@@ -319,7 +319,7 @@ impl ShareGroup {
     }
 
     /// The new target of each member, in the order of their ids.
-    fn targets(&self, topics: &dyn Topics) -> Vec<Assignment> {
+    fn compute_targets(&self, topics: &dyn Topics) -> Vec<Assignment> {
         let mut subscribers: BTreeMap<&Str, Vec<usize>> = BTreeMap::new();
         for (position, member) in self.members.values().enumerate() {
             // The assignor skips a member with receipts, because its HTTP callers may fetch rarely,
@@ -348,7 +348,7 @@ impl ShareGroup {
 }
 
 /// The member's metadata after this heartbeat. Null fields keep their values.
-fn metadata(
+fn updated_member_value(
     old: Option<&ShareMemberValue>,
     caller: &Caller,
     request: &ShareGroupHeartbeatRequest,
@@ -371,7 +371,7 @@ fn metadata(
 /// The metadata of the member through which a node hands out receipts. A heartbeat names only the
 /// topic of one caller, who may have no right to the others, so the subscription accumulates for as
 /// long as it fits.
-fn with_receipts(
+fn receipt_member_value(
     old: Option<&ShareMemberValue>,
     new: ShareMemberValue,
     topics: &dyn Topics,
@@ -387,7 +387,7 @@ fn with_receipts(
 }
 
 /// Makes the checks of a heartbeat that need no group.
-fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), &'static str> {
+fn check_request_fields(request: &ShareGroupHeartbeatRequest) -> Result<(), &'static str> {
     let topics = request.subscribed_topic_names.as_deref().unwrap_or_default();
     let id = &request.member_id;
     let rack = request.rack_id.as_ref();

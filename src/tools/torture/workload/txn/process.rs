@@ -22,15 +22,15 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 /// The most sends and reads after a transaction's first send.
-const STEPS_MAX: u64 = 5;
+const FURTHER_STEPS_MAX: u64 = 5;
 
 /// How long a read waits for records.
-const POLL_MAX: Duration = Duration::from_millis(20);
+const POLL_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// A read stops once it has this many records.
 const POLL_RECORDS_MAX: usize = 2_000;
 
-/// How many records of `--rate` correspond to one attempted transaction.
+/// `--rate` counts records. For pacing, each attempted transaction counts as this many.
 const RECORDS_PER_TRANSACTION: u32 = 10;
 
 /// How a transaction is meant to end.
@@ -144,7 +144,7 @@ impl Client {
         );
         let mut outcome =
             Outcome { process: self.process, steps, kind: Kind::Fail, error: None, count: None };
-        let result = match self.perform(slot, ending, &mut outcome).await {
+        let result = match self.perform_steps(slot, ending, &mut outcome).await {
             Ok(()) => self.finish(slot, ending).await,
             Err(error) => Err(error),
         };
@@ -185,7 +185,7 @@ impl Client {
 
     fn pick_steps(&mut self, ending: Ending) -> Vec<Step> {
         let keys = self.world.keys().len() as u64;
-        let more = self.rng.below(STEPS_MAX + 1).max(u64::from(ending == Ending::Zombie));
+        let more = self.rng.below(FURTHER_STEPS_MAX + 1).max(u64::from(ending == Ending::Zombie));
         let step = |index| {
             if index > 0 && self.rng.chance(40) {
                 return Step::Poll(Seen::new());
@@ -197,7 +197,7 @@ impl Client {
     }
 
     /// Does the steps one after the other, and fills in their results.
-    async fn perform(
+    async fn perform_steps(
         &mut self,
         slot: &mut Slot,
         ending: Ending,
@@ -243,7 +243,7 @@ impl Client {
     async fn poll(&mut self, seen: &mut Seen) -> Result<(), Error> {
         let mut count = 0;
         while count < POLL_RECORDS_MAX && (count == 0 || self.consumer.has_ready()) {
-            let Ok(next) = timeout(POLL_MAX, self.consumer.next()).await else { break };
+            let Ok(next) = timeout(POLL_WAIT_MAX, self.consumer.next()).await else { break };
             let Some(batch) = next? else { break };
             count += append_records(&self.world, batch, seen)?;
         }
