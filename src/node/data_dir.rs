@@ -53,10 +53,10 @@ const LOCK_FILE: &str = "lock";
 /// A start waits for the lock because the system takes a moment to clean up a killed process.
 const LOCK_WAIT: Duration = Duration::from_millis(DIR_LOCK_MS_MAX);
 const INITIALISING_FILE: &str = "initialising";
-const JOINING: &str = "joining";
+const JOINING_FILE: &str = "joining";
 /// The temporary file that remains if the process is killed while it writes `joining`.
 const JOINING_TEMPORARY_FILE: &str = "joining.tmp";
-const METADATA: &str = "metadata";
+const METADATA_DIR: &str = "metadata";
 /// The entries that a new node's directory may have: its own lock, a half-written `joining`, and
 /// what `mkfs` leaves.
 const IGNORED_ENTRIES: [&str; 3] = [LOCK_FILE, JOINING_TEMPORARY_FILE, "lost+found"];
@@ -99,7 +99,7 @@ impl DataDir {
         disk.create_dir_all(&root).map_err(unusable)?;
         let has_node = disk.exists(&root.join(META_PROPERTIES)).map_err(unusable)?;
         if starting && !has_node {
-            return Err(match disk.exists(&root.join(JOINING)).map_err(unusable)? {
+            return Err(match disk.exists(&root.join(JOINING_FILE)).map_err(unusable)? {
                 true => Error::JoinUnfinished { dir: root },
                 false => Error::NotInitialised { dir: root },
             });
@@ -170,12 +170,13 @@ impl DataDir {
             && read_joining(disk, root)?.is_some()
             && read_identity(disk, root)?.is_none()
         {
-            disk.rename(&root.join(JOINING), &root.join(INITIALISING_FILE)).map_err(unusable)?;
+            disk.rename(&root.join(JOINING_FILE), &root.join(INITIALISING_FILE))
+                .map_err(unusable)?;
         }
         if disk.exists(&root.join(INITIALISING_FILE)).map_err(unusable)? {
             // An earlier `node init` was interrupted. That node never served, so its metadata can
             // go.
-            let metadata = root.join(METADATA);
+            let metadata = root.join(METADATA_DIR);
             if disk.exists(&metadata).map_err(unusable)? {
                 disk.remove_dir_all(&metadata).map_err(unusable)?;
             }
@@ -233,7 +234,7 @@ impl DataDir {
                 Joining { directory_id, seeds: config.seeds.clone() }
             }
         };
-        replace_small(&**disk, &root.join(JOINING), joining.to_text().as_bytes())
+        replace_small(&**disk, &root.join(JOINING_FILE), joining.to_text().as_bytes())
             .map_err(unusable)?;
         write_and_sync(
             disk,
@@ -302,12 +303,12 @@ impl DataDir {
 
     /// Durably records that the join is complete. From now on, a start without a metadata directory
     /// fails, because the metadata must have been lost.
-    pub(super) fn joined(&mut self) -> Result<(), Error> {
+    pub(super) fn mark_joined(&mut self) -> Result<(), Error> {
         if self.joining.take().is_none() {
             return Ok(());
         }
         let remove = || -> io::Result<()> {
-            self.disk.remove_file(&self.root.join(JOINING))?;
+            self.disk.remove_file(&self.root.join(JOINING_FILE))?;
             self.disk.sync_dir(&self.root)
         };
         remove().map_err(|error| Error::DirNotUsable { dir: self.root.clone(), error })
@@ -320,7 +321,7 @@ impl DataDir {
 
     /// Durably records that the metadata Raft group exists. From now on, a start without a metadata
     /// directory fails, because the metadata must have been lost.
-    pub(super) fn initialised(&self) -> Result<(), Error> {
+    pub(super) fn mark_initialised(&self) -> Result<(), Error> {
         if !self.initialising {
             return Ok(());
         }
@@ -362,11 +363,11 @@ pub(super) fn logs_dir(root: &Path) -> PathBuf {
 }
 
 pub(super) fn raft_dir(root: &Path) -> PathBuf {
-    root.join(METADATA).join("raft")
+    root.join(METADATA_DIR).join("raft")
 }
 
 pub(super) fn state_dir(root: &Path) -> PathBuf {
-    root.join(METADATA).join("state")
+    root.join(METADATA_DIR).join("state")
 }
 
 /// Whether a directory holds a node whose `node init` or `node join` has completed.
@@ -376,7 +377,7 @@ pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
             .exists(&root.join(name))
             .map_err(|error| Error::DirNotUsable { dir: root.to_owned(), error })
     };
-    Ok(exists(META_PROPERTIES)? && !exists(INITIALISING_FILE)? && !exists(JOINING)?)
+    Ok(exists(META_PROPERTIES)? && !exists(INITIALISING_FILE)? && !exists(JOINING_FILE)?)
 }
 
 /// Whether a directory has an identity file. If that cannot be determined, the answer is true.
@@ -386,7 +387,7 @@ pub(super) fn has_identity(root: &Path) -> bool {
 
 /// Whether a directory holds a node, or the beginnings of one.
 pub(super) fn has_begun(root: &Path) -> bool {
-    [META_PROPERTIES, INITIALISING_FILE, JOINING]
+    [META_PROPERTIES, INITIALISING_FILE, JOINING_FILE]
         .iter()
         .any(|name| RealDisk.exists(&root.join(name)).unwrap_or(true))
 }
@@ -426,7 +427,7 @@ fn read_identity(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<MetaPropert
 
 /// Reads the `joining` file of an unfinished join.
 fn read_joining(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<Joining>, Error> {
-    let path = root.join(JOINING);
+    let path = root.join(JOINING_FILE);
     let bytes = read_small(&**disk, &path)
         .map_err(|error| Error::BadIdentity { path: path.clone(), reason: error.to_string() })?;
     let Some(bytes) = bytes else { return Ok(None) };
@@ -499,7 +500,7 @@ mod tests {
         let error = take(StartMode::Start, &root, None).expect_err("it is held");
         assert!(error.to_string().contains("in use by process"), "{error}");
         std::fs::create_dir_all(dir.raft_dir()).expect("made");
-        dir.initialised().expect("noted");
+        dir.mark_initialised().expect("noted");
         drop(dir);
 
         let error = take(StartMode::Init, &root, None).expect_err("there already");
@@ -542,7 +543,7 @@ mod tests {
         assert_eq!(dir.identity().directory_id, begun.directory_id);
         assert_eq!(dir.joining().expect("still").seeds.len(), 1);
         std::fs::create_dir_all(dir.raft_dir()).expect("made");
-        dir.joined().expect("noted");
+        dir.mark_joined().expect("noted");
         drop(dir);
         assert!(holds_node(&root).expect("looked"));
         let error = join("a:1").expect_err("it is a node now");
@@ -559,7 +560,7 @@ mod tests {
         assert!(error.to_string().contains("thesis.tex"), "{error}");
         std::fs::remove_file(root.join("thesis.tex")).expect("removed");
         let dir = take(StartMode::Init, root, None).expect("made");
-        dir.initialised().expect("noted");
+        dir.mark_initialised().expect("noted");
         drop(dir);
         // The metadata was there once; without it this must not begin anew.
         let error = take(StartMode::Start, root, None).expect_err("gutted");

@@ -261,7 +261,9 @@ impl RunningNode {
         stop_clients.begin();
         let timeout = Duration::from_millis(STOP_MS_MAX);
         control.block_on(async {
-            if !client_port_task.is_finished() && tokio::time::timeout(timeout, client_port_task).await.is_err() {
+            if !client_port_task.is_finished()
+                && tokio::time::timeout(timeout, client_port_task).await.is_err()
+            {
                 purlin_base::warn!("clients were still connected after {STOP_MS_MAX} ms");
             }
             if let Some(flush_deadline) = flush_deadline
@@ -325,14 +327,14 @@ async fn leave(parts: &Parts, may_lead: bool, should_upload: bool) -> Option<Ins
     });
     let hand_over = async {
         if Mutant::UploadBeforeHandover.is_active() {
-            handover::release(&upload);
+            handover::allow_last_upload(&upload);
             let _ = upload.subscribe().wait_for(|stage| *stage == Upload::Finished).await;
         }
         if may_lead {
             handover::leave(&parts.broker, &parts.reconciler, &parts.quorum, &upload).await;
             handover::redirect_producers(&parts.broker, &parts.quorum, &parts.sockets).await;
         }
-        handover::release(&upload);
+        handover::allow_last_upload(&upload);
     };
     let save = async {
         let stage = *upload.subscribe().wait_for(|stage| *stage != Upload::Held).await.ok()?;
@@ -443,9 +445,10 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
     if let Err(error) = reconciler.save_checkpoints(&checkpoints) {
         failures.push(error.to_string());
     }
-    if reconciler.failed_count() > 0 {
+    if reconciler.not_yet_open_count() > 0 {
         // The clean-shutdown mark would claim that their logs are intact too.
-        failures.push(format!("{} partitions could not be opened", reconciler.failed_count()));
+        failures
+            .push(format!("{} partitions could not be opened", reconciler.not_yet_open_count()));
     }
     failures
 }

@@ -100,7 +100,7 @@ impl StoppedNode {
     /// Reads the identity, after completing a recovery that was interrupted.
     pub fn open(root: &Path) -> Result<Self, Refused> {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        generation::finish(&*disk, root).map_err(|error| unwritable(root, &error))?;
+        generation::finish(&*disk, root).map_err(|error| unwritable_refusal(root, &error))?;
         match MetaProperties::read_versioned(&disk, root) {
             Ok(Some((identity, version))) => {
                 let trust = Trust::load_for_stopped_node(root, identity.node_id)
@@ -169,7 +169,7 @@ impl StoppedNode {
             );
         }
         let corrupt = verify.map(|show| self.corrupt_logs(show)).transpose()?.unwrap_or_default();
-        Ok(self.plan_for(survivor, &members, survivors, &corrupt))
+        Ok(self.plan_with_survivors(survivor, &members, survivors, &corrupt))
     }
 
     /// The members that this node knows, which must include those to `keep`.
@@ -191,7 +191,7 @@ impl StoppedNode {
     }
 
     /// Builds the plan in which `survivors` stay and the other `members` are removed.
-    fn plan_for(
+    fn plan_with_survivors(
         &self,
         survivor: &Survivor,
         members: &BTreeSet<NodeId>,
@@ -236,8 +236,8 @@ impl StoppedNode {
             retry_timeout: Duration::from_millis(FORCED_CALL_MS_MAX),
         };
         match read_heads(url, options, prefix).await.map(|heads| Comparison::of(state, heads)) {
-            Ok(Comparison { adoptions, effects, unknown, unfit }) => {
-                let others = unknown.values().chain(unfit.values());
+            Ok(Comparison { adoptions, effects, unknown, unadoptable }) => {
+                let others = unknown.values().chain(unadoptable.values());
                 (plan.adoptions, plan.bucket) = (adoptions, effects.sentences);
                 plan.bucket.extend(others.map(|name| Comparison::advice(url, prefix, name)));
                 let saved = state.topics().filter(|topic| tier::has_snapshots(state, &topic.name));
@@ -377,7 +377,7 @@ impl StoppedNode {
 
     /// Asks the node at `seed` for its cluster id. For the error message, `kind` says whether that
     /// node was recovered, or separated from the cluster whose data it copied.
-    async fn cluster_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
+    async fn cluster_id_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
         match purlin_rpc::identify(&seed.to_string(), self.trust.as_deref()).await {
             Ok(identity) => Ok(identity.cluster_id),
             Err(error) => refused(
@@ -390,7 +390,7 @@ impl StoppedNode {
     /// The id of the recovered cluster at `seed`.
     pub async fn find_recovered(&self, seed: &HostPort) -> Result<ClusterId, Refused> {
         let ours = self.identity.cluster_id;
-        let theirs = self.cluster_at(seed, "recovered").await?;
+        let theirs = self.cluster_id_at(seed, "recovered").await?;
         if theirs == ours {
             let cause = format!("this node already belongs to the cluster at {seed}");
             refused(cause, "start it with `purlin node start`")
@@ -456,11 +456,11 @@ impl StoppedNode {
         let identity = MetaProperties { cluster_id, ..self.identity };
         let next = Generation { identity, version, joining };
         generation::switch(&self.disk, &self.root, &next, write_raft)
-            .map_err(|error| unwritable(&self.root, &error))
+            .map_err(|error| unwritable_refusal(&self.root, &error))
     }
 }
 
-fn unwritable(root: &Path, error: &io::Error) -> Refused {
+fn unwritable_refusal(root: &Path, error: &io::Error) -> Refused {
     let cause = format!("cannot write to {}: {error}", root.display());
     Refused(cause, "fix the disk, and repeat the command".to_owned())
 }

@@ -130,7 +130,7 @@ impl Host {
 
     /// Takes the instructions for the fetchers, oldest first.
     #[must_use]
-    pub fn fetch_orders(&self) -> Vec<FetchOrder> {
+    pub fn take_fetch_orders(&self) -> Vec<FetchOrder> {
         std::mem::take(&mut self.reconciler.fetchers.orders())
     }
 
@@ -165,7 +165,7 @@ impl Host {
     /// How many partitions did not open.
     #[must_use]
     pub fn unopened_count(&self) -> usize {
-        self.reconciler.failed_count()
+        self.reconciler.not_yet_open_count()
     }
 
     /// The election reports on this node's logs. The controller compares such reports to elect a

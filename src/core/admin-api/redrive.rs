@@ -41,7 +41,7 @@ impl Done {
     }
 
     /// The first offset from `from` on that is not done.
-    pub fn next_open(&self, from: Offset) -> Offset {
+    pub fn next_not_done(&self, from: Offset) -> Offset {
         self.0.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
     }
 
@@ -161,7 +161,12 @@ pub struct Attempt {
 
 impl Attempt {
     pub fn begin(intent: Intent) -> Self {
-        Self { intent, step: Step::Announce, is_done_writing: false, earlier_batch_may_arrive: false }
+        Self {
+            intent,
+            step: Step::Announce,
+            is_done_writing: false,
+            earlier_batch_may_arrive: false,
+        }
     }
 
     /// Continues the intent of an earlier run, whose batch may still be on its way. If this run's
@@ -170,10 +175,15 @@ impl Attempt {
     pub fn resume(intent: Intent, done: &Done, own: Option<Producer>) -> Option<Self> {
         let (id, epoch) = intent.producer;
         let can_fence = own.is_some_and(|own| own.0 == id && own.1 > epoch);
-        let is_open = intent.all_letters().any(|letter| done.next_open(letter) == letter);
+        let is_open = intent.all_letters().any(|letter| done.next_not_done(letter) == letter);
         let is_done_writing = !can_fence;
         let earlier_batch_may_arrive = can_fence;
-        is_open.then_some(Self { intent, step: Step::Search, is_done_writing, earlier_batch_may_arrive })
+        is_open.then_some(Self {
+            intent,
+            step: Step::Search,
+            is_done_writing,
+            earlier_batch_may_arrive,
+        })
     }
 
     pub fn step(&self) -> Step {
@@ -222,7 +232,8 @@ impl Attempt {
 
     /// Records that `Step::Fence` has succeeded.
     pub fn fenced(&mut self) {
-        (self.step, self.is_done_writing, self.earlier_batch_may_arrive) = (Step::Search, true, false);
+        (self.step, self.is_done_writing, self.earlier_batch_may_arrive) =
+            (Step::Search, true, false);
     }
 
     /// Records that `Step::Announce` has stored the intent.

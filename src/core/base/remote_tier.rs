@@ -173,7 +173,9 @@ impl From<Error> for Miss {
 
 /// Repeats `attempt` after each download that it starts, until it has a result or `LOAD_WAIT_MS`
 /// has passed.
-pub async fn settled<T>(mut attempt: impl FnMut() -> Result<T, Miss>) -> Result<T, Error> {
+pub async fn retry_after_downloads<T>(
+    mut attempt: impl FnMut() -> Result<T, Miss>,
+) -> Result<T, Error> {
     let deadline = Instant::now() + Duration::from_millis(LOAD_WAIT_MS);
     while Instant::now() < deadline {
         match attempt() {

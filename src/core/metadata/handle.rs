@@ -198,7 +198,7 @@ impl Handle {
     }
 
     /// Waits until this node's replicas reflect its current image. There is no timeout.
-    pub async fn partitions_caught_up(&self) {
+    pub async fn wait_partitions_caught_up(&self) {
         self.0.proposer.publisher.wait_reconciled(0).await;
     }
 
@@ -254,8 +254,8 @@ impl Handle {
     }
 
     /// The voters whose applied entries conflicted with this node's log when it last asked them.
-    pub fn conflicting(&self) -> Vec<NodeId> {
-        self.0.voter.conflicting()
+    pub fn conflicting_voters(&self) -> Vec<NodeId> {
+        self.0.voter.conflicting_voters()
     }
 
     /// Asks the controller to describe the group.
@@ -459,16 +459,16 @@ impl Handle {
         self.0.proposer.stop();
         let Some(running) = self.0.running.lock().await.take() else { return Ok(()) };
         let written = running.checkpoint().await;
-        let last_write = running.last_write(self.image().state().metadata_version());
+        let clean_stop_writer = running.clean_stop_writer(self.image().state().metadata_version());
         let stopped = self.0.proposer.raft.shutdown().await;
-        let last_write = last_write.filter(|_| written.is_ok() && stopped.is_ok());
+        let clean_stop_writer = clean_stop_writer.filter(|_| written.is_ok() && stopped.is_ok());
         let threads = running.threads.clone();
         drop(running);
         self.0.proposer.publisher.close();
         // The engine has ended, and with it the other ends of the threads' queues.
         let finish = move || {
             threads.join();
-            if let Some(write) = last_write {
+            if let Some(write) = clean_stop_writer {
                 write();
             }
         };

@@ -190,7 +190,7 @@ impl Image {
             statics,
             replicas: usize::try_from(match topic {
                 Some(topic) => topic.replication_factor(),
-                None => self.state.replication_factor_derived(),
+                None => self.state.fallback_replication_factor(),
             })
             .unwrap_or(1),
             brokers: self.state.broker_count(),
@@ -213,7 +213,7 @@ impl Image {
         read: impl FnOnce(&ConfigLayers<'_>) -> T,
     ) -> T {
         let own = self.config_layers(topic, node_id, statics);
-        let kept = defaults::broker_layer(&self.state, node_id, statics);
+        let kept = defaults::safest_broker_layer(&self.state, node_id, statics);
         read(&ConfigLayers { broker: kept.as_ref().or(own.broker), ..own })
     }
 

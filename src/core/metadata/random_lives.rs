@@ -117,7 +117,8 @@ impl Life {
             .write_caching;
             for (index, p) in topic.partitions() {
                 let old = before.topic_by_id(topic.id).and_then(|topic| topic.partition(index));
-                let complete_replicas = self.complete_replicas.entry(PartitionId::new(topic.id, index)).or_default();
+                let complete_replicas =
+                    self.complete_replicas.entry(PartitionId::new(topic.id, index)).or_default();
                 if caching {
                     unclean.map(|id| complete_replicas.remove(&id));
                 }
@@ -145,7 +146,8 @@ impl Life {
                     complete_replicas.extend(p.isr.iter().filter(grown).copied());
                 }
                 let eligible = p.isr.iter().chain(&p.elr);
-                let missing: Vec<&NodeId> = eligible.filter(|id| !complete_replicas.contains(id)).collect();
+                let missing: Vec<&NodeId> =
+                    eligible.filter(|id| !complete_replicas.contains(id)).collect();
                 assert!(
                     missing.is_empty(),
                     "{missing:?} may lead {}-{index} and lack what was committed: {p:?} after \

@@ -136,7 +136,8 @@ impl Handle {
                     Err(cause) => return StopCheckResponse::Invalid(cause),
                 };
                 let roster = request.availability(NodeAvailability::of(state), &call.responded);
-                let cost = StopCostBuilder::new(&nodes, roster).cost_in(state, &call.quorum.voters);
+                let cost = StopCostBuilder::new(&nodes, roster)
+                    .cost_for_all_topics(state, &call.quorum.voters);
                 StopCheckResponse::Known { nodes, cost }
             };
             let response = spawn::blocking("stop check", evaluate).await;

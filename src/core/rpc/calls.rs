@@ -81,7 +81,7 @@ impl<T: DeserializeOwned> Request<T> {
     }
 
     /// Hands the call to a handler in this process.
-    pub async fn serve_by<F>(self, handler: impl FnOnce(Payload) -> F) -> Option<T>
+    pub async fn call_local_handler<F>(self, handler: impl FnOnce(Payload) -> F) -> Option<T>
     where
         F: Future<Output = Option<Payload>>,
     {
@@ -159,7 +159,7 @@ impl Peers {
 
     /// Makes `delegate` serve the connections that are opened to this node with [`Self::open_as`].
     /// They may come from any node, including this one.
-    pub fn delegate_to(&self, delegate: Weak<dyn Delegate>) {
+    pub fn set_delegate(&self, delegate: Weak<dyn Delegate>) {
         self.pool.tunnels.delegate.get_or_init(|| delegate);
     }
 

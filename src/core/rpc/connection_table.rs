@@ -45,7 +45,7 @@ pub(super) struct ConnectionTable {
     pub(super) protocol: Mutex<Protocol>,
     /// The rpc address of the last member that was refused because it shares no protocol version
     /// with this node.
-    pub(super) older_caller: Mutex<Option<String>>,
+    pub(super) last_incompatible_caller: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +95,7 @@ impl ConnectionTable {
             events,
             trust,
             protocol: Mutex::default(),
-            older_caller: Mutex::default(),
+            last_incompatible_caller: Mutex::default(),
         })
     }
 
@@ -105,7 +105,7 @@ impl ConnectionTable {
     }
 
     /// Makes new connections receive frames larger than `frame_bytes` one at a time.
-    pub(super) fn serialize_frames_above(&self, frame_bytes: usize) {
+    pub(super) fn limit_concurrent_frames_above(&self, frame_bytes: usize) {
         self.table.lock().huge_frame_budget = Some(Budget::new(frame_bytes));
     }
 

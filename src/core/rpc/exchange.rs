@@ -125,7 +125,7 @@ async fn diagnose_handshake(seed: &str, error: &io::Error) -> Error {
                 .to_owned()
         }
         _ => {
-            return match dial::plaintext_node(seed).await {
+            return match dial::probe_plaintext_node(seed).await {
                 Ok(Some(node)) => Error::Unreachable {
                     address,
                     reason: format!("node {node} is not secure, and takes no token or secret"),

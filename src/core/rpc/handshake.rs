@@ -240,7 +240,8 @@ pub async fn read_hello<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<(Class, He
     if [m0, m1, m2, m3] != MAGIC {
         return Err(HelloError::Other(guess_client(preamble)));
     }
-    let class = Class::from_number(class).filter(|_| layout == LAYOUT_VERSION).ok_or(HelloError::TooNew)?;
+    let class =
+        Class::from_number(class).filter(|_| layout == LAYOUT_VERSION).ok_or(HelloError::TooNew)?;
     let head = read_payload_bytes(io, u16::from_be_bytes([l0, l1])).await?;
     let hello: Hello = match Payload::from_parts(head, Vec::new()).decode() {
         Ok(hello) => hello,

@@ -55,7 +55,7 @@ mod tunnel;
 
 pub use calls::{Addresses, Message, Peers, Reply, Request};
 pub use connect::dial::who_responds;
-pub use connect::dial::{LocalIdentity, ProbeResponse, identify, probe_stage};
+pub use connect::dial::{LocalIdentity, ProbeResponse, identify, probe_upgrade_stage};
 pub use connect::peer::is_duplicate;
 pub use connect::peer::{BulkPeer, ControlPeer, RaftPeer};
 pub use connect::relay::Hop;

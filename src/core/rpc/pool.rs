@@ -56,7 +56,7 @@ impl Pool {
     pub fn limit_memory(&self, budget: MemoryBudget) {
         // The next such response is read once the previous one is dropped. That happens as soon as
         // its records are appended, because they are too large to be cached.
-        self.connection_table.serialize_frames_above(budget.share(memory::Pool::RESPONSES));
+        self.connection_table.limit_concurrent_frames_above(budget.share(memory::Pool::RESPONSES));
     }
 
     /// A pool without connections.
@@ -75,14 +75,14 @@ impl Pool {
     }
 
     /// Sets the protocol versions of new connections, in both directions.
-    pub fn speak(&self, protocol: Protocol) {
+    pub fn set_protocol(&self, protocol: Protocol) {
         *self.connection_table.protocol.lock() = protocol;
     }
 
     /// The rpc address of the last member whose handshake failed because it shares no protocol
     /// version with this node.
-    pub fn older_caller(&self) -> Option<String> {
-        self.connection_table.older_caller.lock().clone()
+    pub fn last_incompatible_caller(&self) -> Option<String> {
+        self.connection_table.last_incompatible_caller.lock().clone()
     }
 
     pub(super) fn dial_context(&self) -> DialContext<'_> {

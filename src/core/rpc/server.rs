@@ -112,7 +112,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
 
     /// Serves bulk connections on another runtime than the one that [`Server::serve`] runs on.
     #[must_use]
-    pub fn bulk_on(self, runtime: runtime::Handle) -> Self {
+    pub fn with_bulk_runtime(self, runtime: runtime::Handle) -> Self {
         let Inner { pool, identity, handlers, .. } = &*self.0;
         let pool = pool.clone();
         let identity = Arc::clone(identity);
@@ -133,7 +133,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
 
     /// Limits the port by its `descriptor_share`, a number of file descriptors. It accepts 1.5
     /// times that many connections, of which at most half the share may be unidentified.
-    pub fn within_descriptors(self, descriptor_share: usize) -> Self {
+    pub fn with_descriptor_share(self, descriptor_share: usize) -> Self {
         self.0.counts.lock().descriptor_share = Some(descriptor_share);
         self
     }
@@ -472,7 +472,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         let version = hello.versions.1.min(newest);
         if version < hello.versions.0.max(oldest) {
             if hello.cluster_id == Some(local.cluster_id) {
-                *self.pool.connection_table.older_caller.lock() = Some(hello.rpc.clone());
+                *self.pool.connection_table.last_incompatible_caller.lock() =
+                    Some(hello.rpc.clone());
             }
             let text = format!("release {} speaks other protocol versions", dial::release());
             return Err(self.refusal(Reason::Version, text));

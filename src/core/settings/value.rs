@@ -69,7 +69,9 @@ fn check(definition: &Setting, value: &str) -> Result<(), String> {
             "write a URL such as https://api.example/kafka, without a login or a query".to_owned(),
         );
     }
-    match check_kind(definition.kind, value).and_then(|()| check_allowed_values(definition.valid, value)) {
+    match check_kind(definition.kind, value)
+        .and_then(|()| check_allowed_values(definition.valid, value))
+    {
         Ok(()) => Ok(()),
         Err(why) => refuse(why),
     }

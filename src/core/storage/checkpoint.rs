@@ -227,7 +227,7 @@ pub fn read_topic_id(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<TopicId>
 
 /// Whether `found` is a corrupt copy of `expected`. That is assumed if 12 of their 16 bytes match.
 /// Ids are random, so two different topics share that many with negligible probability.
-pub fn resembles(found: TopicId, expected: TopicId) -> bool {
+pub fn is_corrupt_copy_of(found: TopicId, expected: TopicId) -> bool {
     found.0.iter().zip(expected.0).filter(|(a, b)| **a == *b).count() >= 12
 }
 

@@ -108,7 +108,7 @@ pub use local::checkpointer::{CheckpointJob, Checkpointer};
 pub use local::durability::Durability;
 pub use local::flushing::Flushing;
 pub use local::read::BatchLimit;
-pub use local::read::{Cursors, OutgoingRecords, Part, ReadPlan, RecordStream, yield_for};
+pub use local::read::{Cursors, OutgoingRecords, Part, ReadPlan, RecordStream, yield_for_bytes};
 pub use local::read_ahead::{ReadAheadPiece, ReadAheadPlan};
 pub use local::restore::RestoredBatches;
 pub use recovery::hints::{OpenHints, RecoveryReport, Redundancy};

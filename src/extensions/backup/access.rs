@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::QuotaChange;
-use purlin_client_core::bulk::{Change, is_missing, or_empty};
+use purlin_client_core::bulk::{Change, is_feature_missing, or_empty};
 use purlin_security::access::{
     Acl, AclFilter, Entity, Membership, QuotaKind, Rules, ScramCredential, ScramMechanism,
     check_user_name,
@@ -173,7 +173,7 @@ fn explain(error: purlin_client_core::Error) -> Error {
         Some(ErrorCode::ClusterAuthorizationFailed) => {
             "a principal with Alter, DescribeConfigs and AlterConfigs on the cluster, or --without-access"
         }
-        _ if is_missing(&error) => "a cluster with an authorizer, or --without-access",
+        _ if is_feature_missing(&error) => "a cluster with an authorizer, or --without-access",
         _ => return error.into(),
     };
     Error::refused(error.to_string(), next)
@@ -263,7 +263,7 @@ impl Session<'_> {
 
     /// Checks how ACLs that name groups will behave once the restore has set `configs`. It warns if
     /// the saved ones will match nobody, or if the target's own will apply to more users.
-    pub(super) async fn plan_groups(
+    pub(super) async fn warn_of_group_acl_effects(
         &self,
         saved: &Access,
         configs: &[Change],
@@ -313,7 +313,10 @@ impl Session<'_> {
     }
 
     /// Adds the users and the ACLs.
-    pub(super) async fn restore_rights(&self, additions: &Additions<'_>) -> Result<(), Error> {
+    pub(super) async fn restore_users_and_acls(
+        &self,
+        additions: &Additions<'_>,
+    ) -> Result<(), Error> {
         let add = async || {
             self.admin.users().import(&additions.credentials).await?;
             self.admin.acls().create(additions.acls).await

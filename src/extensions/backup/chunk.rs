@@ -113,7 +113,8 @@ impl ChunkWriter {
             Sink::File { .. } => CHUNK_BYTES,
             Sink::Object { .. } => BUCKET_CHUNK_BYTES,
         };
-        self.chunk.bytes >= limit || self.opened.elapsed() >= Duration::from_millis(CHUNK_AGE_MS_MAX)
+        self.chunk.bytes >= limit
+            || self.opened.elapsed() >= Duration::from_millis(CHUNK_AGE_MS_MAX)
     }
 
     /// Makes the file and its name durable.

@@ -122,8 +122,10 @@ fn loading_configs(topic_configs: &Configs) -> Configs {
     let overrides = LOADING_CONFIGS
         .iter()
         .chain(LOADING_CONFIGS_WITHOUT_UPLOADS.iter().filter(|_| has_uploads_disabled));
-    let overrides = overrides
-        .chain(has_flag(topic_configs, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_CONFIG_IF_ATTACHED));
+    let overrides = overrides.chain(
+        has_flag(topic_configs, topic::REMOTE_DELETE_ATTACHED)
+            .then_some(&LOADING_CONFIG_IF_ATTACHED),
+    );
     overrides.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
 }
 
@@ -219,7 +221,7 @@ impl<'a> RestoreJob<'a> {
             kept::plan(session, self.snapshot, &mut configs).await?;
         }
         let access = session.plan_access(&self.snapshot.access, &mut warnings).await?;
-        session.plan_groups(&self.snapshot.access, &configs, &mut warnings).await?;
+        session.warn_of_group_acl_effects(&self.snapshot.access, &configs, &mut warnings).await?;
         Ok(Plan { target_topics, target_cluster: target.id, brokers, configs, access, warnings })
     }
 

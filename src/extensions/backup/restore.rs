@@ -169,7 +169,7 @@ impl<'a> RestoreJob<'a> {
         for kind in INVENTORY {
             match kind {
                 Kind::Memberships => session.restore_memberships(&plan.access).await?,
-                Kind::Rights => session.restore_rights(&plan.access).await?,
+                Kind::Rights => session.restore_users_and_acls(&plan.access).await?,
                 Kind::Schemas => session.import_schemas(&self.snapshot.schemas, false).await?,
                 Kind::Settings => session.alter(&plan.configs, false).await?,
                 Kind::Topics => (topics, loaded) = self.load_topics(origin, plan).await?,
@@ -285,7 +285,9 @@ impl<'a> RestoreJob<'a> {
         for group in &self.snapshot.share_groups {
             let saved = group.partitions.iter().filter(|entry| names.contains(&entry.topic));
             let jobs = saved.map(|entry| session.restore_share(&group.name, entry));
-            concurrently(jobs).await.map_err(|error| with_active_members_hint(&group.name, error))?;
+            concurrently(jobs)
+                .await
+                .map_err(|error| with_active_members_hint(&group.name, error))?;
             session.meter.advance(1, 0);
         }
         Ok(())

@@ -163,7 +163,7 @@ impl Store {
 
     /// Reads the index, or creates an empty one if there is none. Fails if the backup belongs to
     /// another cluster.
-    pub(super) async fn index_for(&self, cluster: &str) -> Result<Index, Error> {
+    pub(super) async fn read_or_create_index(&self, cluster: &str) -> Result<Index, Error> {
         if !self.exists(INDEX).await? {
             let index = Index { cluster: cluster.to_owned(), snapshots: Vec::new() };
             self.write(&self.root.join(INDEX), &index, false).await?;

@@ -103,7 +103,7 @@ async fn backup_unboxed(
     meter.begin("reading metadata", 0);
     let describe = async || session.admin.describe_cluster().await;
     let cluster = session.retrying(Some(&[]), describe).await?.id;
-    let mut index = store.index_for(&cluster).await?;
+    let mut index = store.read_or_create_index(&cluster).await?;
     if let Some(keep) = options.keep {
         options.topics.check_keep(store, &index, keep).await?;
     }

@@ -91,7 +91,7 @@ fn new_disk() -> MemoryDisk {
 /// Commits snapshot `number` with one new chunk of four records, as a run with `--keep 1` does.
 async fn add_snapshot(store: &Store, number: u32) -> Result<Snapshot, Error> {
     let first = i64::from(number) * 4;
-    let mut index = store.index_for("c").await?;
+    let mut index = store.read_or_create_index("c").await?;
     let mut snapshot = snapshot(number, range(first, first + 4));
     store.prepare(&snapshot)?;
     store.checkpoint(&snapshot).await?;
@@ -139,7 +139,8 @@ fn store_in(server: &Server, fault: Fault) -> Store {
 async fn run_in(server: &Server, fault: Fault) -> Result<u32, Error> {
     let mut store = store_in(server, fault);
     store.open_for_writing().await?;
-    let number = store.index_for("c").await?.snapshots.last().map_or(1, |last| last.number + 1);
+    let number =
+        store.read_or_create_index("c").await?.snapshots.last().map_or(1, |last| last.number + 1);
     let result = add_snapshot(&store, number).await;
     store.close().await;
     result.map(|_| number)

@@ -81,7 +81,7 @@ impl Client {
 
     /// Whether bulk deletes are on, which is so if turning them off would change the settings.
     pub(super) fn deletes_in_bulk(&self) -> bool {
-        self.settings_if_changed(Settings::delete_singly).is_some()
+        self.settings_if_changed(Settings::disable_bulk_deletes).is_some()
     }
 
     pub(super) fn note_bulk_success(&mut self) {
@@ -93,7 +93,7 @@ impl Client {
     pub(super) fn note_bulk_failure(&mut self) {
         self.bulk_failures = self.bulk_failures.saturating_add(1);
         if self.bulk_failures >= BULK_DELETE_FAILURES_MAX {
-            self.change(Settings::delete_singly);
+            self.change(Settings::disable_bulk_deletes);
         }
     }
 
@@ -153,7 +153,7 @@ mod tests {
         (1..BULK_DELETE_FAILURES_MAX).for_each(|_| client.note_bulk_failure());
         assert!(client.deletes_in_bulk());
         // The count outlives a change of another setting.
-        client.change(Settings::send_checksums);
+        client.change(Settings::enable_upload_checksums);
         client.note_bulk_failure();
         assert!(!client.deletes_in_bulk());
     }

@@ -103,7 +103,10 @@ impl Settings {
     /// Adds the variables that an Iceberg catalog has handed out. Its credentials replace the
     /// operator's. The operator's endpoint stays, because the catalog may know the store by another
     /// address.
-    pub(super) fn with_vended(mut self, vended: &[(String, String)]) -> Result<Self, String> {
+    pub(super) fn with_catalog_variables(
+        mut self,
+        vended: &[(String, String)],
+    ) -> Result<Self, String> {
         let mut vended = Self::read(self.provider, vended.iter().cloned())?;
         if vended.check(false).is_ok() {
             let words =
@@ -131,7 +134,9 @@ impl Settings {
                 ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |alias| alias.1);
             let (prefix, is_key) = match provider {
                 Provider::S3 => ("AWS_", parse_config_key::<AmazonS3ConfigKey>(name).is_some()),
-                Provider::Google => ("GOOGLE_", parse_config_key::<GoogleConfigKey>(name).is_some()),
+                Provider::Google => {
+                    ("GOOGLE_", parse_config_key::<GoogleConfigKey>(name).is_some())
+                }
                 Provider::Azure => ("AZURE_", parse_config_key::<AzureConfigKey>(name).is_some()),
             };
             (is_key && name.starts_with(prefix)).then(|| name.to_owned())
@@ -170,14 +175,14 @@ impl Settings {
     }
 
     /// Makes uploads to S3 carry SHA-256 checksums, unless an algorithm is already set.
-    pub(super) fn send_checksums(&mut self) {
+    pub(super) fn enable_upload_checksums(&mut self) {
         self.values
             .entry("AWS_CHECKSUM_ALGORITHM".to_owned())
             .or_insert_with(|| "sha256".to_owned());
     }
 
     /// Turns bulk deletes off. Only the S3 client uses them by default and can work without them.
-    pub(super) fn delete_singly(&mut self) {
+    pub(super) fn disable_bulk_deletes(&mut self) {
         if self.provider == Provider::S3 {
             self.values.insert("AWS_DISABLE_BULK_DELETE".to_owned(), true.to_string());
         }

@@ -94,8 +94,8 @@ impl Bucket {
         options: ConnectOptions,
         vended: &[(String, String)],
     ) -> Result<Self, String> {
-        let settings =
-            credentials::Settings::from_environment(url.provider)?.with_vended(vended)?;
+        let settings = credentials::Settings::from_environment(url.provider)?
+            .with_catalog_variables(vended)?;
         Ok(Self::new(Client::new(url, options, settings)?, url.prefix.clone()))
     }
 
@@ -267,8 +267,9 @@ impl Bucket {
         let attempt = || async {
             waits::tracked(self.store().put_opts(key, body.clone(), mode.clone().into())).await
         };
-        let hedge_delay =
-            Duration::from_millis(HEDGE_DELAY_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS);
+        let hedge_delay = Duration::from_millis(
+            HEDGE_DELAY_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS,
+        );
         let second = async {
             tokio::time::sleep(hedge_delay).await;
             attempt().await
@@ -279,7 +280,7 @@ impl Bucket {
             result = second => result,
         };
         if result.as_ref().is_err_and(demands_checksum) {
-            self.client().change(credentials::Settings::send_checksums);
+            self.client().change(credentials::Settings::enable_upload_checksums);
             return attempt().await;
         }
         result
@@ -388,7 +389,8 @@ impl Bucket {
             return Err(self.explain(error));
         }
         // Another call may have changed the client to single deletes meanwhile.
-        let single_delete_client = self.client().changed(credentials::Settings::delete_singly);
+        let single_delete_client =
+            self.client().changed(credentials::Settings::disable_bulk_deletes);
         let store = single_delete_client
             .map_or_else(|| self.store(), |mut single_delete_client| single_delete_client.store());
         delete(store, keys, false).await.map_err(|error| self.explain(error))?;

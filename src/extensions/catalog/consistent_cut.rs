@@ -94,7 +94,9 @@ impl Leaders {
     pub(super) fn of(image: &Image, lag: Lag, unsaved: BTreeSet<TopicId>) -> Result<Self, String> {
         let is_included = |topic: &&Topic| !lag.has_topic(topic.id) && !unsaved.contains(&topic.id);
         let partitions = partitions_by_leader(saved_topics(image).filter(is_included))?;
-        let shards = |name| partitions_by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()));
+        let shards = |name| {
+            partitions_by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()))
+        };
         Ok(Self {
             transactions: shards(TRANSACTIONS_TOPIC)?,
             groups: shards(OFFSETS_TOPIC)?,
@@ -194,7 +196,8 @@ impl Leaders {
         };
         let read: Result<_, Failure> = read.await;
         let resumed =
-            call_all_nodes(service, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
+            call_all_nodes(service, &self.transactions, |reply| Call::ResumeCommits(point, reply))
+                .await;
         read.and_then(|read| resumed.map(|()| read).map_err(Failure::Other))
     }
 
@@ -209,7 +212,8 @@ impl Leaders {
     /// Tells the leaders that the restore point is given up, so that they resume the compaction
     /// that they suspended for it. A leader that misses the call resumes after a timeout.
     pub(super) async fn abandon(&self, service: &Arc<CatalogService>, point: u64) {
-        let _ = call_all_nodes(service, &self.partitions, |reply| Call::Abandon(point, reply)).await;
+        let _ =
+            call_all_nodes(service, &self.partitions, |reply| Call::Abandon(point, reply)).await;
     }
 }
 

@@ -124,7 +124,7 @@ fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &St
         });
     }
     catalog.add_configs(Resource::Cluster, "", values);
-    catalog.set_confluent_bytes(state.has_confluent_bytes());
+    catalog.set_confluent_bytes(state.is_confluent_bytes_enabled());
     for named in state.named_resources() {
         let resource = match named {
             NamedResource::Group(_) => Resource::Group,

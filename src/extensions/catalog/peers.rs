@@ -94,7 +94,11 @@ pub(super) async fn call<T: DeserializeOwned>(
 ) -> Result<T, String> {
     let request = Request::new(call);
     let response = match node == service.node {
-        true => request.serve_by(async |request| service.serve_peer(&request).await.ok()).await,
+        true => {
+            request
+                .call_local_handler(async |request| service.serve_peer(&request).await.ok())
+                .await
+        }
         false => service.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))

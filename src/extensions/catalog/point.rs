@@ -469,7 +469,7 @@ impl PointScheduler {
         // The cut is given up if records that a group has yet to read were deleted before their
         // upload. This happens only a few times in a row, so that one such group cannot prevent all
         // points.
-        if point.overtaken_groups() > pending.point.overtaken_groups()
+        if point.count_positions_below_start() > pending.point.count_positions_below_start()
             && self.cuts_lost_to_deletion < CUTS_LOST_TO_DELETION_MAX
         {
             self.cuts_lost_to_deletion += 1;

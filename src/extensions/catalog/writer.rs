@@ -205,8 +205,11 @@ impl Writer {
             || self.checked_at.elapsed() >= Duration::from_millis(sweep_interval_ms);
         // The stored catalog is checked even if a new version is due anyway, because that version
         // would reuse the separately stored fields (parts) that may be lost.
-        let is_catalog_lost =
-            if should_verify && self.is_stored { self.detect_lost_catalog().await } else { Ok(false) };
+        let is_catalog_lost = if should_verify && self.is_stored {
+            self.detect_lost_catalog().await
+        } else {
+            Ok(false)
+        };
         let is_due =
             !self.is_stored || next.difference(&self.known) >= min_difference || is_catalog_lost?;
 
@@ -216,7 +219,7 @@ impl Writer {
             self.update_deleted_topics(&mut next).await;
             next.deleted.extend(in_grace());
             (self.known, self.is_stored) = (next, false);
-            service.tiering.permit_write(self.cluster).await?;
+            service.tiering.check_may_write(self.cluster).await?;
             self.sequence += 1;
             let name = catalog::version(
                 self.cluster,
@@ -257,7 +260,7 @@ impl Writer {
         let known = &self.known;
         let problem = &service.shared.points;
         let now = service.clock.expiry_time(next.taken_ms);
-        next.keep_points(known, grace_ms, now);
+        next.inherit_restore_points(known, grace_ms, now);
         problem.begin();
         self.point_scheduler.step(service, inputs, next, busy).await;
         next.history.expire(grace_ms, now);
@@ -313,8 +316,9 @@ impl Writer {
         self.is_stored = true;
         self.point_scheduler.record_stored(&self.known);
         self.replacement_times.push_back(Instant::now());
-        self.replacement_times
-            .retain(|at| at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_VERSION_KEPT_MS)));
+        self.replacement_times.retain(|at| {
+            at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_VERSION_KEPT_MS))
+        });
         // A failure leaves the catalog current, and the next version tries the removal again.
         match self.remove_older(versions, name).await {
             Ok(left) => self.versions = Some(left),
@@ -337,7 +341,8 @@ impl Writer {
         };
         versions.retain(|name| *name < newest);
         versions.insert(newest);
-        let excess = versions.len().saturating_sub(VERSIONS_KEPT.max(self.replacement_times.len() + 1));
+        let excess =
+            versions.len().saturating_sub(VERSIONS_KEPT.max(self.replacement_times.len() + 1));
         let old: Vec<String> = (0..excess).filter_map(|_| versions.pop_first()).collect();
         self.bucket.remove(&old).await?;
         Ok(versions)

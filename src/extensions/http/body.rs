@@ -211,7 +211,12 @@ impl BodyStream {
             }
             if length * RESERVED_BYTES_PER_BODY_BYTE > SMALL_BYTES {
                 self.memory
-                    .grow(&mut reservation, length, length_max * RESERVED_BYTES_PER_BODY_BYTE, deadline)
+                    .grow(
+                        &mut reservation,
+                        length,
+                        length_max * RESERVED_BYTES_PER_BODY_BYTE,
+                        deadline,
+                    )
                     .await?;
             }
             buffer.push(&chunk);

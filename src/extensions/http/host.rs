@@ -53,7 +53,7 @@ pub trait Host: Send + Sync {
     fn advertised_url(&self) -> Option<String>;
 
     /// The current value of `purlin.http.confluent.bytes.enable`.
-    fn has_confluent_bytes(&self) -> bool;
+    fn is_confluent_bytes_enabled(&self) -> bool;
 
     /// The current limits on the port's connections: in total, and from one address. If `address`
     /// has a limit of its own, that is the second value.

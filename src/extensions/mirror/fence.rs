@@ -122,7 +122,9 @@ async fn is_source_lost(mirror: &Mirror) -> bool {
 /// Connects to the source. Returns `None` if nothing responds, or another cluster does.
 async fn connect_to_source(mirror: &Mirror) -> Result<Option<Source>> {
     match source::connect(&mirror.settings).await? {
-        Ok(cluster) => Ok(Source::over(cluster, &mirror.settings)?.expecting(&mirror.source).ok()),
+        Ok(cluster) => Ok(Source::from_connection(cluster, &mirror.settings)?
+            .require_cluster_id(&mirror.source)
+            .ok()),
         Err(error) if error.is_retriable() => Ok(None),
         Err(error) => fail(format!("{error}; see purlin mirror update --from-config")),
     }
@@ -190,7 +192,9 @@ pub(super) async fn maintain_fences(task: &Task) {
         let is_urgent = (is_absent || observed.is_empty())
             && rows.iter().any(|row| *row.fence == Fence::Ordered);
         let changes: Vec<_> = (rows.iter().zip(observed))
-            .map(|(row, observed)| (row.topic.id, row.fence.clone(), next_fence_state(row.fence, observed)))
+            .map(|(row, observed)| {
+                (row.topic.id, row.fence.clone(), next_fence_state(row.fence, observed))
+            })
             .filter(|(_, from, to)| to.as_ref() != Some(from))
             .collect();
         if !changes.is_empty() {
@@ -311,8 +315,10 @@ pub(super) fn describe(image: &Image, name: &str) -> Vec<String> {
 /// The operator's next step for a fence. It includes `--topic` while the mirror still copies other
 /// topics, which the command would otherwise cut over too.
 fn advice(name: &str, fence: &Fence, is_all_cut_over: bool) -> String {
-    let failover =
-        format!("purlin mirror failover {name}{}", if is_all_cut_over { "" } else { " --topic TOPIC" });
+    let failover = format!(
+        "purlin mirror failover {name}{}",
+        if is_all_cut_over { "" } else { " --topic TOPIC" }
+    );
     match fence {
         Fence::Withheld if is_all_cut_over => {
             format!("after a rehearsal, delete the mirror; to stop those writes, run {failover} --fence-source")
@@ -333,7 +339,7 @@ fn advice(name: &str, fence: &Fence, is_all_cut_over: bool) -> String {
 
 /// The fences of all mirrors, as lines for the health findings.
 #[derive(Default)]
-pub(crate) struct Fences {
+pub(crate) struct FenceFindings {
     /// This cluster is a source that was fenced.
     pub imposed: Vec<String>,
     /// The source has returned, whether or not it could be fenced.
@@ -342,7 +348,7 @@ pub(crate) struct Fences {
     pub open: Vec<String>,
 }
 
-impl Fences {
+impl FenceFindings {
     pub(crate) fn of(image: &Image) -> Self {
         let mut all = Self::default();
         for (mirror, fence, text) in describe_by_state(image) {
@@ -387,7 +393,10 @@ mod tests {
             assert_eq!(next_fence_state(&Fence::Withheld, observed.clone()), Some(Fence::Withheld));
             assert_eq!(next_fence_state(&Fence::Done, observed), Some(Fence::Done));
         }
-        assert_eq!(next_fence_state(&Fence::Done, SourceTopicState::Writable), Some(Fence::Withheld));
+        assert_eq!(
+            next_fence_state(&Fence::Done, SourceTopicState::Writable),
+            Some(Fence::Withheld)
+        );
         assert_eq!(next_fence_state(&Fence::Done, SourceTopicState::Missing), None);
     }
 }

@@ -1,6 +1,6 @@
 //! What mirrors add to a node's health findings and metrics.
 
-use super::fence::Fences;
+use super::fence::FenceFindings;
 use super::node::Node;
 use super::status::Overview;
 use purlin_admin_api::findings::{self as codes, listing};
@@ -53,7 +53,7 @@ pub(crate) fn copy_findings(node: &Arc<Node>) -> impl Iterator<Item = Finding> {
 pub(crate) fn failover_findings(image: &Image) -> Vec<Finding> {
     // A fence stops writes to the source. `imposed` means that this cluster is a fenced source,
     // `returned` that the source is back, and `open` that it is not fenced.
-    let Fences { imposed, returned, open } = Fences::of(image);
+    let FenceFindings { imposed, returned, open } = FenceFindings::of(image);
     let next = "see docs/operating/MIRRORS.md";
     let all = [
         listing(codes::MIRROR_FENCED, "topics refuse writes", imposed, next),

@@ -19,7 +19,7 @@ pub async fn share_history(
     end: Offset,
 ) -> Result<bool, String> {
     let read = async |cluster: &Arc<Cluster>| -> crate::error::Result<_> {
-        let source = Source::over(Arc::clone(cluster), &Settings::default())?;
+        let source = Source::from_connection(Arc::clone(cluster), &Settings::default())?;
         let row = source
             .read(
                 &*cluster.require_topic(topic).await?,

@@ -207,8 +207,11 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
     let row_builder = RowBuilder { mirror, mirror_progress: &mirror_progress, now: task.now() };
-    let mut topics: Vec<_> =
-        image.state().mirrored(&task.name).map(|(topic, link)| row_builder.topic_row(topic, link)).collect();
+    let mut topics: Vec<_> = image
+        .state()
+        .mirrored(&task.name)
+        .map(|(topic, link)| row_builder.topic_row(topic, link))
+        .collect();
     topics.sort_dyn_by(|a, b| a.topic.cmp(&b.topic));
     let mirror_state = match mirror.intake {
         Intake::Closed if mirror.holds_registry => State::CuttingOver,
@@ -285,7 +288,8 @@ impl Overview {
         let mut all = Self::default();
         for (name, mirror) in image.state().mirrors().all() {
             let task = Task::new(node, name);
-            let row_builder = RowBuilder { mirror, mirror_progress: &local(&task), now: task.now() };
+            let row_builder =
+                RowBuilder { mirror, mirror_progress: &local(&task), now: task.now() };
             all.bytes.push(([name.clone()], row_builder.mirror_progress.bytes));
             for (job, problems) in &row_builder.mirror_progress.problems {
                 let list =
@@ -299,7 +303,11 @@ impl Overview {
                     .partitions()
                     .filter(|partition| partition.1.leader == Some(node.host.node))
                 {
-                    all.add(name, topic.name.as_str(), &row_builder.partition_row(topic, link, index));
+                    all.add(
+                        name,
+                        topic.name.as_str(),
+                        &row_builder.partition_row(topic, link, index),
+                    );
                 }
             }
         }

@@ -188,7 +188,11 @@ impl Captures {
         }
         notes.retain(|capture, note| stored.get(capture) != Some(note));
         let records = notes.iter().map(|(Capture { topic, pipeline, table }, note)| {
-            store::set(NOTES_PIPELINE, Entry::Position(&format!("{topic}/{pipeline}/{table}")), note)
+            store::set(
+                NOTES_PIPELINE,
+                Entry::Position(&format!("{topic}/{pipeline}/{table}")),
+                note,
+            )
         });
         let records = Vec::from_iter(records);
         store::write(&self.cluster, records).await
@@ -243,7 +247,10 @@ async fn pipeline_exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool,
 }
 
 /// Returns the tables that existing pipelines capture in `topic`.
-pub(super) async fn in_topic(cluster: &Arc<Cluster>, topic: &str) -> Result<Vec<Capture>, Error> {
+pub(super) async fn current_captures_in_topic(
+    cluster: &Arc<Cluster>,
+    topic: &str,
+) -> Result<Vec<Capture>, Error> {
     let mut current = Vec::new();
     let mut existing = BTreeMap::new();
     for (capture, note) in load_notes(cluster).await? {
@@ -251,7 +258,10 @@ pub(super) async fn in_topic(cluster: &Arc<Cluster>, topic: &str) -> Result<Vec<
             continue;
         }
         if !existing.contains_key(&capture.pipeline) {
-            existing.insert(capture.pipeline.clone(), pipeline_exists(cluster, &capture.pipeline).await?);
+            existing.insert(
+                capture.pipeline.clone(),
+                pipeline_exists(cluster, &capture.pipeline).await?,
+            );
         }
         if existing[&capture.pipeline] {
             current.push(capture);

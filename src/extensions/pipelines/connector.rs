@@ -51,7 +51,7 @@ pub struct Context {
     pub has_dead_letters: bool,
     /// Whether a CSV source leaves its cells as text, because the encoder gives them the types of
     /// its schema later.
-    pub(crate) types_cells: bool,
+    pub(crate) encoder_types_csv_cells: bool,
     /// During a check, the source sends here the records that it can read without side effects.
     pub(crate) preview: Option<tokio::sync::mpsc::Sender<Vec<Record>>>,
     /// Lag and other gauges, for `describe` and the metrics.

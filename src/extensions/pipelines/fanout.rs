@@ -74,7 +74,8 @@ impl Fanout {
                 TARGET_KEYS.into_iter().filter_map(|key| Some((key, settings.peek(key)?)))
             {
                 // Catalogs and file systems may ignore case.
-                if let Some(other) = names.insert((key, fill_placeholders(text, topic).to_lowercase()), topic)
+                if let Some(other) =
+                    names.insert((key, fill_placeholders(text, topic).to_lowercase()), topic)
                 {
                     let target_kind = if key == "location" { "directory" } else { "table" };
                     let cause = format!(
@@ -84,7 +85,8 @@ impl Fanout {
                     return Err(settings.invalid(key, cause));
                 }
             }
-            let mut for_topic = settings.rewritten(&TARGET_KEYS, |text| fill_placeholders(text, topic));
+            let mut for_topic =
+                settings.rewritten(&TARGET_KEYS, |text| fill_placeholders(text, topic));
             for_topic.string("type")?;
             let connector = parse(&mut for_topic)?;
             for_topic.finish()?;

@@ -125,7 +125,15 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         Route::Import(_, sink) | Route::Copy(_, sink) => {
             add("sink", check_topic(cluster, &sources.sink_topic(sink), |_| Ok(())).await);
             if let (Route::Copy(source, _), Ok(steps)) = (&pipeline.route, &mut steps) {
-                let ages = check_not_expired_at_sink(cluster, &pipeline.name, source, &sources, sink, steps).await;
+                let ages = check_not_expired_at_sink(
+                    cluster,
+                    &pipeline.name,
+                    source,
+                    &sources,
+                    sink,
+                    steps,
+                )
+                .await;
                 add("sink", ages.map(|()| Vec::new()));
             }
         }
@@ -136,7 +144,7 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
     }
     if let Some(name) = &pipeline.dead_letter {
         let topic = sources.dead_letter_topic(name);
-        add("dead_letter", check_topic(cluster, &topic, writer::verify_dead_letters).await);
+        add("dead_letter", check_topic(cluster, &topic, writer::check_dead_letter_topic).await);
     }
     add("state", check_topic(cluster, &store::new_topic(cluster), store::verify).await);
     findings

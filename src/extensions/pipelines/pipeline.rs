@@ -39,7 +39,7 @@ pub struct Pipeline {
     /// The topic that receives the records which the pipeline cannot process.
     pub(super) dead_letter: Option<String>,
     /// The most consecutive records that may become dead letters before the pipeline stops.
-    pub(super) bad_run_max: Option<u64>,
+    pub(super) consecutive_dead_letters_max: Option<u64>,
     pub(super) record_bytes_max: usize,
     pub(super) commit_interval: Duration,
 }
@@ -207,16 +207,16 @@ impl Pipeline {
             return Err(sink.missing("key", "key = [\"id\"]"));
         }
         if let Some(csv) = csv {
-            schemas.read_rows(csv, transform.as_ref());
+            schemas.set_csv_input(csv, transform.as_ref());
         }
         let dead_letter = dead_letter.map(|table| parse_dead_letter(table, &route)).transpose()?;
-        let (dead_letter, bad_run_max) = dead_letter.unzip();
+        let (dead_letter, consecutive_dead_letters_max) = dead_letter.unzip();
         Ok(Self {
             name,
             schemas,
             transform,
             dead_letter,
-            bad_run_max: bad_run_max.flatten(),
+            consecutive_dead_letters_max: consecutive_dead_letters_max.flatten(),
             route,
             record_bytes_max: record_bytes_max.map_or(RECORD_BYTES_DEFAULT, |bytes| bytes as usize),
             commit_interval,

@@ -232,7 +232,7 @@ impl Report {
 
     /// Sets the warnings about input that a source holds back. They are logged when the instance
     /// stops cleanly.
-    pub(crate) fn set_unfinished(&self, warnings: Vec<String>) {
+    pub(crate) fn set_held_input_warnings(&self, warnings: Vec<String>) {
         *self.unfinished.lock() = warnings;
     }
 
@@ -256,26 +256,26 @@ impl Report {
     }
 
     /// Calls `act` with the current runs of bad records, which include uncommitted records.
-    pub(super) fn with_runs<T>(&self, act: impl FnOnce(&mut BadRuns) -> T) -> T {
+    pub(super) fn with_bad_runs<T>(&self, act: impl FnOnce(&mut BadRuns) -> T) -> T {
         act(&mut self.runs.lock())
     }
 
     /// Copies the runs of bad records to the status, because their records will not be read again.
-    pub(super) fn commit_runs(&self) {
+    pub(super) fn commit_bad_runs(&self) {
         let runs = self.runs.lock().clone();
         self.update(|status| status.bad_runs = runs);
     }
 
     /// Resets the runs of bad records to the last commit. The records since then will be read
     /// again, and must not count twice.
-    pub(super) fn rewind_runs(&self) {
+    pub(super) fn rewind_bad_runs(&self) {
         let runs = self.status.lock().bad_runs.clone();
         *self.runs.lock() = runs;
     }
 
     /// Counts a commit, and adds its `counts` to the status.
     pub(super) fn committed(&self, counts: Counts) {
-        self.commit_runs();
+        self.commit_bad_runs();
         self.update(|status| {
             status.commits += 1;
             if counts.read > 0 || counts.written > 0 {
@@ -289,7 +289,7 @@ impl Report {
     }
 
     /// Counts a commit to a sink other than a topic.
-    pub(super) fn exported(&self, work: CommitStats) {
+    pub(super) fn note_sink_commit(&self, work: CommitStats) {
         self.committed(work.counts);
         self.update(|status| {
             status.newest_record_ms = work.newest_ms.or(status.newest_record_ms);

@@ -49,7 +49,7 @@ struct Rows {
     format: CellFormat,
     /// Whether the value's encoder gets the cells as they were read, and converts them to its
     /// schema's types.
-    types_cells: bool,
+    encoder_types_csv_cells: bool,
 }
 
 /// The schema that a key or value is encoded with.
@@ -107,7 +107,11 @@ impl Schemas {
         }
         if let Some(mut settings) = registry {
             schemas.external = Some(parse_external_registry(&mut settings)?);
-            if !schemas.decodes() && !schemas.encodes() && !has_typed_sink && !source_registers_schemas {
+            if !schemas.decodes()
+                && !schemas.encodes()
+                && !has_typed_sink
+                && !source_registers_schemas
+            {
                 return Err(settings.invalid("url", "has no effect without [decode] or [encode]"));
             }
         }
@@ -136,8 +140,8 @@ impl Schemas {
 
     /// Tells the encoders that the records are CSV rows, so that they convert the text of each cell
     /// to the type in the schema.
-    pub(super) fn read_rows(&mut self, csv: &csv::Options, transform: Option<&Program>) {
-        let types_cells = self.encoded.iter().any(|target| target.part == Part::Value)
+    pub(super) fn set_csv_input(&mut self, csv: &csv::Options, transform: Option<&Program>) {
+        let encoder_types_csv_cells = self.encoded.iter().any(|target| target.part == Part::Value)
             && !transform.is_some_and(Program::sets_value);
         self.rows = Some(Rows {
             key_column: csv
@@ -145,14 +149,18 @@ impl Schemas {
                 .clone()
                 .filter(|_| !transform.is_some_and(Program::sets_key)),
             key_format: csv.format.clone(),
-            format: if types_cells { csv.format.clone() } else { csv.format.converted() },
-            types_cells,
+            format: if encoder_types_csv_cells {
+                csv.format.clone()
+            } else {
+                csv.format.converted()
+            },
+            encoder_types_csv_cells,
         });
     }
 
     /// Whether the value's encoder converts the CSV cells to its schema's types.
-    pub(super) fn types_cells(&self) -> bool {
-        self.rows.as_ref().is_some_and(|rows| rows.types_cells)
+    pub(super) fn encoder_types_csv_cells(&self) -> bool {
+        self.rows.as_ref().is_some_and(|rows| rows.encoder_types_csv_cells)
     }
 
     fn uses_registry(&self) -> bool {

@@ -125,15 +125,13 @@ impl<'a> Settings<'a> {
 
     /// A list of strings that is not empty. One string counts as a list.
     pub fn strings(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
-        self.get_converted(
-            key,
-            "a list of one or more strings, such as [\"a\", \"b\"]",
-            |value| match value.as_array() {
+        self.get_converted(key, "a list of one or more strings, such as [\"a\", \"b\"]", |value| {
+            match value.as_array() {
                 Some(items) if items.is_empty() => None,
                 Some(items) => items.iter().map(|item| non_empty_text(item.get_ref())).collect(),
                 None => Some(vec![non_empty_text(value)?]),
-            },
-        )
+            }
+        })
     }
 
     /// As [`Self::strings`], but the list may be empty.
@@ -147,13 +145,17 @@ impl<'a> Settings<'a> {
     /// A table of strings, in the file's order. The parts of a dotted key are joined, and a number
     /// or a boolean counts as its text.
     pub fn pairs(&mut self, key: &'static str) -> Result<Option<Vec<(String, String)>>, Error> {
-        self.get_converted(key, "a table of strings with distinct names, such as { a = \"b\" }", |value| {
-            let mut found = BTreeMap::new();
-            flatten(value.as_table()?, "", &mut found)?;
-            let mut found = Vec::from_iter(found);
-            found.sort_dyn_by_key(|(_, (at, _))| *at);
-            Some(found.into_iter().map(|(name, (_, text))| (name, text)).collect())
-        })
+        self.get_converted(
+            key,
+            "a table of strings with distinct names, such as { a = \"b\" }",
+            |value| {
+                let mut found = BTreeMap::new();
+                flatten(value.as_table()?, "", &mut found)?;
+                let mut found = Vec::from_iter(found);
+                found.sort_dyn_by_key(|(_, (at, _))| *at);
+                Some(found.into_iter().map(|(name, (_, text))| (name, text)).collect())
+            },
+        )
     }
 
     /// `true` or `false`.
@@ -169,11 +171,15 @@ impl<'a> Settings<'a> {
     ) -> Result<Option<u64>, Error> {
         let min = range.start();
         let max = range.end();
-        self.get_converted(key, &format!("a whole number from {min} to {max}, without quotes"), |value| {
-            let digits = value.as_integer()?;
-            let number = u64::from_str_radix(digits.as_str(), digits.radix()).ok()?;
-            range.contains(&number).then_some(number)
-        })
+        self.get_converted(
+            key,
+            &format!("a whole number from {min} to {max}, without quotes"),
+            |value| {
+                let digits = value.as_integer()?;
+                let number = u64::from_str_radix(digits.as_str(), digits.radix()).ok()?;
+                range.contains(&number).then_some(number)
+            },
+        )
     }
 
     /// A time span with its unit, of at most a week.
@@ -211,8 +217,8 @@ impl<'a> Settings<'a> {
         key: &'static str,
         parse: fn(&str) -> Result<T, &'static str>,
     ) -> Result<Option<T>, Error> {
-        let text =
-            self.get_converted(key, "a string in quotes", |value| value.as_str().map(str::to_owned))?;
+        let text = self
+            .get_converted(key, "a string in quotes", |value| value.as_str().map(str::to_owned))?;
         text.map(|text| parse(&text).map_err(|cause| self.invalid(key, cause))).transpose()
     }
 
@@ -265,10 +271,9 @@ impl<'a> Settings<'a> {
     /// Determines where the secret `value` comes from, and reads it for the first time.
     fn read_secret(&self, key: &str, value: &DeValue<'_>) -> Result<LiveSecret, Error> {
         let found = match value.as_table().filter(|table| table.len() == 1) {
-            Some(table) => table
-                .iter()
-                .next()
-                .and_then(|(kind, name)| Some((Some(&**kind.get_ref()), non_empty_text(name.get_ref())?))),
+            Some(table) => table.iter().next().and_then(|(kind, name)| {
+                Some((Some(&**kind.get_ref()), non_empty_text(name.get_ref())?))
+            }),
             None => non_empty_text(value).map(|text| (None, text)),
         };
         let source = match found {
@@ -390,7 +395,9 @@ fn resolve_placeholders(value: &mut DeValue<'_>, kind: Kind) -> Result<(), Strin
             items.iter_mut().try_for_each(|item| resolve_placeholders(item.get_mut(), kind))?;
         }
         DeValue::Table(table) => {
-            table.iter_mut().try_for_each(|(_, item)| resolve_placeholders(item.get_mut(), kind))?;
+            table
+                .iter_mut()
+                .try_for_each(|(_, item)| resolve_placeholders(item.get_mut(), kind))?;
         }
         _ => {}
     }

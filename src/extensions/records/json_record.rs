@@ -112,7 +112,7 @@ fn content(
 }
 
 /// A schema id as JSON: a number, or a GUID as a string.
-pub fn id_value(id: SchemaId) -> Value {
+pub fn schema_id_as_json(id: SchemaId) -> Value {
     match id {
         SchemaId::Id(number) => number.into(),
         SchemaId::Guid(guid) => guid.to_string().into(),
@@ -134,7 +134,11 @@ pub fn write(record: &ConsumerRecord, schemas: Schemas, out: &mut impl Write) ->
         }
     };
     let id = |written| {
-        if let Some(WireFormat::Schema(id, _)) = written { Some(id_value(id)) } else { None }
+        if let Some(WireFormat::Schema(id, _)) = written {
+            Some(schema_id_as_json(id))
+        } else {
+            None
+        }
     };
     let format = |written| {
         if let Some(WireFormat::Number(format)) = written { Some(format.name()) } else { None }
@@ -169,7 +173,7 @@ pub struct ParsedRecord {
     pub headers: Vec<Header>,
     /// Set if the input gives a schema id for the key or the value, but the caller will not encode
     /// that part with a schema. The part then stays JSON text.
-    pub unencoded: Option<Part>,
+    pub part_with_ignored_schema_id: Option<Part>,
 }
 
 /// Fields that a record may have. `topic` and `offset` are accepted but ignored, because the record
@@ -219,11 +223,11 @@ const HEADER_FIELDS: [&str; 4] = ["key", "key_encoding", "value", "value_encodin
 /// # Errors
 /// Says what is wrong, in words that fit after "line 7: ".
 pub fn read(line: &[u8], typed: TypedParts) -> Result<ParsedRecord, String> {
-    read_within(line, typed, HEADERS_BYTES_MAX)
+    read_with_headers_limit(line, typed, HEADERS_BYTES_MAX)
 }
 
 /// As [`read`], with a lower limit on the text of the headers.
-pub fn read_within(
+pub fn read_with_headers_limit(
     line: &[u8],
     typed: TypedParts,
     headers_bytes_max: usize,
@@ -238,12 +242,12 @@ pub fn read_within(
         }
         _ => integer(&fields, "timestamp")?.filter(|ms| *ms >= 0),
     };
-    let unencoded = [Part::Value, Part::Key].into_iter().find(|part| {
+    let part_with_ignored_schema_id = [Part::Value, Part::Key].into_iter().find(|part| {
         !part.pick(typed.key, typed.value)
             && fields.contains_key(part.pick("key_schema_id", "value_schema_id"))
     });
     Ok(ParsedRecord {
-        unencoded,
+        part_with_ignored_schema_id,
         partition,
         timestamp_ms,
         key: part(&fields, ["key", "key_encoding", "key_schema_id", "key_format"], typed.key)?,

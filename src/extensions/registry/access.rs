@@ -153,7 +153,13 @@ impl Rights {
         resource: Resource<'_>,
     ) -> Result<(), Error> {
         let Some(context @ AclContext { policy, session, .. }) = &self.0 else { return Ok(()) };
-        if policy.authorize(context.enforced_rules(), session, operation, resource, AUDITED_REQUEST_NAME) {
+        if policy.authorize(
+            context.enforced_rules(),
+            session,
+            operation,
+            resource,
+            AUDITED_REQUEST_NAME,
+        ) {
             return Ok(());
         }
         let user = &session.principal;

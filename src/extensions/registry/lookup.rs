@@ -76,7 +76,8 @@ pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<LookupResponse, Err
     let content = content.ok_or_else(|| Error::new(code::NO_SCHEMA, "it is not registered"))?;
     let subjects: BTreeSet<Name> = match &lookup.subjects {
         Subjects::Exactly(name) => {
-            if !schemas.iter().any(|schema| store.uses_under(name, schema.id).next().is_some()) {
+            if !schemas.iter().any(|schema| store.uses_in_subject(name, schema.id).next().is_some())
+            {
                 let message = format!("it is not registered under subject '{name}'");
                 return Err(Error::new(code::NO_SCHEMA, message));
             }

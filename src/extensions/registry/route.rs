@@ -171,7 +171,9 @@ fn parse_operation(method: &str, path: &[&str], context: &str) -> Result<Option<
             ["referencedby"] => Op::List(Listing::ReferencedBy(name(s)?, parse_selector(v)?)),
             _ => return Ok(None),
         },
-        ("DELETE", ["subjects", s, "versions", v]) => Op::DeleteVersion(name(s)?, parse_selector(v)?),
+        ("DELETE", ["subjects", s, "versions", v]) => {
+            Op::DeleteVersion(name(s)?, parse_selector(v)?)
+        }
         ("POST", ["compatibility", "subjects", s, "versions"]) => Op::Check(name(s)?, None),
         ("POST", ["compatibility", "subjects", s, "versions", v]) => {
             Op::Check(name(s)?, Some(parse_selector(v)?))
@@ -189,7 +191,8 @@ impl Route {
     pub(super) fn parse(method: &str, target: &str) -> Result<Self, Error> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let path = path.trim_start_matches('/');
-        let segments = path.strip_suffix('/').unwrap_or(path).split('/').take(16).map(percent_decode);
+        let segments =
+            path.strip_suffix('/').unwrap_or(path).split('/').take(16).map(percent_decode);
         let segments = segments.collect::<Result<Vec<_>, _>>()?;
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let (context, segments) = match &segments[..] {
@@ -200,7 +203,8 @@ impl Route {
             }
             all => (None, all),
         };
-        let find = |method: &str| parse_operation(method, segments, context.as_deref().unwrap_or(""));
+        let find =
+            |method: &str| parse_operation(method, segments, context.as_deref().unwrap_or(""));
         let Some(op) = find(method)? else {
             // The status is 405 only if another method matches the path. Serializers ask for
             // `/associations`, which is not implemented, and need a 404 to fall back to the topic's

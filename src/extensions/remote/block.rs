@@ -102,7 +102,7 @@ impl BlockBuilder {
                 self.transactions_end = header.next_offset();
             }
             if header.has_idempotency_key() {
-                let newest = header.key_time().unwrap_or(TimestampMs(i64::MAX));
+                let newest = header.idempotency_key_time().unwrap_or(TimestampMs(i64::MAX));
                 let key = KeySpan { start: header.base_offset, end: header.next_offset(), newest };
                 self.keys = Some(self.keys.map_or(key, |keys| keys.join(key)));
             }

@@ -86,7 +86,8 @@ impl<T> State<T> {
         let cached = self.entries.remove(key)?;
         self.eviction_order.remove(&cached.rank);
         self.used -= cached.bytes;
-        self.read_ahead_bytes -= u64::from(cached.rank.is_unread) * bytes_counted_as_read_ahead(key, cached.bytes);
+        self.read_ahead_bytes -=
+            u64::from(cached.rank.is_unread) * bytes_counted_as_read_ahead(key, cached.bytes);
         Some(cached)
     }
 
@@ -114,7 +115,9 @@ impl<T> State<T> {
             let is_evictable = |(rank, key): &(&EvictionRank, &Key)| {
                 !rank.is_unread || self.entries[*key].loaded_at.elapsed() >= hold
             };
-            let Some((_, &key)) = self.eviction_order.iter().find(is_evictable) else { return false };
+            let Some((_, &key)) = self.eviction_order.iter().find(is_evictable) else {
+                return false;
+            };
             self.take(&key);
         }
         true
@@ -179,7 +182,8 @@ impl<T> Cache<T> {
             let ms = if rank.is_unread && key.3.is_some() { SLICE_IDLE_MS } else { CACHE_IDLE_MS };
             rank.last_used.elapsed() > Duration::from_millis(ms)
         };
-        let idle: Vec<Key> = state.eviction_order.iter().filter(is_idle).map(|entry| *entry.1).collect();
+        let idle: Vec<Key> =
+            state.eviction_order.iter().filter(is_idle).map(|entry| *entry.1).collect();
         idle.iter().for_each(|key| drop(state.take(key)));
     }
 

@@ -37,7 +37,7 @@ pub use format::Home;
 pub use format::UnfinishedTransaction;
 pub use manifest::Manifest;
 pub use objects::{Inventory, Objects};
-pub use purlin_base::remote_tier::{Error, Miss, settled};
+pub use purlin_base::remote_tier::{Error, Miss, retry_after_downloads};
 pub use read::Remote;
 pub use read::Source;
 pub use reader::Reader;

@@ -56,7 +56,7 @@ impl Manifest {
             page.entries.iter().all(|child| child.level < entry.level && child.start < child.end);
         let is_ascending = page.entries.is_sorted_by(|entry, next| entry.end <= next.start);
         if let Some(home) = &entry.home {
-            page.move_from(home);
+            page.inherit_home(home);
         }
         (has_lower_levels && is_ascending).then_some(page)
     }
@@ -213,7 +213,7 @@ impl Manifest {
 
     /// Records `home` in the entries that lack one, so that a manifest stored elsewhere can list
     /// them.
-    pub fn move_from(&mut self, home: &Arc<Home>) {
+    pub fn inherit_home(&mut self, home: &Arc<Home>) {
         self.entries.iter_mut().for_each(|entry| entry.inherit(home));
     }
 

@@ -120,7 +120,10 @@ impl Source {
     }
 
     /// Returns the item from `cache`, or starts `download` in the background and returns a miss.
-    fn get_or_download<T: Send + Sync + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+    fn get_or_download<
+        T: Send + Sync + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    >(
         &self,
         cache: &Arc<Cache<T>>,
         key: Key,
@@ -159,7 +162,7 @@ impl Source {
     }
 
     /// Caches the manifest, which this node has just written.
-    pub fn remember(&self, manifest: Manifest) {
+    pub fn cache_manifest(&self, manifest: Manifest) {
         let bytes = u64::from(self.pointer.length) * DECODED_PAGE_FACTOR;
         self.remote.pages.insert(self.key(&Entry::root(&self.pointer)), manifest, bytes);
     }
@@ -213,7 +216,11 @@ impl Source {
                 let (block, next_slice) =
                     slice::download(objects, &entry, (from, bytes), fits).await?.unzip();
                 let block = block.map(|block| if is_restored { block.restored() } else { block });
-                Ok(CachedBlock { block: block.unwrap_or_default(), read_ahead_blocks: 1, next_slice })
+                Ok(CachedBlock {
+                    block: block.unwrap_or_default(),
+                    read_ahead_blocks: 1,
+                    next_slice,
+                })
             }
         })
     }
@@ -310,8 +317,9 @@ impl Source {
     ) -> Result<Batches, Miss> {
         let entry = self.locate(offsets.start)?;
         let (key, cached) = self.block_or_slice(&entry, offsets.start, bytes_max)?;
-        let end =
-            cached.next_slice.map_or(entry.end, |batch_position| batch_position.offset.min(entry.end));
+        let end = cached
+            .next_slice
+            .map_or(entry.end, |batch_position| batch_position.offset.min(entry.end));
         let block = &cached.block;
         let upto = offsets.end.min(end);
         let mut selected = 0..0;

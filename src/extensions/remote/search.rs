@@ -2,7 +2,7 @@
 //! batches or an index page of further entries. Each entry has its largest timestamp, so most
 //! searches download a single block.
 
-use super::{Entry, Error, Source, settled};
+use super::{Entry, Error, Source, retry_after_downloads};
 use purlin_base::env::spawn;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
@@ -52,11 +52,13 @@ impl Source {
                 continue;
             }
             if !entry.is_block() {
-                candidates.extend_from_slice(settled(|| self.page(&entry)).await?.entries());
+                candidates.extend_from_slice(
+                    retry_after_downloads(|| self.page(&entry)).await?.entries(),
+                );
                 candidates.sort_dyn_by_key(|entry| rank(entry.max_timestamp, entry.start));
                 continue;
             }
-            let cached = settled(|| self.block(&entry, 1)).await?;
+            let cached = retry_after_downloads(|| self.block(&entry, 1)).await?;
             self.release(&entry);
             for (header, batch) in BatchIter::new(&cached.block.batches).map_while(Result::ok) {
                 let span = header.base_offset..header.next_offset().min(entry.end);

@@ -233,7 +233,7 @@ impl Store {
     }
 
     /// Waits until the limit on the upload rate allows these bytes.
-    pub async fn admit_upload(&self, bytes: u64) {
+    pub async fn wait_for_upload_rate(&self, bytes: u64) {
         self.usage.uploads.admit(bytes).await;
     }
 

@@ -72,7 +72,10 @@ async fn tier(blocks: impl IntoIterator<Item = Vec<i64>>, fetch_rate_max: u64) -
 }
 
 async fn first_batch(source: &Source, offset: i64) -> Bytes {
-    settled(|| source.read(Offset(offset)..source.pointer.end, 0, true)).await.unwrap().bytes
+    retry_after_downloads(|| source.read(Offset(offset)..source.pointer.end, 0, true))
+        .await
+        .unwrap()
+        .bytes
 }
 
 #[tokio::test]
@@ -96,9 +99,11 @@ async fn pages_of_pages_keep_the_manifest_small_and_a_look_up_to_four_requests()
     for _ in 0..100 {
         let offset = random.below(count.unsigned_abs()) as i64;
         assert_eq!(first_batch(&source, offset).await, batch(offset));
-        let mut truncated = Manifest::clone(&settled(|| source.manifest()).await.unwrap());
+        let mut truncated =
+            Manifest::clone(&retry_after_downloads(|| source.manifest()).await.unwrap());
         while let Some(index) = truncated.truncate(Offset(offset)) {
-            let page = settled(|| source.page(&truncated.entries()[index])).await.unwrap();
+            let page =
+                retry_after_downloads(|| source.page(&truncated.entries()[index])).await.unwrap();
             truncated.unfold(index, &page);
         }
         assert_eq!(truncated.bytes(), offset.unsigned_abs() * batch(0).len() as u64);
@@ -136,7 +141,8 @@ async fn a_slice_never_serves_a_batch_with_a_flipped_bit() {
         assert!(
             byte.is_some() || source.remote.counts().downloaded_bytes < summary.entry.bytes / 2
         );
-        let second = settled(|| source.read(Offset(1)..source.pointer.end, 0, true)).await;
+        let second =
+            retry_after_downloads(|| source.read(Offset(1)..source.pointer.end, 0, true)).await;
         assert_eq!(
             second.map(|read| read.bytes),
             byte.map_or(Ok(batch(1)), |_| Err(Error::Corrupt(name))),

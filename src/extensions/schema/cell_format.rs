@@ -35,7 +35,7 @@ impl Syntax {
     }
 
     /// Spells an option with a value that needs no quotes.
-    pub fn bare(self, name: &str, value: impl Display) -> String {
+    pub fn unquoted_option(self, name: &str, value: impl Display) -> String {
         match self {
             Self::Flags => format!("{} {value}", self.name(name)),
             Self::PipelineFile => format!("{name} = {value}"),
@@ -43,8 +43,8 @@ impl Syntax {
     }
 
     /// Spells a boolean option that is turned on.
-    pub fn switch(self, name: &str) -> String {
-        if self == Self::Flags { self.name(name) } else { self.bare(name, true) }
+    pub fn enabled_option(self, name: &str) -> String {
+        if self == Self::Flags { self.name(name) } else { self.unquoted_option(name, true) }
     }
 
     /// Spells an option with a text value, which is quoted where necessary.
@@ -53,9 +53,11 @@ impl Syntax {
             |character: char| character.is_ascii_alphanumeric() || "-_./,".contains(character);
         match self {
             Self::Flags if value.starts_with('-') => format!("{}={value}", self.name(name)),
-            Self::Flags if value.chars().all(is_plain) => self.bare(name, value),
-            Self::Flags => self.bare(name, format!("'{}'", value.replace('\'', r"'\''"))),
-            Self::PipelineFile => self.bare(name, serde_json::Value::from(value)),
+            Self::Flags if value.chars().all(is_plain) => self.unquoted_option(name, value),
+            Self::Flags => {
+                self.unquoted_option(name, format!("'{}'", value.replace('\'', r"'\''")))
+            }
+            Self::PipelineFile => self.unquoted_option(name, serde_json::Value::from(value)),
         }
     }
 
@@ -72,7 +74,7 @@ impl Syntax {
     pub fn list(self, name: &str, values: &[String]) -> String {
         match self {
             Self::Flags => self.text(name, &values.join(",")),
-            Self::PipelineFile => self.bare(name, serde_json::Value::from(values)),
+            Self::PipelineFile => self.unquoted_option(name, serde_json::Value::from(values)),
         }
     }
 }

@@ -17,12 +17,15 @@ const NULL_SPELLINGS: [&str; 12] =
 /// Booleans of databases, and of spreadsheets in the most common languages.
 const TRUE_SPELLINGS: [&str; 10] =
     ["true", "t", "yes", "y", "1", "wahr", "vrai", "verdadero", "vero", "waar"];
-const FALSE_SPELLINGS: [&str; 9] = ["false", "f", "no", "n", "0", "falsch", "faux", "falso", "onwaar"];
+const FALSE_SPELLINGS: [&str; 9] =
+    ["false", "f", "no", "n", "0", "falsch", "faux", "falso", "onwaar"];
 
 /// The boolean that a cell spells, in any case.
 pub fn parse_boolean(text: &str) -> Option<bool> {
     let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
-    is_among(&TRUE_SPELLINGS).then_some(true).or_else(|| is_among(&FALSE_SPELLINGS).then_some(false))
+    is_among(&TRUE_SPELLINGS)
+        .then_some(true)
+        .or_else(|| is_among(&FALSE_SPELLINGS).then_some(false))
 }
 
 /// Describes the schema's field that a column maps to.

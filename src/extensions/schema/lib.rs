@@ -263,7 +263,7 @@ impl Schema {
 
     /// As [`Self::encode_within`], for a valid JSON value in the form of Confluent's REST proxy
     /// API.
-    pub fn encode_standard(
+    pub fn encode_rest_proxy_json(
         &self,
         id: i32,
         json: &str,
@@ -272,7 +272,7 @@ impl Schema {
     ) -> Result<Vec<u8>, Error> {
         let node = || document::parse_payload(json.as_bytes());
         let payload = match (&self.0.model, dialect) {
-            (Model::Avro(avro), _) => avro.encode_standard(&node()?, json.len())?,
+            (Model::Avro(avro), _) => avro.encode_rest_proxy_json(&node()?, json.len())?,
             (Model::Protobuf(protobuf), _) => protobuf.encode(&node()?, &[], dialect)?,
             (Model::Json(schema), Dialect::Confluent) => {
                 let bytes = dialect.json(json, budget)?;
@@ -289,14 +289,14 @@ impl Schema {
     }
 
     /// As [`Self::decode_within`], but prints JSON in the form of Confluent's REST proxy API.
-    pub fn decode_standard(
+    pub fn decode_rest_proxy_json(
         &self,
         body: &Body<'_>,
         dialect: Dialect,
         bytes_max: usize,
     ) -> Result<Json, Error> {
         match &self.0.model {
-            Model::Avro(avro) => avro.decode_standard(body.payload, dialect),
+            Model::Avro(avro) => avro.decode_rest_proxy_json(body.payload, dialect),
             Model::Protobuf(protobuf) => {
                 protobuf.decode(body, dialect, &WorkBudget::new(bytes_max, &|| false))
             }

@@ -127,7 +127,7 @@ impl PartitionTier<'_> {
     ) -> Result<Manifest, Error> {
         let objects = Objects { store: &self.store.of(home)?, home, index: self.index };
         let mut manifest = rebuild(objects, pointer, needed, self.tiering.host.clock.now()).await?;
-        self.home_if_foreign(home).inspect(|home| manifest.move_from(home));
+        self.home_if_foreign(home).inspect(|home| manifest.inherit_home(home));
         purlin_base::warn!(partition = %self.partition.topic_partition(), "rebuilt a lost manifest");
         Ok(manifest)
     }

@@ -13,7 +13,7 @@ use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::tier::{ObjectId, Pointer};
 use purlin_base::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex};
 use purlin_metadata::state::bounds::Bound;
-use purlin_remote::{Entry, Home, Manifest, Objects, Source, Store, settled};
+use purlin_remote::{Entry, Home, Manifest, Objects, Source, Store, retry_after_downloads};
 use purlin_replication::partition::Partition;
 use std::sync::Arc;
 
@@ -106,8 +106,8 @@ impl<'a> PartitionTier<'a> {
     pub(super) async fn manifest(&self) -> Result<Arc<Manifest>, Error> {
         let Some(pointer) = self.bounds.pointer() else { return Ok(Arc::default()) };
         let source = self.source(pointer);
-        // `settled` repeats the call until the downloads that it starts have finished.
-        Ok(settled(|| source.manifest()).await?)
+        // `retry_after_downloads` repeats the call until the downloads that it starts have finished.
+        Ok(retry_after_downloads(|| source.manifest()).await?)
     }
 
     /// Starts a draft of the next manifest from `manifest`.
@@ -194,7 +194,7 @@ impl ManifestDraft<'_> {
         let tier = self.tier;
         let pointer = self.store().await?;
         let source = tier.source(pointer);
-        source.remember(self.manifest);
+        source.cache_manifest(self.manifest);
 
         let mut bounds = vec![Bound::Pointer(tier.bounds.generation(), Some(pointer))];
         bounds.extend(evict.then_some(Bound::LocalStart(pointer.end, pointer.max_timestamp)));

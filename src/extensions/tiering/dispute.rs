@@ -77,7 +77,7 @@ impl Tiering {
     }
 
     /// Whether the claim, which was read at `last`, should be read again.
-    pub(super) fn is_watch_due(&self, last: Instant) -> bool {
+    pub(super) fn is_claim_read_due(&self, last: Instant) -> bool {
         let notice_ms = Some(self.notice_ms()).filter(|ms| *ms > 0).unwrap_or(NOTICE_MS_MAX);
         last.elapsed() >= Duration::from_millis(notice_ms / CLAIM_READS_PER_NOTICE)
     }
@@ -91,12 +91,16 @@ impl Tiering {
         self.check_claim(prefix, AccessIntent::Write(None)).await?;
         let read_at = self.competitors.0.lock().read_at;
         if read_at.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLAIM_CHECK_MS)) {
-            self.read_dispute(&self.store()?, prefix).await?;
+            self.refresh_is_disputed(&self.store()?, prefix).await?;
         }
         Ok(!self.competitors.blocks_deletions())
     }
 
-    async fn read_dispute_author(&self, store: &Store, prefix: ClusterId) -> Result<DisputeAuthor, Error> {
+    async fn read_dispute_author(
+        &self,
+        store: &Store,
+        prefix: ClusterId,
+    ) -> Result<DisputeAuthor, Error> {
         let Some(bytes) = store.get(&dispute_name(prefix)).await? else {
             return Ok(DisputeAuthor::None);
         };
@@ -113,7 +117,7 @@ impl Tiering {
 
     /// Reads from the bucket whether another copy of the cluster disputes it. The answer is stored
     /// in `competitors`, and returned.
-    pub(super) async fn read_dispute(
+    pub(super) async fn refresh_is_disputed(
         &self,
         store: &Store,
         prefix: ClusterId,
@@ -252,7 +256,7 @@ impl Tiering {
             // Normally only the keeper reads. During a dispute every node does, so that its health
             // report soon shows when the dispute has ended.
             let is_due = has_failed
-                || ((is_keeper || is_disputed) && self.is_watch_due(last))
+                || ((is_keeper || is_disputed) && self.is_claim_read_due(last))
                 || (is_disputed && last.elapsed() >= Duration::from_millis(BACKOFF_MS_MAX));
             if !is_due {
                 continue;
@@ -260,7 +264,7 @@ impl Tiering {
             last = Instant::now();
             let read = async {
                 self.check_claim(prefix, AccessIntent::Watch).await?;
-                self.read_dispute(store, prefix).await?;
+                self.refresh_is_disputed(store, prefix).await?;
                 // While deletions are blocked, the stored notice is not updated. It might get
                 // shorter, and nodes that start now must wait for the longer one too.
                 if self.competitors.blocks_deletions() {

@@ -109,7 +109,9 @@ impl Tiering {
         let started_at = Instant::now();
         let result = match read_claim_and_check_owner(self, &store, prefix).await {
             Ok(stored_claim) if needs_renewal => {
-                commit_and_write_claim(self, &store, prefix, stored_claim).await.map(|new| *proof = new)
+                commit_and_write_claim(self, &store, prefix, stored_claim)
+                    .await
+                    .map(|new| *proof = new)
             }
             stored_claim => stored_claim.map(|_| proof.checked_at = started_at),
         };
@@ -195,12 +197,12 @@ pub async fn resolve(
     let pointers =
         Vec::from_iter(heads.iter().map(|(partition_id, head)| (*partition_id, head.pointer)));
     // `adoptions` are the heads to adopt. `unknown` has the bucket's topics that this cluster
-    // lacks, and `unfit` those that are not tiered here or have too few partitions here.
-    let Comparison { adoptions, mut effects, unknown, unfit } =
+    // lacks, and `unadoptable` those that are not tiered here or have too few partitions here.
+    let Comparison { adoptions, mut effects, unknown, unadoptable } =
         Comparison::of(image.state(), heads);
-    let is_disputed = tiering.read_dispute(&store, prefix).await?;
+    let is_disputed = tiering.refresh_is_disputed(&store, prefix).await?;
     let is_ours = adoptions.is_empty()
-        && unfit.is_empty()
+        && unadoptable.is_empty()
         && stored_claim.is_none_or(|number| image.state().bucket().has_claim(number));
     if is_ours && !is_disputed {
         return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
@@ -232,7 +234,7 @@ pub async fn resolve(
     if is_ours {
         return dismiss_dispute(tiering, &store, prefix, is_dry_run).await;
     }
-    if let Some(name) = unfit.values().next() {
+    if let Some(name) = unadoptable.values().next() {
         return Err(Error::Refused(format!(
             "topic '{name}' is not tiered here, or has more partitions in the bucket; \
              change that with `purlin topic alter`"
@@ -275,7 +277,7 @@ async fn dismiss_dispute(
 ) -> Result<Effects, Error> {
     if !is_dry_run && store.get(&dispute_name(prefix)).await?.is_some() {
         store.remove(&[dispute_name(prefix)]).await?;
-        tiering.read_dispute(store, prefix).await?;
+        tiering.refresh_is_disputed(store, prefix).await?;
     }
     let sentence = "this cluster deletes in the bucket again, also records that the other copy still reads there";
     Ok(Effects { sentences: vec![sentence.to_owned()], ..Effects::default() })

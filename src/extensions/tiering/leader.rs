@@ -217,7 +217,8 @@ impl LeaderTask {
         let Some(config) = self.task_settings.config else {
             return self.step_with_tiering_off(tiering, partition, bounds).await;
         };
-        let (local, upload) = self.scan_local_log(tiering, partition, config, pauses.clone(), bounds).await?;
+        let (local, upload) =
+            self.scan_local_log(tiering, partition, config, pauses.clone(), bounds).await?;
         let _round = tiering.begin_round(partition.topic_id()).await;
         let tier = PartitionTier::new(tiering, partition, epoch, bounds)?;
         if let Some(pointer) = bounds.pointer()
@@ -337,7 +338,8 @@ impl LeaderTask {
             // The head is written first, since it will be the only record of the tier. A failure is
             // ignored, because turning tiering off must work without the bucket.
             let _ =
-                timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish_head(&tier, pointer)).await;
+                timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish_head(&tier, pointer))
+                    .await;
         }
         self.schedule = Schedule::default();
         self.objects_to_delete.clear();
@@ -378,7 +380,11 @@ impl LeaderTask {
 
     /// Writes the head of a new pointer, and then deletes what it replaces. Returns false if the
     /// manifest is lost or another cluster's.
-    async fn publish_head(&mut self, tier: &PartitionTier<'_>, pointer: Pointer) -> Result<bool, Error> {
+    async fn publish_head(
+        &mut self,
+        tier: &PartitionTier<'_>,
+        pointer: Pointer,
+    ) -> Result<bool, Error> {
         if self.published.as_ref().is_some_and(|published| published.pointer == pointer) {
             return Ok(true);
         }
@@ -388,8 +394,9 @@ impl LeaderTask {
             Err(Error::Remote(error)) if error.is_loss() => return Ok(false),
             manifest => manifest?.entries().first().cloned(),
         };
-        let head =
-            format::seal(&build_head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?);
+        let head = format::seal(
+            &build_head(tier, pointer, self.task_settings.config).ok_or(Error::Superseded)?,
+        );
         tier.check_claim().await?;
         store.put(&home.head(*index, pointer.manifest.generation), vec![head]).await?;
         if pointer.manifest.generation == 1
@@ -645,7 +652,11 @@ async fn evict(
 
 /// Builds the head for `pointer`, with what a restore needs to recreate the topic. Returns `None`
 /// if the topic is gone.
-fn build_head(tier: &PartitionTier<'_>, pointer: Pointer, config: Option<TierConfig>) -> Option<Head> {
+fn build_head(
+    tier: &PartitionTier<'_>,
+    pointer: Pointer,
+    config: Option<TierConfig>,
+) -> Option<Head> {
     let host = &tier.tiering.host;
     let image = tier.tiering.metadata.image();
     let topic = image.topic_by_id(tier.home.topic)?;

@@ -203,7 +203,13 @@ impl PointSaver {
         let snapshot_check_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
         let transaction_deadline = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
         let copy_permits = Semaphore::new(CONCURRENT_COPIES_MAX);
-        Self { tiering, copy_permits, turns: FairQueue::default(), transaction_deadline, snapshot_check_ms }
+        Self {
+            tiering,
+            copy_permits,
+            turns: FairQueue::default(),
+            transaction_deadline,
+            snapshot_check_ms,
+        }
     }
 
     /// Saves the partitions of one topic, and waits until each tier has reached its required
@@ -222,8 +228,14 @@ impl PointSaver {
                 let _permit = this.turns.wait(order.led.topic, this.copy_permits.acquire()).await;
                 upload_started.set();
                 // Boxed, so that a partition that waits takes little memory.
-                match Box::pin(save_partition(tiering, order, hold, this.transaction_deadline, this.snapshot_check_ms))
-                    .await
+                match Box::pin(save_partition(
+                    tiering,
+                    order,
+                    hold,
+                    this.transaction_deadline,
+                    this.snapshot_check_ms,
+                ))
+                .await
                 {
                     Ok(copied) => Ok((order.led, copied)),
                     Err(error) => Err(error_with_partition(tiering, order.led, &error)),
@@ -329,7 +341,11 @@ async fn save_partition(
 }
 
 /// Asks the partition's task to upload the records below `end`. Returns whether they are uploaded.
-fn request_upload(tiering: &Tiering, led_partition: LedPartition, end: Offset) -> Result<bool, Error> {
+fn request_upload(
+    tiering: &Tiering,
+    led_partition: LedPartition,
+    end: Offset,
+) -> Result<bool, Error> {
     let flushed = tiering
         .leaders
         .lock()

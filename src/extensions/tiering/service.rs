@@ -143,7 +143,7 @@ impl Tiering {
 
     /// Checks that this cluster still holds the bucket. Call it before a write under `prefix` that
     /// belongs to no topic.
-    pub async fn permit_write(&self, prefix: ClusterId) -> Result<(), String> {
+    pub async fn check_may_write(&self, prefix: ClusterId) -> Result<(), String> {
         self.check_claim(prefix, AccessIntent::Write(None)).await.map_err(|error| error.to_string())
     }
 

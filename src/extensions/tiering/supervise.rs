@@ -166,7 +166,8 @@ impl Tiering {
             return Ok(());
         }
         let is_simulated = self.metadata.simulated_bucket().is_some();
-        let runtime = if is_simulated { Handle::current() } else { tiering_runtime.start_or_get_handle()? };
+        let runtime =
+            if is_simulated { Handle::current() } else { tiering_runtime.start_or_get_handle()? };
         self.points.maintain(image, self.host.node);
         let _runtime_guard = runtime.enter();
         self.remote.maintain(&settings);
@@ -324,7 +325,7 @@ impl Tiering {
             has_failed = failure.is_some();
             let retry_ms = if has_failed { BACKOFF_MS_MAX } else { FENCED_RETRY_MS };
             sleep(Duration::from_millis(CHECK_INTERVAL_MS / 5)).await;
-            let due = until(|| is_over() || self.is_watch_due(since));
+            let due = until(|| is_over() || self.is_claim_read_due(since));
             let _ = timeout(Duration::from_millis(retry_ms), due).await;
             if is_over() {
                 return;

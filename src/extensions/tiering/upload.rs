@@ -131,7 +131,7 @@ impl<'a> PartitionTier<'a> {
         let object_bytes = object_bytes - object_bytes % plan.block_bytes;
         let bytes = plan.bytes.min(object_bytes).min(plan.block_bytes * OBJECT_BLOCKS_MAX as u64);
         let admitted = async {
-            self.store.admit_upload(bytes).await;
+            self.store.wait_for_upload_rate(bytes).await;
             self.tiering.upload_memory.acquire_many(bytes as u32).await
         };
         let memory = self.tiering.object_queue.wait(self.home.topic, admitted).await;

@@ -21,7 +21,7 @@ pub const CONTROL_REQUEST_WEIGHT: usize = 8;
 
 /// The bytes of a request frame that are read before it needs a reservation from the memory budget
 /// for requests.
-pub const FRAME_BYTES_FREE: usize = 16 * 1024;
+pub const UNBUDGETED_FRAME_BYTES_MAX: usize = 16 * 1024;
 
 /// Bytes of requests that are being read or answered, over all connections of a node.
 pub const REQUEST_BYTES_IN_FLIGHT_MAX: usize = 256 * 1024 * 1024;

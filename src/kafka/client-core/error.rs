@@ -284,7 +284,7 @@ pub fn check(
 }
 
 /// Whether the cluster lacks the feature that was asked about.
-pub fn is_missing(error: &Error) -> bool {
+pub fn is_feature_missing(error: &Error) -> bool {
     matches!(error, Error::Unsupported { .. }) || error.code() == Some(ErrorCode::SecurityDisabled)
 }
 

@@ -26,7 +26,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
 /// The last version of OffsetFetch that identifies topics by name, and not by id.
-pub const OFFSET_FETCH_BY_NAME: i16 = 9;
+pub const OFFSET_FETCH_BY_NAME_VERSION_MAX: i16 = 9;
 
 /// Kafka's resource type of a topic.
 pub const TOPIC_RESOURCE: i8 = 2;
@@ -177,6 +177,6 @@ pub fn none_if<T>(code: ErrorCode, result: Result<T, Error>) -> Result<Option<T>
 }
 
 /// Treats a group that does not exist as one without offsets or members.
-pub fn or_no_group<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
+pub fn default_if_no_group<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     none_if(ErrorCode::GroupIdNotFound, result).map(Option::unwrap_or_default)
 }

@@ -104,7 +104,9 @@ impl Coordinators {
         }
         all.merge(
             join_all(
-                by_leader.iter().map(|(node, led_shards)| self.export_shards_led_by(*node, led_shards)),
+                by_leader
+                    .iter()
+                    .map(|(node, led_shards)| self.export_shards_led_by(*node, led_shards)),
             )
             .await,
         );

@@ -116,7 +116,7 @@ impl Machine for Groups {
     ) -> Output<Self> {
         match request {
             GroupRequest::Plain(caller, request, viewer) => {
-                self.handle_as(now, topics, Call { ticket, caller, request }, viewer).into()
+                self.handle_for_viewer(now, topics, Call { ticket, caller, request }, viewer).into()
             }
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
@@ -178,7 +178,7 @@ impl Machine for Groups {
     }
 
     fn limit_expiry(&mut self, cluster: &State, is_clock_trusted: bool) {
-        let minutes = defaults::largest(cluster, OFFSETS_RETENTION_MINUTES);
+        let minutes = defaults::largest_published(cluster, OFFSETS_RETENTION_MINUTES);
         self.limit_offset_expiry(minutes.saturating_mul(60_000), !is_clock_trusted);
     }
 

@@ -84,7 +84,7 @@ impl<'a> Roles<'a> {
                 return false;
             }
             let next_check = deadline.min(now + CHECK_INTERVAL);
-            if timeout_at(next_check, self.metadata.partitions_caught_up()).await.is_ok() {
+            if timeout_at(next_check, self.metadata.wait_partitions_caught_up()).await.is_ok() {
                 break;
             }
             let image = self.metadata.image();

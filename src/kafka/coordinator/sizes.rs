@@ -21,7 +21,7 @@ pub struct Sizes<'a> {
 impl Sizes<'_> {
     /// The members of a group of any kind, with their assignments.
     pub fn members(self, group: &str) -> Size {
-        self.groups.inspect(group, |groups| groups.members_size(group)).unwrap_or_default()
+        self.groups.inspect(group, |groups| groups.description_size(group)).unwrap_or_default()
     }
 
     /// All committed offsets of a group.
@@ -39,7 +39,7 @@ impl Sizes<'_> {
     /// The list of all groups.
     pub fn group_names(self) -> Size {
         let shards = self.groups.all();
-        shards.iter().filter_map(|shard| shard.inspect(Groups::names_size)).sum()
+        shards.iter().filter_map(|shard| shard.inspect(Groups::listing_size)).sum()
     }
 
     /// A transactional id, with the partitions of its transaction.

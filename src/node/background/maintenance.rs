@@ -149,7 +149,11 @@ pub(crate) async fn maintain_replicas(
     let _ = tokio::join!(
         spawn::spawn(
             "integrity",
-            integrity::guard(Arc::clone(&reconciler), metadata.clone(), shutdown.clone())
+            integrity::run_integrity_tasks(
+                Arc::clone(&reconciler),
+                metadata.clone(),
+                shutdown.clone()
+            )
         ),
         super::rebalance::run(&reconciler, &metadata, shutdown.clone()),
         check_isrs_and_retry_opens(Arc::clone(&reconciler), metadata.clone(), shutdown)
@@ -169,7 +173,7 @@ async fn check_isrs_and_retry_opens(
     let mut last_retry_at = Instant::now();
     while sleep(interval, &mut shutdown).await {
         reconciler.table.tick();
-        if reconciler.failed_count() > 0 && last_retry_at.elapsed() >= UPKEEP_INTERVAL {
+        if reconciler.not_yet_open_count() > 0 && last_retry_at.elapsed() >= UPKEEP_INTERVAL {
             last_retry_at = Instant::now();
             let reconciler = Arc::clone(&reconciler);
             let metadata = metadata.clone();

@@ -4,7 +4,7 @@
 //! The new files are staged as `NAME.next`, with `meta.properties` last. Without that file the
 //! others are ignored; with it, [`finish`] moves everything in place, also after a crash.
 
-use super::{JOINING, Joining, META_PROPERTIES, METADATA, address};
+use super::{JOINING_FILE, Joining, META_PROPERTIES, METADATA_DIR, address};
 use purlin_base::env::disk::Disk;
 use purlin_base::types::version::MetadataVersion;
 use purlin_storage::checkpoint::MetaProperties;
@@ -35,20 +35,20 @@ pub(crate) fn switch(
     // Logs of an old format are prepared now. The new `meta.properties` may record a later metadata
     // version, and a node that rejoins the cluster does not migrate its logs itself.
     prepare_old_logs(disk, root).map_err(io::Error::other)?;
-    let metadata = staged(root, METADATA);
+    let metadata = staged(root, METADATA_DIR);
     for old in [&metadata, &root.join(PREVIOUS)] {
         if disk.exists(old)? {
             disk.remove_dir_all(old)?;
         }
     }
-    if disk.exists(&staged(root, JOINING))? {
-        disk.remove_file(&staged(root, JOINING))?;
+    if disk.exists(&staged(root, JOINING_FILE))? {
+        disk.remove_file(&staged(root, JOINING_FILE))?;
     }
     disk.create_dir_all(&metadata)?;
     write_raft(&metadata.join("raft"))?;
     disk.sync_dir(&metadata)?;
     if let Some(joining) = &next.joining {
-        replace_small(&**disk, &staged(root, JOINING), joining.to_text().as_bytes())?;
+        replace_small(&**disk, &staged(root, JOINING_FILE), joining.to_text().as_bytes())?;
     }
     disk.sync_dir(root)?;
     let identity = next.identity.to_text(next.version);
@@ -63,13 +63,13 @@ pub(crate) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     }
     // A killed process may have left its last step unsynced.
     disk.sync_dir(root)?;
-    if disk.exists(&staged(root, METADATA))? && disk.exists(&root.join(METADATA))? {
-        disk.rename(&root.join(METADATA), &root.join(PREVIOUS))?;
+    if disk.exists(&staged(root, METADATA_DIR))? && disk.exists(&root.join(METADATA_DIR))? {
+        disk.rename(&root.join(METADATA_DIR), &root.join(PREVIOUS))?;
         disk.sync_dir(root)?;
     }
     // The `address` and `barred` files are removed, because they describe the previous cluster.
     address::forget(disk, root)?;
-    for name in [METADATA, JOINING, META_PROPERTIES] {
+    for name in [METADATA_DIR, JOINING_FILE, META_PROPERTIES] {
         if disk.exists(&staged(root, name))? {
             disk.rename(&staged(root, name), &root.join(name))?;
             disk.sync_dir(root)?;
@@ -124,7 +124,7 @@ mod tests {
                 let number = MetaProperties::read(&disk, root).unwrap().unwrap().cluster_id.0[0];
                 let vote = read_small(&*disk, &root.join("metadata/raft/vote")).unwrap();
                 assert_eq!(vote, Some(vec![number]), "step {step}, seed {seed}");
-                assert_eq!(disk.exists(&root.join(JOINING)).unwrap(), number == 2);
+                assert_eq!(disk.exists(&root.join(JOINING_FILE)).unwrap(), number == 2);
                 assert!(!done || number == 2);
             }
             if done {

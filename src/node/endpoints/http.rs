@@ -89,7 +89,7 @@ impl Gateway {
             address: OnceLock::new(),
             admin_responses: Responses::new(handles.config.memory_budget()),
         });
-        handles.peers.delegate_to(Arc::<Self>::downgrade(&gateway));
+        handles.peers.set_delegate(Arc::<Self>::downgrade(&gateway));
         gateway
     }
 
@@ -273,8 +273,8 @@ impl Host for Node {
         broker::HTTP_ADVERTISED_URL.get(&layers).filter(|url| !url.is_empty())
     }
 
-    fn has_confluent_bytes(&self) -> bool {
-        self.handles.metadata.image().state().has_confluent_bytes()
+    fn is_confluent_bytes_enabled(&self) -> bool {
+        self.handles.metadata.image().state().is_confluent_bytes_enabled()
     }
 
     fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize) {

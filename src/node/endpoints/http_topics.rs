@@ -24,7 +24,7 @@ pub(crate) struct LocalTopics {
     pools: Arc<Pools>,
     /// What the node's logs share. Only its index of idempotency keys is used here.
     logs: Arc<SharedResources>,
-    /// The schema registry, once `use_registry` has provided it.
+    /// The schema registry, once `set_registry` has provided it.
     registry: OnceLock<Arc<Registry>>,
     /// The topics' rules that have been computed so far.
     resolved: Mutex<RulesCache>,
@@ -44,7 +44,7 @@ impl LocalTopics {
         Self { node, pools, logs, registry: OnceLock::new(), resolved: Mutex::default() }
     }
 
-    pub(crate) fn use_registry(&self, registry: &Arc<Registry>) {
+    pub(crate) fn set_registry(&self, registry: &Arc<Registry>) {
         self.registry.get_or_init(|| Arc::clone(registry));
     }
 }

@@ -52,7 +52,7 @@ fn url(config: &NodeConfig, address: SocketAddr, guard: &Guard) -> Url {
     let scheme = if guard.tls.is_some() { "https" } else { "http" };
     let port = address.port();
     let advertised = config.broker.get(broker::SCHEMA_REGISTRY_ADVERTISED_URL.name);
-    match (advertised.filter(|url| !url.is_empty()), REGISTRY.wanted(config)) {
+    match (advertised.filter(|url| !url.is_empty()), REGISTRY.configured_address(config)) {
         (Some(url), _) => Url::Fixed(url.to_owned()),
         (None, Ok(Some(HostPort { host, .. }))) if !address.ip().is_unspecified() => {
             Url::Fixed(format!("{scheme}://{}", HostPort { host, port }))

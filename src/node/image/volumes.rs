@@ -63,12 +63,20 @@ impl Volumes {
     pub(super) fn find(configured: Vec<PathBuf>) -> Self {
         let mounts = Mounts::read();
         let mount_points = mounts.lasting_points();
-        let exact = EXACT_MOUNT_DATA_DIRS.into_iter().map(PathBuf::from).filter(|dir| mount_points.contains(dir));
+        let exact = EXACT_MOUNT_DATA_DIRS
+            .into_iter()
+            .map(PathBuf::from)
+            .filter(|dir| mount_points.contains(dir));
         let mut kafka = configured;
         kafka.extend(exact.chain(KAFKA_VOLUME_DIRS.map(PathBuf::from)));
         kafka.retain(|dir| mounts.is_lasting(dir));
         let default_dir = PathBuf::from(DATA_DIR);
-        Self { is_default_persistent: mounts.is_lasting(&default_dir), default_dir, kafka, mount_points }
+        Self {
+            is_default_persistent: mounts.is_lasting(&default_dir),
+            default_dir,
+            kafka,
+            mount_points,
+        }
     }
 
     /// Chooses the data directory. `given` is the directory that the node's settings name, if any.

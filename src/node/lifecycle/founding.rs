@@ -10,7 +10,7 @@
 //! data directory.
 
 use crate::Error;
-use crate::membership::join::{PAUSE, other_protocol, query_affiliation};
+use crate::membership::join::{PAUSE, other_protocol_error, query_affiliation};
 use crate::monitoring::admin::{self, Probes};
 use crate::network::admin_guard::Guard;
 use crate::network::ports::{Ports, listen};
@@ -65,7 +65,8 @@ pub(crate) async fn await_majority(
     let admin = listen(&config.admin, "admin", founder_ports.ports).await?;
     (founder_ports.bound)();
     let data = tokio::runtime::Handle::current();
-    let probes = Arc::new(Probes { started, data, stage: WAITING_STATUS, sources: OnceLock::new() });
+    let probes =
+        Arc::new(Probes { started, data, stage: WAITING_STATUS, sources: OnceLock::new() });
     let (_running, stop) = shutdown::channel();
     let host = config.admin.host.clone();
     let responding = join(
@@ -119,7 +120,7 @@ async fn query_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<SeedRespons
         Err(error @ purlin_rpc::Error::NotANode { .. }) => Err(Error::BadSeed(error.to_string())),
         // A node that speaks another protocol is in a cluster, too.
         Err(error @ purlin_rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
-            Err(other_protocol(&error, ours_is_older))
+            Err(other_protocol_error(&error, ours_is_older))
         }
         Err(error) => Ok(Err(error.to_string())),
     };

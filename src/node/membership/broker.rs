@@ -268,7 +268,8 @@ impl Broker {
         let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
             let response =
-                tokio::time::timeout(timeout, self.metadata.heartbeat(self.build_heartbeat())).await;
+                tokio::time::timeout(timeout, self.metadata.heartbeat(self.build_heartbeat()))
+                    .await;
             if matches!(response, Ok(Ok(_))) {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }

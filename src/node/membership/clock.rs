@@ -180,8 +180,9 @@ impl Readings {
         let Some(jump_ms) = self.unverified_since_ms.and(self.jump_ms(own_origin_ms)) else {
             return if_jumped_alone;
         };
-        let if_all_jumped =
-            self.bounds_if_others_unchanged(self.own_origin_ms).map(|origin_ms| origin_ms.saturating_add(jump_ms));
+        let if_all_jumped = self
+            .bounds_if_others_unchanged(self.own_origin_ms)
+            .map(|origin_ms| origin_ms.saturating_add(jump_ms));
         [if_jumped_alone[0].min(if_all_jumped[0]), if_jumped_alone[1].max(if_all_jumped[1])]
     }
 
@@ -228,7 +229,7 @@ impl CheckedClock {
     }
 
     /// Returns once another clock has confirmed this one, or all have been asked and one has responded.
-    pub(crate) async fn compared(&self) {
+    pub(crate) async fn wait_until_compared(&self) {
         // The sender lives in `self`.
         let _ = self.is_first_comparison_done.subscribe().wait_for(|is_done| *is_done).await;
     }
@@ -308,7 +309,8 @@ impl CheckedClock {
             false => PeerLiveness::AllFenced,
         });
         let is_waiting = readings.by_node.is_empty() && !others.is_empty();
-        readings.no_readings_since_ms = is_waiting.then_some(readings.no_readings_since_ms.unwrap_or(at_ms));
+        readings.no_readings_since_ms =
+            is_waiting.then_some(readings.no_readings_since_ms.unwrap_or(at_ms));
         self.publish_extremes(&readings);
         let is_settled = is_trusted && readings.jump_ms(self.own_origin_ms()).is_none();
         let is_fresh = |entry: &Reading| is_settled && age_ms(entry) < CLOCK_REFRESH_MS;
@@ -557,8 +559,11 @@ mod tests {
     #[test]
     fn without_readings_a_node_trusts_itself_only_when_it_stays_alone() {
         let statuses = |others| {
-            let readings =
-                Readings { others: Some(others), no_readings_since_ms: Some(0), ..Readings::default() };
+            let readings = Readings {
+                others: Some(others),
+                no_readings_since_ms: Some(0),
+                ..Readings::default()
+            };
             [0, NO_READINGS_MS_MAX].map(|at_ms| readings.status(NOW_MS, at_ms))
         };
         assert_eq!(statuses(PeerLiveness::None), [ClockStatus::Trusted; 2]);

@@ -47,7 +47,7 @@ impl Candidate<'_> {
     /// Repeats `attempt` while no seed responds, if this node waits indefinitely or a seed is about
     /// to found a cluster. Meanwhile the rpc port tells callers that this node has no cluster,
     /// which a founder needs to hear.
-    pub(crate) async fn persist<T>(
+    pub(crate) async fn retry_until_seed_responds<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -141,7 +141,8 @@ pub(crate) async fn request_admission(
                 (Ok(identified), Some(own_identity))
                     if identified.cluster_id != own_identity.cluster_id =>
                 {
-                    other_cluster_error = Some(seed_of_other_cluster_error(dir, seed, identified.cluster_id));
+                    other_cluster_error =
+                        Some(seed_of_other_cluster_error(dir, seed, identified.cluster_id));
                     continue;
                 }
                 (Ok(_), _) => has_own_seed = true,
@@ -208,7 +209,7 @@ pub(crate) fn no_seed_responds(tried: BTreeMap<String, String>, begun: Instant) 
 }
 
 /// The refusal for a seed of a release that this one cannot talk to.
-pub(crate) fn other_protocol(error: &purlin_rpc::Error, ours_is_older: bool) -> Error {
+pub(crate) fn other_protocol_error(error: &purlin_rpc::Error, ours_is_older: bool) -> Error {
     let advice = if ours_is_older {
         "upgrade purlin on this machine to the release of that node"
     } else {
@@ -235,11 +236,11 @@ async fn send_request(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admissio
             return JoinAttempt::Refused(Error::BadSeed(error.to_string()));
         }
         Err(error @ purlin_rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
-            return JoinAttempt::Refused(other_protocol(&error, ours_is_older));
+            return JoinAttempt::Refused(other_protocol_error(&error, ours_is_older));
         }
         // The response's version is newer than what this release knows.
         Err(error @ purlin_rpc::Error::Version { .. }) => {
-            return JoinAttempt::Refused(other_protocol(&error, true));
+            return JoinAttempt::Refused(other_protocol_error(&error, true));
         }
         Err(
             purlin_rpc::Error::Refused { reason, .. } | purlin_rpc::Error::Removed { reason, .. },

@@ -79,9 +79,11 @@ impl Provisioner {
     async fn apply_defaults(&mut self, node: &Handles) -> Result<(), String> {
         let Some(declared) = &self.declared else { return Ok(()) };
         let failed = |cause: String| format!("cannot set the cluster's defaults: {cause}");
-        if let Some(command) =
-            declared::change(node.metadata.image().state(), self.previous_defaults.as_ref(), declared)
-        {
+        if let Some(command) = declared::change(
+            node.metadata.image().state(),
+            self.previous_defaults.as_ref(),
+            declared,
+        ) {
             let response =
                 node.metadata.propose(command).await.map_err(|error| failed(error.to_string()))?;
             if let Response::AlterConfigs(results) = response {

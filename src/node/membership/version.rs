@@ -90,12 +90,12 @@ impl StoredVersion {
 
 /// Keeps the directory at the cluster's version.
 #[derive(Debug, Clone)]
-pub(crate) struct Recorder {
+pub(crate) struct VersionRecorder {
     stored: StoredVersion,
     metadata: purlin_metadata::Handle,
 }
 
-impl Recorder {
+impl VersionRecorder {
     pub(crate) fn new(
         dir: &DataDir,
         disk: Arc<dyn Disk>,

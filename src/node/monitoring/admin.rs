@@ -103,7 +103,8 @@ pub(crate) async fn serve(
 
 fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>, shutdown: &Shutdown) -> Router {
     // Orchestrators call these without a login.
-    let open = Router::new().route("/livez", get(respond_livez)).route("/readyz", get(respond_readyz));
+    let open =
+        Router::new().route("/livez", get(respond_livez)).route("/readyz", get(respond_readyz));
     let protected = Router::new()
         .route("/healthz", get(respond_healthz))
         .route("/can-stop", get(can_stop::respond))
@@ -144,8 +145,8 @@ fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
 
 async fn respond_readyz(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> Response {
     let sources = probes.sources.get();
-    let mut findings =
-        sources.map_or_else(|| probes.startup_findings(), |sources| sources.health.readiness.findings());
+    let mut findings = sources
+        .map_or_else(|| probes.startup_findings(), |sources| sources.health.readiness.findings());
     if let Some(sources) = sources.filter(|_| query.as_deref() == Some("in-sync")) {
         // A full disk is ignored for `?in-sync`, because the node still serves reads, and the
         // deletions that free its disk.

@@ -85,7 +85,13 @@ impl Exporter {
         export_groups(&mut out, &self.lags);
         export_share_groups(&mut out, &self.delivery);
         self.extensions.tiering.export_metrics(&mut out);
-        export_replication(&mut out, &self.broker, &self.reconciler, &self.quorum, &self.handles.metadata);
+        export_replication(
+            &mut out,
+            &self.broker,
+            &self.reconciler,
+            &self.quorum,
+            &self.handles.metadata,
+        );
         export_metadata(&mut out, &self.handles.metadata, &self.quorum);
         crate::background::rebalance::metrics(&mut out, &self.handles.metadata);
         out.finish()

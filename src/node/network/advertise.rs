@@ -87,7 +87,7 @@ pub(crate) async fn check(advertised: HostPort) {
 
 /// Refuses a new node whose advertised rpc address belongs to a running one, because no peer could
 /// reach it. Call it before this node listens: whoever responds is then another node.
-pub(crate) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
+pub(crate) async fn refuse_taken_rpc_address(config: &NodeConfig) -> Result<(), Error> {
     let Some(wanted) = config.advertise_rpc.as_ref().filter(|wanted| wanted.port != 0) else {
         return Ok(());
     };

@@ -51,7 +51,10 @@ struct BoundListener {
 
 /// Loads the certificate of a TLS listener. With `built_in`, only a certificate from the cluster's
 /// built-in CA is loaded, and otherwise only one that the operator supplied.
-fn load_acceptor(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor>>, config::Error> {
+fn load_acceptor(
+    listener: &ListenerConfig,
+    built_in: bool,
+) -> Result<Option<Arc<Acceptor>>, config::Error> {
     let Some(tls) = listener.security.tls.as_ref().filter(|tls| tls.is_built_in == built_in) else {
         return Ok(None);
     };
@@ -109,7 +112,7 @@ impl Listeners {
 
     /// Loads the certificate that the cluster's built-in CA issued to this node. The node has it
     /// once it is a member of the cluster.
-    pub(crate) fn load_built_in(&mut self) -> Result<(), Error> {
+    pub(crate) fn load_built_in_certificate(&mut self) -> Result<(), Error> {
         for bound in self.kafka.iter_mut().filter(|bound| bound.acceptor.is_none()) {
             bound.acceptor = load_acceptor(&bound.config, true)?;
         }

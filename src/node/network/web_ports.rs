@@ -47,13 +47,16 @@ pub(crate) const HTTP: WebPort = WebPort {
 
 /// The hosts to which the enabled ports bind.
 pub(crate) fn hosts(config: &NodeConfig) -> Result<Vec<String>, config::Error> {
-    let addresses = [REGISTRY.wanted(config)?, HTTP.wanted(config)?];
+    let addresses = [REGISTRY.configured_address(config)?, HTTP.configured_address(config)?];
     Ok(addresses.into_iter().flatten().map(|address| address.host).collect())
 }
 
 impl WebPort {
     /// The address that the port is to bind; `None` if it is off.
-    pub(crate) fn wanted(&self, config: &NodeConfig) -> Result<Option<HostPort>, config::Error> {
+    pub(crate) fn configured_address(
+        &self,
+        config: &NodeConfig,
+    ) -> Result<Option<HostPort>, config::Error> {
         let text = self.setting.get(&config.broker).filter(|text| !text.is_empty());
         let invalid = |text| bad_setting(self.setting.name, text, "write it as HOST:PORT");
         text.as_deref().map(|text| HostPort::parse(text).ok_or_else(|| invalid(text))).transpose()
@@ -64,7 +67,7 @@ impl WebPort {
         config: &NodeConfig,
         ports: Ports,
     ) -> Result<Option<ports::Listener>, Error> {
-        let Some(address) = self.wanted(config)? else { return Ok(None) };
+        let Some(address) = self.configured_address(config)? else { return Ok(None) };
         ports::listen(&address, self.flag, ports).await.map(Some)
     }
 

@@ -7,7 +7,7 @@
 //!
 //! Invariant: nothing here contacts an address in the copy's metadata.
 
-use super::{Plan, Refused, StoppedNode, refused, unwritable};
+use super::{Plan, Refused, StoppedNode, refused, unwritable_refusal};
 use crate::data_dir::address;
 use purlin_base::env::rng;
 use purlin_base::ordered::Tree as _;
@@ -31,7 +31,7 @@ impl StoppedNode {
     /// whether the file existed.
     pub fn confirm_move(&self) -> Result<bool, Refused> {
         address::remove_start_ban(&*self.disk, &self.root)
-            .map_err(|error| unwritable(&self.root, &error))
+            .map_err(|error| unwritable_refusal(&self.root, &error))
     }
 
     /// Plans a cluster of this copy and the copies of the nodes in `keep`.
@@ -43,7 +43,7 @@ impl StoppedNode {
         let members = self.members(survivor, keep)?;
         let mut survivors = BTreeSet::of([self.identity.node_id]);
         survivors.extend(keep);
-        Ok(self.plan_for(survivor, &members, survivors, &BTreeSet::new()))
+        Ok(self.plan_with_survivors(survivor, &members, survivors, &BTreeSet::new()))
     }
 
     /// Carries out a plan of [`Self::plan_separation`], and returns the new cluster id.
@@ -63,7 +63,7 @@ impl StoppedNode {
     /// The id of the cluster at `seed`, which must be a separated copy of this node's.
     pub async fn find_separated(&self, seed: &HostPort) -> Result<ClusterId, Refused> {
         let ours = self.identity.cluster_id;
-        let theirs = self.cluster_at(seed, "separated").await?;
+        let theirs = self.cluster_id_at(seed, "separated").await?;
         if theirs == ours {
             return refused(
                 format!("this node already belongs to the cluster at {seed}"),
@@ -95,7 +95,8 @@ impl StoppedNode {
     fn forget_advertised_addresses(&self) -> Result<(), Refused> {
         let path = self.root.join(SAVED_SETTINGS_FILE);
         let saved = read_small(&*self.disk, &path);
-        let saved = saved.map_err(|error| unwritable(&self.root, &io::Error::other(error)))?;
+        let saved =
+            saved.map_err(|error| unwritable_refusal(&self.root, &io::Error::other(error)))?;
         let Some(saved) = saved else { return Ok(()) };
         let is_advertising = |line: &str| {
             let key = line.split('=').next().unwrap_or_default();
@@ -105,7 +106,7 @@ impl StoppedNode {
         let kept =
             String::from_iter(saved.split_inclusive('\n').filter(|line| !is_advertising(line)));
         replace_small(&*self.disk, &path, kept.as_bytes())
-            .map_err(|error| unwritable(&self.root, &error))
+            .map_err(|error| unwritable_refusal(&self.root, &error))
     }
 
     /// Whether the copy was separated and has not registered since, which leaves it without an

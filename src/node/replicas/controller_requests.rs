@@ -104,7 +104,9 @@ impl Request {
                 let requester = (node_id, broker_epoch);
                 let changes = proposals
                     .iter()
-                    .map(|(partition_id, proposal)| to_isr_change(requester, *partition_id, proposal))
+                    .map(|(partition_id, proposal)| {
+                        to_isr_change(requester, *partition_id, proposal)
+                    })
                     .collect();
                 Command::AlterPartitions(AlterPartitions { node_id, broker_epoch, changes })
             }
@@ -148,7 +150,7 @@ impl ControllerRequests {
 
     /// Notes that a replica was opened. If it had failed, it is now reported as only lacking
     /// records, so that it can rejoin the ISR.
-    pub(crate) fn opened(&self, partition_id: PartitionId) {
+    pub(crate) fn note_opened(&self, partition_id: PartitionId) {
         if self.waiting.lock().failed_until_reopened.remove(&partition_id) {
             self.lost(partition_id);
         }
@@ -217,7 +219,9 @@ impl ControllerRequests {
 
     fn is_empty(&self) -> bool {
         let waiting = self.waiting.lock();
-        waiting.isr.is_empty() && waiting.failures_to_report.is_empty() && waiting.losses_to_report.is_empty()
+        waiting.isr.is_empty()
+            && waiting.failures_to_report.is_empty()
+            && waiting.losses_to_report.is_empty()
     }
 
     /// Ends the report of `partition_ids`, and queues those in `again` once more.
@@ -241,14 +245,16 @@ impl ControllerRequests {
     /// Waits until the controller has answered for every failure and loss that was found so far.
     /// Before that this node must not say that it is ready: the controller could elect it in the
     /// belief that it still has the lost records.
-    pub(crate) async fn all_reported(&self) {
+    pub(crate) async fn wait_until_all_reported(&self) {
         let mut completions = self.reported.subscribe();
         while !self.is_all_reported() && completions.changed().await.is_ok() {}
     }
 
     pub(crate) fn is_all_reported(&self) -> bool {
         let waiting = self.waiting.lock();
-        waiting.failures_to_report.is_empty() && waiting.losses_to_report.is_empty() && waiting.reporting.is_empty()
+        waiting.failures_to_report.is_empty()
+            && waiting.losses_to_report.is_empty()
+            && waiting.reporting.is_empty()
     }
 }
 
@@ -448,7 +454,9 @@ mod tests {
     fn is_all_reported(controller_requests: &ControllerRequests) -> bool {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let waiting = async {
-            tokio::time::timeout(Duration::ZERO, controller_requests.all_reported()).await.is_ok()
+            tokio::time::timeout(Duration::ZERO, controller_requests.wait_until_all_reported())
+                .await
+                .is_ok()
         };
         runtime.expect("a runtime").block_on(waiting)
     }
@@ -467,7 +475,11 @@ mod tests {
             let batch = controller_requests.take();
             assert_eq!(batch.lost, [PARTITION_ID], "it is told again");
             assert!(!is_all_reported(&controller_requests), "no answer yet");
-            controller_requests.finish_report(&batch.lost, true, to_report_again(&batch.lost, outcome));
+            controller_requests.finish_report(
+                &batch.lost,
+                true,
+                to_report_again(&batch.lost, outcome),
+            );
         }
         assert!(!is_all_reported(&controller_requests));
         let batch = controller_requests.take();
@@ -490,9 +502,9 @@ mod tests {
         );
         controller_requests.finish_report(&[PARTITION_ID], true, vec![PARTITION_ID]);
         assert!(controller_requests.is_empty(), "an older word is not repeated");
-        controller_requests.opened(PARTITION_ID);
+        controller_requests.note_opened(PARTITION_ID);
         assert_eq!(controller_requests.take().lost, [PARTITION_ID], "it may come back");
-        controller_requests.opened(PARTITION_ID);
+        controller_requests.note_opened(PARTITION_ID);
         assert!(controller_requests.is_empty(), "it was never out");
     }
 }

@@ -74,7 +74,7 @@ impl Evidence {
     }
 
     /// Whether a clean stop now would prove that the replica is complete.
-    pub(crate) fn covers_replica(&self, partition_id: PartitionId) -> bool {
+    pub(crate) fn would_clean_stop_prove_complete(&self, partition_id: PartitionId) -> bool {
         self.replicas.lock().of(partition_id).is_clean_stop_proof()
     }
 

@@ -133,7 +133,7 @@ pub(crate) async fn leave(
                 warn_of_losses(&facts, began);
                 broker.metadata.handover().pass_on(transfers).await;
             }
-            StopStep::Save => release(upload),
+            StopStep::Save => allow_last_upload(upload),
             StopStep::RequestStop => {
                 warn_of_losses(&facts, began);
                 broker.request_stop();
@@ -156,7 +156,7 @@ pub(crate) async fn leave(
 }
 
 /// Lets the last upload to the bucket begin, if it is still held back.
-pub(crate) fn release(upload: &watch::Sender<Upload>) {
+pub(crate) fn allow_last_upload(upload: &watch::Sender<Upload>) {
     upload.send_modify(|stage| {
         if *stage == Upload::Held {
             *stage = Upload::Running;

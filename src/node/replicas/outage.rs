@@ -295,7 +295,8 @@ impl WriteBackoff {
         if self.waited_rounds < self.pause_rounds {
             return false;
         }
-        let pause_max = (partitions / PARTITIONS_PER_SECOND_OF_PAUSE).max(1) * 1_000 / WATERMARK_WRITE_INTERVAL_MS_MIN;
+        let pause_max = (partitions / PARTITIONS_PER_SECOND_OF_PAUSE).max(1) * 1_000
+            / WATERMARK_WRITE_INTERVAL_MS_MIN;
         *self = Self { pause_rounds: (2 * self.waited_rounds).min(pause_max), waited_rounds: 0 };
         true
     }

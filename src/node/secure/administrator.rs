@@ -151,7 +151,8 @@ impl AdminFile {
                 if is_outdated {
                     file.update(&rules);
                 }
-                let is_stored = offered.is_some_and(|password| file.adopt_peer_password(&rules, &password));
+                let is_stored =
+                    offered.is_some_and(|password| file.adopt_peer_password(&rules, &password));
                 // The password is verified only after a change, because hashing it is slow on
                 // purpose.
                 let is_due = is_outdated || is_stored || !file.path.exists();
@@ -225,14 +226,19 @@ impl AdminFile {
         };
         let working = self.given_password.as_ref().filter(works);
         if self.given_password.is_some() && working.is_none() {
-            let source = self.given_password_file.as_ref().map_or("FILE".into(), |path| path.to_string_lossy());
+            let source = self
+                .given_password_file
+                .as_ref()
+                .map_or("FILE".into(), |path| path.to_string_lossy());
             purlin_base::warn!(
                 "the admin password that this node is given is not that of the user {NAME}, and is not used; to make \
                  it so, run `purlin user set-password {NAME} --password-file {source}`"
             );
         }
-        let written = working
-            .map_or_else(|| self.update_address(), |given_password| self.write(&self.properties(given_password)));
+        let written = working.map_or_else(
+            || self.update_address(),
+            |given_password| self.write(&self.properties(given_password)),
+        );
         // The file is a convenience here, and a full disk must not stop a node.
         if let Err(error) = written {
             purlin_base::warn!(%error, "{FILE} is out of date");

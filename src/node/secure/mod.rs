@@ -100,7 +100,7 @@ impl Options {
     /// Returns where a joining node's certificate comes from, if that can be known at once. It
     /// writes nothing on this node or in the cluster, because a seed keeps no record of tokens or
     /// of giving out the CA.
-    pub(super) async fn source_of_joiner(
+    pub(super) async fn joiner_certificate_source(
         &self,
         config: &NodeConfig,
     ) -> Result<Option<Source>, Error> {
@@ -137,8 +137,13 @@ impl Options {
         {
             return Err(misuse("joining a secure cluster needs a credential", CREDENTIAL_ADVICE));
         }
-        let Some(node) =
-            self.files.as_ref().map(PeerFiles::node).transpose().map_err(peer_files_error)?.flatten()
+        let Some(node) = self
+            .files
+            .as_ref()
+            .map(PeerFiles::node)
+            .transpose()
+            .map_err(peer_files_error)?
+            .flatten()
         else {
             return Ok(());
         };
@@ -184,7 +189,7 @@ pub(super) struct Security {
 impl Security {
     /// Decides how the node gets its certificate, and sets the secure defaults in `config`. It
     /// returns `None` for a plaintext node, and changes no file. `fetched` is from
-    /// [`Options::source_of_joiner`].
+    /// [`Options::joiner_certificate_source`].
     pub(super) fn plan(
         options: Options,
         fetched: Option<Source>,

@@ -85,7 +85,7 @@ impl Services {
     /// itself.
     #[must_use]
     pub fn start(host: &Host) -> Self {
-        spawn::keep_on_this_thread();
+        spawn::run_blocking_work_inline();
         let node = &host.reconciler;
         let environment = SimulatedEnvironment::new(node.node, Arc::clone(&host.image));
         let table = Arc::clone(&node.table);
@@ -120,7 +120,7 @@ impl Services {
 
     /// Takes the calls to other nodes, oldest first.
     #[must_use]
-    pub fn peer_calls(&self) -> Vec<PeerCall> {
+    pub fn take_peer_calls(&self) -> Vec<PeerCall> {
         self.environment.take_calls()
     }
 
@@ -139,7 +139,8 @@ impl Services {
         timeout_ms: i32,
         fresh: ProducerId,
     ) -> Result<TransactionalProducer, ErrorCode> {
-        self.call_coordinator(transactor, Operation::Init { timeout_ms, held: None }, Some(fresh)).await
+        self.call_coordinator(transactor, Operation::Init { timeout_ms, held: None }, Some(fresh))
+            .await
     }
 
     /// AddPartitionsToTxn.
@@ -166,7 +167,8 @@ impl Services {
     ) -> Result<TransactionalProducer, ErrorCode> {
         let producer = transactor.producer();
         let bumps_epoch = transactor.is_version_2;
-        self.call_coordinator(transactor, Operation::End { producer, commit, bumps_epoch }, None).await
+        self.call_coordinator(transactor, Operation::End { producer, commit, bumps_epoch }, None)
+            .await
     }
 
     /// Sends an operation to the transaction coordinator, and returns the producer with the id and

@@ -123,7 +123,7 @@ impl Upkeep {
     pub fn sync_evidence(&self) -> Result<(), purlin_storage::Error> {
         let shared = &self.reconciler.shared;
         let Core { table, node, .. } = &*self.reconciler.core;
-        self.reconciler.release_unused();
+        self.reconciler.free_preallocated_space();
         shared.refresh_quarantine()?;
         shared.sync_durable_offsets(|topic, index| {
             let partition_state =

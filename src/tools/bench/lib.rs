@@ -265,7 +265,7 @@ async fn measure(
             .await;
     let finishing = readers.finish(backlog_records + totals.acknowledged);
     let read_result = wait_with_progress(finishing, "readers", progress).await;
-    meter.record_remaining(end_ns);
+    meter.end_measurement(end_ns);
     let measured = FinalMeasurements {
         first,
         last,
@@ -297,9 +297,10 @@ async fn write_backlog(
     let records = options.backlog_bytes.div_ceil(options.record_bytes());
     progress(&format!("writing {records} records before anybody reads"));
     let limits = WriteLimits { rate: None, records_max: Some(records) };
-    let backlog_meter = Arc::new(Meter::new(meter.run_of_backlog(), None));
+    let backlog_meter = Arc::new(Meter::new(meter.backlog_run_id(), None));
     let writers = Writers::start(cluster, options, topic, &backlog_meter, limits).await?;
-    let totals = wait_with_progress(writers.finish_unless(stop), "the backlog", progress).await;
+    let totals =
+        wait_with_progress(writers.finish_unless_stopped(stop), "the backlog", progress).await;
     if stop.has_begun() {
         return Err(Error::Interrupted);
     }

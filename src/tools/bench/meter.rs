@@ -136,7 +136,7 @@ impl Meter {
     }
 
     /// The run id in the records of the backlog, which are counted but not timed.
-    pub(super) fn run_of_backlog(&self) -> u32 {
+    pub(super) fn backlog_run_id(&self) -> u32 {
         self.run + 1
     }
 
@@ -164,7 +164,7 @@ impl Meter {
 
     /// Notes that a record that was due at `due_ns` has timed out. Its wait so far counts as its
     /// acknowledgement latency.
-    pub(super) fn gave_up(&self, due_ns: u64) {
+    pub(super) fn note_timed_out(&self, due_ns: u64) {
         let took_us = self.now_ns().saturating_sub(due_ns) / 1000;
         self.state.lock().acks.now.saturating_record(took_us);
     }
@@ -181,12 +181,12 @@ impl Meter {
     }
 
     /// Adds the time that a writer waited for a record to be due, or for capacity to send it.
-    pub(super) fn waited_to_send(&self, ns: u64) {
+    pub(super) fn add_send_wait(&self, ns: u64) {
         self.send_wait_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
     /// Adds the time that a reader waited for records.
-    pub(super) fn waited_to_read(&self, ns: u64) {
+    pub(super) fn add_read_wait(&self, ns: u64) {
         self.read_wait_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
@@ -224,7 +224,7 @@ impl Meter {
 
     /// Adds the latencies of the records that were in flight when the last second ended, at
     /// `end_ns`. It also extends each partition's time since its last acknowledgement to `end_ns`.
-    pub(super) fn record_remaining(&self, end_ns: u64) {
+    pub(super) fn end_measurement(&self, end_ns: u64) {
         let mut state = self.state.lock();
         let is_measured = state.warm_up.is_some();
         state.acks.end_second(is_measured);
@@ -299,8 +299,8 @@ mod tests {
         meter.acknowledged(0, 0);
         meter.acknowledged(1, 0);
         let end_ns = meter.now_ns() + 5_000_000_000;
-        meter.gave_up(0);
-        meter.record_remaining(end_ns);
+        meter.note_timed_out(0);
+        meter.end_measurement(end_ns);
         let latency_summary = meter.latency_summary();
         assert!(latency_summary.ack_gap_ms.is_some_and(|ms| ms >= 5_000.0), "{latency_summary:?}");
         assert!(

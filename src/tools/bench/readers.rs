@@ -87,7 +87,7 @@ impl Readers {
 
     /// Whether every group has read the `records` records of the backlog.
     pub(super) fn have_caught_up(&self, meter: &Meter, records: u64) -> bool {
-        self.groups.iter().all(|group| group.0.lock().records_of(meter.run_of_backlog()) >= records)
+        self.groups.iter().all(|group| group.0.lock().records_of(meter.backlog_run_id()) >= records)
     }
 
     /// Whether every group has read `records` records, including those of the backlog.
@@ -140,14 +140,14 @@ async fn read_until_stopped(
         let Some(batch) = batch else { return Ok(()) };
         if let Some((since_ns, before_ns)) = begun {
             let own_ns = consumer.taking_in_ns().saturating_sub(before_ns);
-            meter.waited_to_read((meter.now_ns() - since_ns).saturating_sub(own_ns));
+            meter.add_read_wait((meter.now_ns() - since_ns).saturating_sub(own_ns));
         }
         // A head is the header at the start of a value, which identifies the run and the record.
         let mut heads = Vec::new();
         let mut bytes = 0;
         for record in batch {
             let Some(value) = record?.value else { continue };
-            let is_ours = |run| run == meter.run || run == meter.run_of_backlog();
+            let is_ours = |run| run == meter.run || run == meter.backlog_run_id();
             let Some(head) = payload::head(&value).filter(|head| is_ours(head.run)) else {
                 continue;
             };

@@ -121,7 +121,7 @@ impl Writers {
     }
 
     /// As [`Self::finish`], but the writers send no more records once `stop` begins.
-    pub(super) async fn finish_unless(self, stop: &mut Shutdown) -> Totals {
+    pub(super) async fn finish_unless_stopped(self, stop: &mut Shutdown) -> Totals {
         let trigger = self.trigger.clone();
         let mut finishing = pin!(self.finish());
         tokio::select! {
@@ -207,7 +207,7 @@ impl Writer {
                     if due_ns > now_ns {
                         std::thread::sleep(Duration::from_nanos(due_ns - now_ns));
                         let before_ns = std::mem::replace(&mut now_ns, self.meter.now_ns());
-                        self.meter.waited_to_send(now_ns - before_ns);
+                        self.meter.add_send_wait(now_ns - before_ns);
                     }
                     due_ns
                 }
@@ -220,7 +220,7 @@ impl Writer {
             let sent = sending.as_mut().now_or_never().unwrap_or_else(|| {
                 let since_ns = self.meter.now_ns();
                 let sent = self.runtime.block_on(sending);
-                self.meter.waited_to_send(self.meter.now_ns() - since_ns);
+                self.meter.add_send_wait(self.meter.now_ns() - since_ns);
                 sent
             });
             let delivery = match sent {
@@ -232,7 +232,8 @@ impl Writer {
                 }
             };
             now_ns = self.meter.now_ns();
-            if self.meter.is_timed(number) && self.timing_queue.blocking_send((due_ns, delivery)).is_err()
+            if self.meter.is_timed(number)
+                && self.timing_queue.blocking_send((due_ns, delivery)).is_err()
             {
                 return;
             }
@@ -255,7 +256,7 @@ async fn time_deliveries(mut deliveries: mpsc::Receiver<(u64, Delivery)>, meter:
             Some((due_ns, result)) = open.next(), if !open.is_empty() => {
                 match result {
                     Ok(stored) => meter.acknowledged(stored.partition, due_ns),
-                    Err(ClientError::DeliveryTimeout { .. }) => meter.gave_up(due_ns),
+                    Err(ClientError::DeliveryTimeout { .. }) => meter.note_timed_out(due_ns),
                     // Other errors are not timed, because a quick failure must not count as a low
                     // latency. The producer counts the record as failed.
                     Err(_) => {}

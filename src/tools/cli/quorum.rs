@@ -208,7 +208,9 @@ impl Responses {
         let mut roles: BTreeMap<_, _> = self.racks.keys().map(|id| (*id, None)).collect_tree();
         if let Some(current_description) = self.current_description() {
             roles.extend(current_description.voters.iter().map(|member| (member.id, Some(VOTER))));
-            roles.extend(current_description.learners.iter().map(|member| (member.id, Some(LEARNER))));
+            roles.extend(
+                current_description.learners.iter().map(|member| (member.id, Some(LEARNER))),
+            );
         } else if let Some(view) = self.best_view() {
             roles.extend(view.voters.iter().map(|id| (*id, Some(VOTER))));
             roles.extend(view.learners.iter().map(|id| (*id, Some(LEARNER))));
@@ -218,7 +220,8 @@ impl Responses {
 
     fn quorum(&self) -> Quorum {
         let current_description = self.current_description();
-        let controller = current_description.and_then(|current_description| current_description.leader);
+        let controller =
+            current_description.and_then(|current_description| current_description.leader);
         let member_info = |id: NodeId| {
             let current_description = current_description?;
             current_description

@@ -316,7 +316,7 @@ fn run_test(args: &TortureArgs) -> Result<u8, Failure> {
         }
     }
     let options = args.options(faults, seed)?;
-    note(&format!("again: {}", options.again));
+    note(&format!("again: {}", options.repeat_command_line));
     let (check_results, rare_states) = block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let (trigger, stop) = shutdown::channel();
@@ -347,7 +347,7 @@ fn run_test(args: &TortureArgs) -> Result<u8, Failure> {
         report::summary(&check_results),
         args.untried_faults_line(&check_results),
         results.display(),
-        options.again
+        options.repeat_command_line
     ));
     Ok(exit_code(&check_results))
 }
@@ -470,7 +470,8 @@ impl TortureArgs {
         let must_do_all = !self.chores.is_empty();
         let chores = if must_do_all { &self.chores } else { Chore::value_variants() };
         let stall_max = Duration::from_secs(self.stall_max.unwrap_or(STALL_MAX_SECONDS_DEFAULT));
-        let follower_lag = Duration::from_secs(self.follower_lag.unwrap_or(FOLLOWER_LAG_SECONDS_DEFAULT));
+        let follower_lag =
+            Duration::from_secs(self.follower_lag.unwrap_or(FOLLOWER_LAG_SECONDS_DEFAULT));
         self.is_routine().then(|| Routine {
             chores: chores.to_vec(),
             must_do_all,
@@ -702,7 +703,7 @@ impl TortureArgs {
             librdkafka: false,
             seed,
             folder: std::path::absolute(folder)?,
-            again: self.inside.clone().unwrap_or_else(|| repeat_command(seed)),
+            repeat_command_line: self.inside.clone().unwrap_or_else(|| repeat_command(seed)),
             bounds: Bounds::default(),
         })
     }

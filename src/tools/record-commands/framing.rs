@@ -103,7 +103,14 @@ pub(crate) struct Frames<R> {
 
 impl<R: Read> Frames<R> {
     pub(crate) fn new(from: R, framing: Framing) -> Self {
-        Self { from, framing, buffer: BytesMut::new(), searched: 0, may_read: true, is_at_end: false }
+        Self {
+            from,
+            framing,
+            buffer: BytesMut::new(),
+            searched: 0,
+            may_read: true,
+            is_at_end: false,
+        }
     }
 
     /// Reads the next frame. Returns `None` at the end of the stream.

@@ -59,7 +59,7 @@ pub struct UnmergedSettings {
 
 impl CommandConfig {
     /// The settings file, if it was named on the command line and not by a variable.
-    pub(super) fn typed_file(&self) -> Option<String> {
+    pub(super) fn file_named_by_flag(&self) -> Option<String> {
         Some(self.command_config.as_ref()?.typed()?.display().to_string())
     }
 
@@ -113,7 +113,9 @@ impl UnmergedSettings {
     /// The names of the login variables that take effect. Each comes with a flag, which is set if
     /// the variable overrides or contradicts a login from the file or from `-X`.
     pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
-        let active = self.login_from_environment().filter(|(_, key, _)| last_value(&self.flags, &[key]).is_none());
+        let active = self
+            .login_from_environment()
+            .filter(|(_, key, _)| last_value(&self.flags, &[key]).is_none());
         let has_jaas = last_value(&self.file, &["sasl.jaas.config"]).is_some();
         let is_other_user = self.login_from_environment().any(|(_, key, value)| {
             key == "sasl.username"
@@ -134,7 +136,9 @@ impl UnmergedSettings {
 
     /// The name, setting key and value of each login variable that is set. They are ignored unless
     /// `security.protocol` is given, so that they do not affect a command for a plaintext cluster.
-    fn login_from_environment(&self) -> impl Iterator<Item = (&'static str, &'static str, String)> + use<> {
+    fn login_from_environment(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, &'static str, String)> + use<> {
         let is_secure =
             self.file.iter().chain(&self.flags).any(|(key, _)| key == "security.protocol");
         LOGIN_VARIABLES.into_iter().filter_map(move |(name, key)| {

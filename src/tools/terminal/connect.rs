@@ -87,7 +87,7 @@ impl ClusterArgs {
 impl Connect {
     /// Connects to the cluster, and warns if the bootstrap list also names other clusters.
     pub async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
-        let cluster = self.first_cluster().await?;
+        let cluster = self.first_responding_cluster().await?;
         if let Some(foreign) = Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT)).await
         {
             warn(&format!("{}; see purlin cluster health", foreign.cause));
@@ -96,7 +96,7 @@ impl Connect {
     }
 
     /// Reaches the cluster of the first address that responds.
-    pub async fn first_cluster(&self) -> Result<Arc<Cluster>, Failure> {
+    pub async fn first_responding_cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let context = self.loaded()?.selection.context.as_deref();
         Cluster::connect_with(self.options()?, self.security()?).await.map_err(
             |error| match error {
@@ -105,7 +105,7 @@ impl Connect {
                     cause,
                     "--command-config FILE, with the cluster's TLS and SASL settings",
                 ),
-                other => Failure::from(other).in_context(context),
+                other => Failure::from(other).with_context_advice(context),
             },
         )
     }
@@ -114,7 +114,7 @@ impl Connect {
     /// that is, so this names the context, and refuses a bootstrap list of several clusters.
     pub async fn cluster_to_change(&self) -> Result<Arc<Cluster>, Failure> {
         self.show_context()?;
-        let cluster = self.first_cluster().await?;
+        let cluster = self.first_responding_cluster().await?;
         if let Some(foreign) =
             Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT_BEFORE_CHANGE)).await
         {
@@ -146,7 +146,7 @@ impl Connect {
     pub fn typed_flags(&self) -> String {
         let bootstrap = self.bootstrap.as_ref().and_then(Sourced::typed);
         let context = self.context.typed();
-        let file = self.config.typed_file();
+        let file = self.config.file_named_by_flag();
         let flags =
             [("--context", context), ("-b", bootstrap), ("--command-config", file.as_ref())];
         let flags: String = flags

@@ -66,7 +66,7 @@ impl Failure {
     /// A context is a saved cluster address and login, so a command that uses one has a cluster
     /// already. This replaces the advice to create a first node with advice to start that cluster's
     /// nodes.
-    pub(super) fn in_context(self, context: Option<&str>) -> Self {
+    pub(super) fn with_context_advice(self, context: Option<&str>) -> Self {
         match (self, context) {
             (Self::Failed { cause, next: Some(next) }, Some(name)) if next == NO_NODE_ADVICE => {
                 Self::new(
@@ -83,7 +83,7 @@ impl Failure {
 
     /// Appends the `flags` that chose the cluster, if the message suggests a `purlin mirror`
     /// command without them.
-    pub fn on_cluster(mut self, flags: &str) -> Self {
+    pub fn with_cluster_flags_hint(mut self, flags: &str) -> Self {
         if let Self::Failed { cause, next } = &mut self {
             let last = next.as_mut().unwrap_or(cause);
             if last.contains("purlin mirror ") && !last.contains(flags) {

@@ -162,7 +162,7 @@ pub struct Options {
     /// The directory for the results. It is created, or cleared of an earlier run's results.
     pub folder: PathBuf,
     /// The command line that repeats the run, as the report shows it.
-    pub again: String,
+    pub repeat_command_line: String,
     /// The time limits that the cluster must meet.
     pub bounds: Bounds,
 }
@@ -331,7 +331,11 @@ fn sets_default_replication_factor(target: &Target) -> bool {
 }
 
 /// Prepares the runner through which workloads and chores run `purlin` commands on the cluster.
-fn command_runner(options: &Options, test_cluster: &TestCluster, is_mirrored: bool) -> CommandRunner {
+fn command_runner(
+    options: &Options,
+    test_cluster: &TestCluster,
+    is_mirrored: bool,
+) -> CommandRunner {
     let nodes: Vec<NodeId> = test_cluster.nodes.iter().map(|node| NodeId(node.id)).collect();
     CommandRunner {
         binary: test_cluster.binary().to_owned(),
@@ -388,8 +392,11 @@ fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     for name in RESULTS.iter().map(|name| folder.join(name)).filter(|name| name.exists()) {
         std::fs::remove_file(name).map_err(failed)?;
     }
-    std::fs::write(folder.join(RUN_FILE), format!("{RUN_FILE_FIRST_LINE}\n{}\n", options.again))
-        .map_err(failed)
+    std::fs::write(
+        folder.join(RUN_FILE),
+        format!("{RUN_FILE_FIRST_LINE}\n{}\n", options.repeat_command_line),
+    )
+    .map_err(failed)
 }
 
 fn cluster_plan(
@@ -552,7 +559,12 @@ const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(120);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Waits for the end of a run that injects no faults, and reports progress.
-async fn wait_without_faults(world: &World, until: Instant, mut stop: Shutdown, progress: &mut impl FnMut(&str)) {
+async fn wait_without_faults(
+    world: &World,
+    until: Instant,
+    mut stop: Shutdown,
+    progress: &mut impl FnMut(&str),
+) {
     while Instant::now() < until && !stop.has_begun() && !world.recorder.is_full() {
         let left = until.saturating_duration_since(Instant::now());
         tokio::select! {
@@ -580,7 +592,7 @@ fn describe_setup(options: &Options, world: &World) -> Setup {
     let faults = faults.chain(options.scenarios.iter().map(|scenario| scenario.name()));
     let chores = options.routine.iter().flat_map(|routine| &routine.chores);
     let mut setup = Setup {
-        command: options.again.clone(),
+        command: options.repeat_command_line.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_ms: SystemClock.now().0 - world.recorder.elapsed_ms(),
         workloads: world.workload_names(),

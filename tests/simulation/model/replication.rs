@@ -208,7 +208,7 @@ fn on_response(
     let node = world.node(to);
     let Some(replica) = node.replica() else { return };
     if let FetchPayload::Records { high_watermark, records } = payload
-        && fast_path::continues(replica, epoch, fetch_offset, Offset::ZERO)
+        && fast_path::can_extend(replica, epoch, fetch_offset, Offset::ZERO)
     {
         let storage = &mut world.node_mut(to).storage;
         records.iter().for_each(|(epoch, value)| storage.append(*epoch, *value));

@@ -184,7 +184,7 @@ impl Node {
 
     /// Passes the reconciler's orders to the fetchers.
     fn direct_fetchers(&mut self, broker_epoch: BrokerEpoch) {
-        for order in self.host.iter().flat_map(Host::fetch_orders) {
+        for order in self.host.iter().flat_map(Host::take_fetch_orders) {
             match order {
                 FetchOrder::Follow(partition, leader, epoch) => {
                     for (_, core) in self.cores.iter_mut().filter(|(other, _)| **other != leader) {

@@ -225,7 +225,7 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
         librdkafka: false,
         seed: crate::seed::get(1),
         folder: folder.path().join("results"),
-        again: "tests/tier kafka-power-loss".to_owned(),
+        repeat_command_line: "tests/tier kafka-power-loss".to_owned(),
         bounds: Bounds::default(),
     };
     let (trigger, stop) = shutdown::channel();

@@ -59,7 +59,7 @@ static ELAPSED_ORIGIN: LazyLock<Duration> = LazyLock::new(since_boot);
 
 /// The monotonic time. If this process tracks its pauses, their duration is left out.
 fn now_without_pauses() -> Instant {
-    running::watched_now().unwrap_or_else(Instant::now)
+    running::now_without_pauses().unwrap_or_else(Instant::now)
 }
 
 /// The time since boot. Unlike `Instant`, it advances while the machine is suspended.
@@ -90,8 +90,7 @@ impl Clock for SystemClock {
     }
 
     fn elapsed_ms(&self) -> i64 {
-        i64::try_from(since_boot().saturating_sub(*ELAPSED_ORIGIN).as_millis())
-            .unwrap_or(i64::MAX)
+        i64::try_from(since_boot().saturating_sub(*ELAPSED_ORIGIN).as_millis()).unwrap_or(i64::MAX)
     }
 }
 

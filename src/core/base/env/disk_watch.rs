@@ -41,7 +41,7 @@ pub struct Sample {
 }
 
 impl Activity {
-    pub fn observed_by(observer: Arc<dyn SyncObserver>) -> Self {
+    pub fn with_sync_observer(observer: Arc<dyn SyncObserver>) -> Self {
         Self(Mutex::default(), Some(observer))
     }
 
@@ -58,7 +58,11 @@ impl Activity {
         Sample { slowest: finished.slowest.max(oldest), ..finished }
     }
 
-    fn track_sync<T>(&self, scope: &'static str, sync: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn track_sync<T>(
+        &self,
+        scope: &'static str,
+        sync: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
         let start = RunningInstant::now();
         let result = self.track(sync);
         if let Some(observer) = &self.1 {

@@ -148,7 +148,7 @@ impl RepollWaker {
 
     /// Ends the poll that `begin` started, and passes later wake-ups on to the task. Returns
     /// `false` if the task was woken since `begin`, and so must poll again.
-    pub fn can_sleep(&self, cx: &Context<'_>) -> bool {
+    pub fn try_sleep(&self, cx: &Context<'_>) -> bool {
         self.0.parked.lock().task = Some(cx.waker().clone());
         !self.0.is_woken.load(SeqCst)
     }
@@ -170,7 +170,7 @@ pub async fn repolled<F: Future>(mut future: Pin<&mut F>) -> F::Output {
             for _ in 0..CONSECUTIVE_POLLS_MAX {
                 signal.begin();
                 let poll = future.as_mut().poll(&mut Context::from_waker(&waker));
-                if poll.is_ready() || signal.can_sleep(cx) {
+                if poll.is_ready() || signal.try_sleep(cx) {
                     return poll;
                 }
             }
@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn only_later_or_endless_wakeups_reach_the_task() {
-        for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, CONSECUTIVE_POLLS_MAX, true)]
+        for (wakes, polls, is_rescheduled) in
+            [(0, 1, false), (2, 3, false), (99, CONSECUTIVE_POLLS_MAX, true)]
         {
             let task = RepollWaker::default();
             let wakers = RefCell::new(Vec::new());
@@ -215,7 +216,7 @@ mod tests {
     fn parked() -> (RepollWaker, RepollWaker) {
         let task = RepollWaker::default();
         let scheduler = RepollWaker::default();
-        assert!(task.can_sleep(&Context::from_waker(&scheduler.waker())));
+        assert!(task.try_sleep(&Context::from_waker(&scheduler.waker())));
         (task, scheduler)
     }
 

@@ -88,7 +88,7 @@ impl RunningInstant {
     /// which tests can control.
     #[must_use]
     pub fn now() -> Self {
-        Self(watched_now().unwrap_or_else(|| tokio::time::Instant::now().into_std()))
+        Self(now_without_pauses().unwrap_or_else(|| tokio::time::Instant::now().into_std()))
     }
 
     #[must_use]
@@ -125,7 +125,7 @@ pub(super) fn origin() -> Option<Instant> {
 }
 
 /// The monotonic time less all pauses, or `None` before `watch_for_pauses` is called.
-pub(super) fn watched_now() -> Option<Instant> {
+pub(super) fn now_without_pauses() -> Option<Instant> {
     let origin = origin()?;
     Some(origin + Duration::from_nanos(TICKS.running_ns(|| ns_since(origin))))
 }
@@ -155,10 +155,17 @@ mod tests {
     fn a_long_wait_counts_in_full_and_a_pause_as_one_gap() {
         let ticks = Ticks::new();
         (0..=100).for_each(|step| ticks.tick(step * COUNTED_PAUSE_NS_MAX));
-        assert_eq!(ticks.running_ns(|| 100 * COUNTED_PAUSE_NS_MAX + 7), 100 * COUNTED_PAUSE_NS_MAX + 7);
+        assert_eq!(
+            ticks.running_ns(|| 100 * COUNTED_PAUSE_NS_MAX + 7),
+            100 * COUNTED_PAUSE_NS_MAX + 7
+        );
 
         let resumed_ns = 5_000 * COUNTED_PAUSE_NS_MAX;
-        assert_eq!(ticks.running_ns(|| resumed_ns), 101 * COUNTED_PAUSE_NS_MAX, "before the next tick");
+        assert_eq!(
+            ticks.running_ns(|| resumed_ns),
+            101 * COUNTED_PAUSE_NS_MAX,
+            "before the next tick"
+        );
         ticks.tick(resumed_ns);
         assert_eq!(ticks.running_ns(|| resumed_ns + 7), 101 * COUNTED_PAUSE_NS_MAX + 7);
     }

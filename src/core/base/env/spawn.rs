@@ -28,7 +28,7 @@ thread_local! {
     static CAN_HAND_OVER: Cell<bool> = const { Cell::new(false) };
     /// The number of calls of [`in_place`] on this thread.
     static IN_PLACE_CALLS: Cell<u64> = const { Cell::new(0) };
-    /// Whether [`keep_on_this_thread`] was called.
+    /// Whether [`run_blocking_work_inline`] was called.
     static RUNS_BLOCKING_WORK_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -153,7 +153,7 @@ async fn blocking_dyn(
 }
 
 /// Makes [`blocking`] run its work on this thread from now on, so that a simulation is repeatable.
-pub fn keep_on_this_thread() {
+pub fn run_blocking_work_inline() {
     RUNS_BLOCKING_WORK_INLINE.set(true);
 }
 

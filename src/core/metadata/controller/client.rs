@@ -174,7 +174,7 @@ impl ControllerClient {
             }
         };
         if let Err(error) = connected {
-            self.contacts.failed(raft_id(node), &address, &error);
+            self.contacts.note_failed_call(raft_id(node), &address, &error);
             purlin_base::debug!(%node, %error, "the controller can't be reached");
             return Err(unreachable_error());
         }

@@ -23,7 +23,7 @@ use super::super::ownership::{Probe, Process, Registrations};
 use super::super::peers::Peers;
 use super::super::raft::{Contacts, node_id};
 use super::super::session_lease::own_session_reduction_ms;
-use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
+use super::super::state::plan::{plan_elections_after_growth, plan_preferred_leaders};
 use super::super::state::proposal::{Extension, Proposal};
 use super::super::state::{
     Broker, ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, Refusal,
@@ -89,7 +89,7 @@ pub(super) struct EventLoop {
     pub(super) options: ControllerOptions,
     pub(super) messages: mpsc::Receiver<Message>,
     /// Whether this process has been the controller before.
-    pub(super) has_led: bool,
+    pub(super) has_been_controller: bool,
 }
 
 /// Why a term's work ended.
@@ -177,7 +177,7 @@ impl EventLoop {
         let mut changes = self.proposer.publisher.subscribe();
         let Some((image, _)) = changes.next().await else { return StopReason::EngineStopped };
         let mut term_state = TermState::new(self, &image);
-        self.has_led = true;
+        self.has_been_controller = true;
         let mut ticks = coalesced_timer::interval(Duration::from_millis(self.options.heartbeat_ms));
         // A node without a transport gets no heartbeats, so it must not expire sessions.
         let sees_disconnections = self.peers.disconnections().is_some();
@@ -298,7 +298,7 @@ impl TermState {
             repeat_ms: CONTROL_CALL_MS_MAX,
         };
         let predecessor = event_loop.contacts.take_predecessor();
-        let is_after_outage = predecessor.is_none() && !event_loop.has_led;
+        let is_after_outage = predecessor.is_none() && !event_loop.has_been_controller;
         let mut this = Self {
             proposer: Arc::clone(&event_loop.proposer),
             peers: Arc::clone(&event_loop.peers),
@@ -331,7 +331,8 @@ impl TermState {
             // since it was last heard from. Only that much of the session has certainly elapsed, so
             // the reduction is no larger.
             let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
-            this.liveness.shorten(predecessor, reduction_ms.min(silence.as_millis() as u64));
+            this.liveness
+                .shorten_session(predecessor, reduction_ms.min(silence.as_millis() as u64));
         }
         // A broker that died with the last controller gets a fresh session like all others. Probing
         // each broker once finds it before that session ends.
@@ -497,7 +498,7 @@ impl TermState {
     fn on_applied(&mut self, image: &Arc<Image>, delta: &Delta) {
         let before = std::mem::replace(&mut self.image, Arc::clone(image));
         if self.auto_leader_rebalance {
-            self.elect_preferred(plan_grown_leaders(before.state(), image.state(), delta));
+            self.elect_preferred(plan_elections_after_growth(before.state(), image.state(), delta));
         }
         for id in &delta.brokers {
             match image.broker(*id) {
@@ -586,7 +587,9 @@ impl TermState {
             let demoted = self.fitness.demotes(image.state(), node);
             if demoted != broker.in_controlled_shutdown {
                 purlin_base::info!(%node, demoted, "the disk condition of a broker changed");
-                self.edit_fencing_change(node, broker.epoch, |change| change.in_controlled_shutdown = demoted);
+                self.edit_fencing_change(node, broker.epoch, |change| {
+                    change.in_controlled_shutdown = demoted
+                });
                 self.propose_fencing();
             }
         }
@@ -608,7 +611,7 @@ impl TermState {
         let now_ms = self.now_ms();
         let voters: Vec<NodeId> =
             self.proposer.raft.membership().voter_ids().map(node_id).collect();
-        self.links.note_missed(self.liveness.check_voters(now_ms, &voters));
+        self.links.note_missed(self.liveness.note_overdue_voters(now_ms, &voters));
         self.step(Input::Tick);
         if self.unconfirmed.is_waiting() && now_ms >= self.session_ms {
             self.fence_unconfirmed();

@@ -38,7 +38,8 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time limit of `Handovers::prepare`, including its waits for the commit lock.
-const PREPARE_TIMEOUT: Duration = Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
+const PREPARE_TIMEOUT: Duration =
+    Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
 /// For this long, a preferred election is tried again for the leaders that did not move.
 const ELECTION_RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// The pause before another attempt to move the remaining leaders.
@@ -322,7 +323,10 @@ pub(super) async fn elect_preferred(
 /// Goes through the elections that were refused because the preferred replica was not available. If
 /// that replica leads by now, the result is changed to a success. Returns those of the other
 /// partitions that are worth another attempt.
-fn settle_results_and_list_retries(state: &State, results: &mut [ElectionResult]) -> Vec<(String, PartitionIndex)> {
+fn settle_results_and_list_retries(
+    state: &State,
+    results: &mut [ElectionResult],
+) -> Vec<(String, PartitionIndex)> {
     let mut unmoved = Vec::new();
     for ElectionResult { topic, partition, outcome } in results {
         let kind = outcome.as_ref().err().map(|refusal| refusal.kind);

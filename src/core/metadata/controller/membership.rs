@@ -134,7 +134,7 @@ impl View {
     /// Finds a voter that should pass its vote to a learner, because the learner's rack has at
     /// least two votes fewer. Returns the voter and the learner. The leader is never chosen,
     /// because a rack with at least two votes always has another voter to give one up.
-    fn uneven_pair(&self, voters: &BTreeSet<u64>) -> Option<(u64, u64)> {
+    fn vote_move_to_balance_racks(&self, voters: &BTreeSet<u64>) -> Option<(u64, u64)> {
         let votes = |id: &u64| (self.votes_in_rack(voters, *id), *id);
         let (most, from) = voters.iter().filter(|id| **id != self.local_id).map(votes).max()?;
         let spares = self.members.keys().filter(|id| self.is_spare(voters, **id));
@@ -143,7 +143,7 @@ impl View {
     }
 
     /// Counts these nodes as dead, unless they have returned since they were found silent.
-    pub(crate) fn with_silent(mut self, silent: impl IntoIterator<Item = u64>) -> Self {
+    pub(crate) fn with_silent_as_dead(mut self, silent: impl IntoIterator<Item = u64>) -> Self {
         for id in silent {
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.dead |= !node.alive;
@@ -245,7 +245,7 @@ fn spread_over_racks(view: &View, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64
     if !all_healthy || Mutant::VotesStayInOneRack.is_active() {
         return None;
     }
-    view.uneven_pair(voters).map(|(from, to)| with_vote_moved(voters, from, to))
+    view.vote_move_to_balance_racks(voters).map(|(from, to)| with_vote_moved(voters, from, to))
 }
 
 /// Builds the view from this leader's Raft metrics and the applied state.
@@ -306,7 +306,7 @@ pub(super) async fn maintain(
         let membership_guard = proposer.membership_lock.lock().await;
         let image = proposer.publisher.image();
         let view = cluster_view(proposer, image.state(), validator.configured_voters)
-            .with_silent(silent.borrow().iter().copied().map(raft_id));
+            .with_silent_as_dead(silent.borrow().iter().copied().map(raft_id));
         match next_change(&view) {
             Some(Change::Remove(ids)) if !ids.contains(&raft_id(proposer.node_id)) => {
                 await_removal_replicated(proposer, &ids).await;
@@ -556,7 +556,7 @@ mod tests {
     pub(super) fn settle(view: &mut View, silent: &[u64]) -> Vec<u64> {
         view.nodes.iter_mut().for_each(|(id, node)| node.alive = !silent.contains(id));
         for _ in 0..10 {
-            match next_change(&view.clone().with_silent(silent.iter().copied())) {
+            match next_change(&view.clone().with_silent_as_dead(silent.iter().copied())) {
                 Some(Change::Voters(voters)) => view.voters = vec![voters],
                 Some(other) => panic!("{other:?}"),
                 None => return view.voters[0].iter().copied().collect(),
@@ -568,7 +568,7 @@ mod tests {
     #[test]
     fn a_silent_voter_is_succeeded_in_its_own_rack_unless_it_has_returned() {
         let mut racked = in_racks(view(5, &[1, 2, 3], 3), "abcdc");
-        assert_eq!(next_change(&racked.clone().with_silent([3])), None);
+        assert_eq!(next_change(&racked.clone().with_silent_as_dead([3])), None);
         assert_eq!(settle(&mut racked, &[3]), [1, 2, 5]);
     }
 

@@ -153,7 +153,7 @@ impl Proposer {
     /// response.
     fn has_quorum_contact(&self) -> bool {
         let silence_max = Duration::from_millis(self.quorum_silence_ms_max);
-        self.raft.quorum_silence().is_none_or(|silence| silence <= silence_max)
+        self.raft.time_since_quorum_ack().is_none_or(|silence| silence <= silence_max)
     }
 
     /// Confirms with a majority that this node led the group at most `age_max` ago. Callers share

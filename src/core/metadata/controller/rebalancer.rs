@@ -105,7 +105,7 @@ impl Rebalancer {
                 continue;
             }
             let automatic =
-                image.state().rebalancing().starts_on_join(self.auto_setting(image.state()))
+                image.state().rebalancing().starts_on_join(self.auto_enable_setting(image.state()))
                     && !is_rebuilding(&self.healing.lock().down);
             match driver.next(now_ms, image.state(), automatic) {
                 Action::Wait => {}
@@ -146,7 +146,7 @@ impl Rebalancer {
 
     /// The configured value of the setting that enables automatic rebalances, or `None` if it is
     /// not set.
-    fn auto_setting(&self, state: &State) -> Option<bool> {
+    fn auto_enable_setting(&self, state: &State) -> Option<bool> {
         let statics = self.statics();
         REBALANCE_AUTO_ENABLE.given(&defaults::layers(state, self.proposer.node_id, &statics))
     }
@@ -201,7 +201,10 @@ impl Rebalancer {
     }
 
     /// Collects the sizes, then runs `work` off the async threads.
-    async fn compute_from_sizes<T: Send + 'static>(&self, work: fn(&State, &Sizes) -> T) -> Option<T> {
+    async fn compute_from_sizes<T: Send + 'static>(
+        &self,
+        work: fn(&State, &Sizes) -> T,
+    ) -> Option<T> {
         let reports = self.size_reports().await;
         let image = self.proposer.publisher.image();
         spawn::blocking("rebalance plan", move || {
@@ -242,7 +245,7 @@ impl Rebalancer {
         let state = image.state();
         match query {
             Query::Status => {
-                let mut status = state.rebalance_status(self.auto_setting(state));
+                let mut status = state.rebalance_status(self.auto_enable_setting(state));
                 status.healing = self.healing_status();
                 Reply::Status(status)
             }

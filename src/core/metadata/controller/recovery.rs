@@ -87,12 +87,13 @@ impl RecoveryElector {
             partitions.iter().map(|(topic, index)| (topic.as_str(), *index)).collect_tree()
         });
         let image = self.proposer.publisher.image();
-        let forced =
-            self.recovery.lock().forced(image.state(), self.clock.now(), |topic, index| {
-                named.as_ref().is_none_or(|named| named.contains(&(topic, index)))
-            });
-        let elected = match forced {
-            Some(forced) => self.propose(forced).await?,
+        let forced_elections = self.recovery.lock().forced_elections(
+            image.state(),
+            self.clock.now(),
+            |topic, index| named.as_ref().is_none_or(|named| named.contains(&(topic, index))),
+        );
+        let elected = match forced_elections {
+            Some(forced_elections) => self.propose(forced_elections).await?,
             None => Vec::new(),
         };
         let covers_all_partitions = named.is_none();
@@ -187,7 +188,7 @@ impl RecoveryElector {
                 probes.push(async {
                     if let ProbeResponse::Responds(process) = peers.probe(&broker.rpc).await {
                         let now_ms = self.now_ms();
-                        self.recovery.lock().probed(
+                        self.recovery.lock().note_probe_result(
                             now_ms,
                             image.state(),
                             broker.id,

@@ -83,7 +83,7 @@ impl Service {
             peers,
             options,
             messages,
-            has_led: false,
+            has_been_controller: false,
         };
         spawn::spawn("controller", task.run());
         let confirmation_age_max =

@@ -55,7 +55,8 @@ impl<'a> HandoverClient<'a> {
     /// result.
     pub fn pass_on(self, transfers: Vec<Transfer>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if let Err(error) = self.channel.commit(ControlCall::PassOn(transfers), CONTROL_CALL_TIMEOUT).await
+            if let Err(error) =
+                self.channel.commit(ControlCall::PassOn(transfers), CONTROL_CALL_TIMEOUT).await
             {
                 purlin_base::debug!(%error, "leaderships were not passed on");
                 sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
@@ -121,9 +122,11 @@ impl<'a> HandoverClient<'a> {
             if self.proposer.leads() {
                 // A failure is ignored: the node stops anyway, and the other voters then elect a
                 // controller.
-                let _ =
-                    timeout(CONTROL_CALL_TIMEOUT, succession.transfer_leadership(SuccessorCriteria::Survivor))
-                        .await;
+                let _ = timeout(
+                    CONTROL_CALL_TIMEOUT,
+                    succession.transfer_leadership(SuccessorCriteria::Survivor),
+                )
+                .await;
             }
         })
     }

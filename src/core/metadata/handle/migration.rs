@@ -117,11 +117,11 @@ pub async fn query_version(
     else {
         return None;
     };
-    version_in(&results.into_iter().next()?.err()?.message)
+    parse_version_from_refusal(&results.into_iter().next()?.err()?.message)
 }
 
 /// A request to lower the metadata version to 0, which is sent only for the text of its refusal.
-fn lowering() -> UpdateFeatures {
+fn lowering_request() -> UpdateFeatures {
     UpdateFeatures { validate_only: true, ..features::finalize(MetadataVersion(0)) }
 }
 
@@ -130,12 +130,12 @@ async fn request_lowering(
     node: NodeId,
     address: &str,
 ) -> Option<ControlResponse> {
-    let call = wire::pack(&ControlCall::Propose(Command::UpdateFeatures(lowering())));
+    let call = wire::pack(&ControlCall::Propose(Command::UpdateFeatures(lowering_request())));
     wire::unpack(&peers.control(node, address, call, CALL_TIMEOUT).await.ok()?).ok()
 }
 
 /// Parses the current metadata version out of the refusal to lower it.
-fn version_in(refusal: &str) -> Option<MetadataVersion> {
+fn parse_version_from_refusal(refusal: &str) -> Option<MetadataVersion> {
     let level = refusal
         .strip_prefix("metadata version ")?
         .strip_suffix(" is final and cannot be lowered")?;

@@ -139,7 +139,7 @@ impl Liveness {
     /// Returns the voters whose heartbeats are overdue. If that is most of them, sessions do not
     /// expire for a while: this controller's own port may be closed, and fencing the others would
     /// shrink every ISR to this node just before it resigns.
-    pub(crate) fn check_voters(&mut self, now_ms: u64, voters: &[NodeId]) -> Vec<NodeId> {
+    pub(crate) fn note_overdue_voters(&mut self, now_ms: u64, voters: &[NodeId]) -> Vec<NodeId> {
         let is_missed = |(node, age_ms): &(NodeId, u64)| {
             *age_ms >= self.config.session_ms / 2 && voters.contains(node)
         };
@@ -152,7 +152,8 @@ impl Liveness {
     }
 
     fn rules(&self) -> ExpiryRules {
-        let is_recent = |since_ms| self.last_input_ms.saturating_sub(since_ms) < FENCING_HOLD_MS_MAX;
+        let is_recent =
+            |since_ms| self.last_input_ms.saturating_sub(since_ms) < FENCING_HOLD_MS_MAX;
         ExpiryRules {
             config: self.config,
             suspends_expiry: self.voters_missed_since_ms.is_some_and(is_recent),
@@ -161,7 +162,7 @@ impl Liveness {
 
     /// Shortens a broker's session by `shortened_by_ms`, until its next heartbeat. This is for the
     /// previous controller, which gave itself a shorter lease than other brokers get.
-    pub(crate) fn shorten(&mut self, node_id: NodeId, shortened_by_ms: u64) {
+    pub(crate) fn shorten_session(&mut self, node_id: NodeId, shortened_by_ms: u64) {
         if let Some(session) = self.session(node_id) {
             session.shortened_by_ms = shortened_by_ms;
         }

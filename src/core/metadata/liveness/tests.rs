@@ -79,8 +79,8 @@ fn trap_11_liveness_every_broker_has_a_whole_session_in_a_new_term() {
 #[test]
 fn the_previous_controller_has_a_shorter_session_until_it_sends_a_heartbeat() {
     let mut liveness = term(vec![view(1, 7, false), view(2, 8, false)]);
-    liveness.shorten(NodeId(1), 300);
-    liveness.shorten(NodeId(2), 300);
+    liveness.shorten_session(NodeId(1), 300);
+    liveness.shorten_session(NodeId(2), 300);
     assert_eq!(liveness.step(5_000, Input::Heartbeat(beat(1, 7))), []);
     let silent = fence(2, 8, FenceReason::SessionExpired);
     assert_eq!(ticks(&mut liveness, 5_000, 5_900), [(5_700, silent)]);
@@ -243,7 +243,7 @@ fn sessions_do_not_expire_at_once_while_most_voters_are_missed() {
     let mut fenced = Vec::new();
     for now_ms in (5_100..20_000).step_by(100) {
         liveness.step(now_ms, Input::Heartbeat(beat(1, 1)));
-        let missed = liveness.check_voters(now_ms, &voters);
+        let missed = liveness.note_overdue_voters(now_ms, &voters);
         assert_eq!(missed.len(), if now_ms < 5_500 { 0 } else { 2 });
         let probed = Input::Probed {
             node_id: NodeId(2),

@@ -50,7 +50,7 @@ impl Voter {
     pub(super) async fn campaign(&self) {
         let mut attempts = Attempts::default();
         // A release ends the lease of a leader that has resigned, so this member may stand sooner.
-        let mut releases = self.raft.releases();
+        let mut release_changes = self.raft.release_changes();
         loop {
             let remaining = self.time_until_election(attempts.elections);
             if remaining == Some(Duration::ZERO) {
@@ -72,7 +72,7 @@ impl Voter {
                 .map_or_else(|| coalesced_timer::sleep(check_interval), sleep);
             tokio::select! {
                 () = pause => {}
-                _ = releases.changed() => {}
+                _ = release_changes.changed() => {}
             }
         }
     }
@@ -135,8 +135,10 @@ impl Voter {
         // another candidate or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);
         if !campaigns || busy || !is_due() {
-            return sleep(with_backoff(POLL_PAUSE, attempts.polls - 1).min(self.timing().lease() / 2))
-                .await;
+            return sleep(
+                with_backoff(POLL_PAUSE, attempts.polls - 1).min(self.timing().lease() / 2),
+            )
+            .await;
         }
         let after_loss = outcome == PreVoteOutcome::CampaignAfterLoss;
         if after_loss {
@@ -159,7 +161,7 @@ impl Voter {
             purlin_base::info!("no controller responds; standing for election");
         }
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, poll) {
-            self.raft.adopt(highest).await;
+            self.raft.raise_own_vote(highest).await;
         }
         // Terms are skipped if necessary, so that a rolled-back member does not reuse one.
         self.skip_terms(rules::misses_a_term(self.id, &self.voters(), poll)).await;

@@ -57,12 +57,12 @@ pub(super) fn replace(
     magic: Magic,
     payload: &[u8],
 ) -> io::Result<()> {
-    replace_with(disk, dir, name, [&header(magic, payload), payload])
+    replace_without_header(disk, dir, name, [&header(magic, payload), payload])
 }
 
 /// As [`replace`], but writes `head` and `rest` as they are. It adds no header, so the content must
 /// have its own checksums.
-pub(super) fn replace_with(
+pub(super) fn replace_without_header(
     disk: &dyn Disk,
     dir: &Path,
     name: &str,

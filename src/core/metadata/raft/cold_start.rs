@@ -49,7 +49,7 @@ pub(super) fn request() -> VoteRequest {
 
 /// The probe that asks whether a member is in a cold start that follows a clean stop. It too is
 /// sent as a vote request for term 0, and a granted vote means yes.
-pub(super) fn stop_request() -> VoteRequest {
+pub(super) fn clean_stop_probe() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 2), None)
 }
 
@@ -103,7 +103,7 @@ impl ColdStart {
         });
     }
 
-    pub(super) fn remember_serving(&self, nodes: impl Iterator<Item = u64>) {
+    pub(super) fn remember_alive_nodes(&self, nodes: impl Iterator<Item = u64>) {
         self.serving.get_or_init(|| nodes.collect_tree());
     }
 
@@ -200,7 +200,10 @@ async fn poll_members(
     if voter.cold_start.stop().is_some() {
         member_responses.stopped_cleanly.insert(voter.id);
         for id in poll.keys() {
-            if voter.probe(*id, stop_request()).await.is_some_and(|response| response.vote_granted)
+            if voter
+                .probe(*id, clean_stop_probe())
+                .await
+                .is_some_and(|response| response.vote_granted)
             {
                 member_responses.stopped_cleanly.insert(*id);
             }

@@ -49,7 +49,7 @@ pub(crate) struct Raft {
     changes: watch::Receiver<()>,
     /// A `Release` is a leader's announcement that it has given up its role, which ends its lease.
     /// This holds the latest one.
-    released: watch::Sender<Option<Release>>,
+    last_release: watch::Sender<Option<Release>>,
 }
 
 impl Deref for Raft {
@@ -135,8 +135,14 @@ impl Raft {
         let engine = Engine::new(raft_id(options.node_id), config, network, log, machine).await;
         let engine = engine.map_err(|error| error.to_string())?;
         let changes = spawn_role_change_filter(&engine);
-        let released = watch::Sender::new(None);
-        Ok(Self { engine, timing: options.timing, vote_lock: Arc::default(), changes, released })
+        let last_release = watch::Sender::new(None);
+        Ok(Self {
+            engine,
+            timing: options.timing,
+            vote_lock: Arc::default(),
+            changes,
+            last_release,
+        })
     }
 
     /// Everything that the engine last reported.
@@ -175,7 +181,7 @@ impl Raft {
         deprecated,
         reason = "an instant would age during a sync, when the engine reads no acknowledgements"
     )]
-    pub(crate) fn quorum_silence(&self) -> Option<Duration> {
+    pub(crate) fn time_since_quorum_ack(&self) -> Option<Duration> {
         let silent_ms = self.engine.data_metrics().borrow_watched().millis_since_quorum_ack;
         silent_ms.map(Duration::from_millis)
     }
@@ -185,7 +191,7 @@ impl Raft {
     pub(crate) async fn await_first_quorum(&self) {
         let mut metrics = self.engine.metrics();
         while self.roles().state == ServerState::Leader
-            && self.quorum_silence().is_none()
+            && self.time_since_quorum_ack().is_none()
             && metrics.changed().await.is_ok()
         {}
     }
@@ -231,17 +237,17 @@ impl Raft {
     /// Records a leader's announcement that it has given up its role. That ends its lease, so this
     /// member may vote for a successor at once.
     pub(super) fn release(&self, release: Release) {
-        self.released.send_replace(Some(release));
+        self.last_release.send_replace(Some(release));
     }
 
     /// The last announcement that `release` has recorded.
-    pub(super) fn released(&self) -> Option<Release> {
-        *self.released.borrow()
+    pub(super) fn last_release(&self) -> Option<Release> {
+        *self.last_release.borrow()
     }
 
     /// Signals each later [`Self::release`].
-    pub(super) fn releases(&self) -> watch::Receiver<Option<Release>> {
-        self.released.subscribe()
+    pub(super) fn release_changes(&self) -> watch::Receiver<Option<Release>> {
+        self.last_release.subscribe()
     }
 
     /// Responds to a candidate, once the vote is durable.
@@ -256,7 +262,7 @@ impl Raft {
     /// it stands. The lease and the log comparison are bypassed. Otherwise a late append from the
     /// old leader could make openraft refuse the vote, and the candidate would stand in too low a
     /// term.
-    pub(super) async fn adopt(&self, vote: Vote) {
+    pub(super) async fn raise_own_vote(&self, vote: Vote) {
         // The request claims the longest possible log, so that it passes the log comparison. That
         // elects nobody, because no candidate gets the response.
         let longest = log_id(u64::MAX, u64::MAX, u64::MAX);
@@ -272,10 +278,10 @@ impl Raft {
         lease: Option<Duration>,
     ) -> Result<VoteResponse, RaftError<TypeConfig>> {
         let _guard = self.vote_lock.write().await;
-        let released = self.released();
+        let last_release = self.last_release();
         let expired = self.engine.with_raft_state(move |state| {
             let vote = *state.vote_ref();
-            let lease = lease.filter(|_| !released.is_some_and(|release| release.ends(vote)));
+            let lease = lease.filter(|_| !last_release.is_some_and(|release| release.ends(vote)));
             let age = state.vote_last_modified().map(|at| at.elapsed());
             let is_leased = age.zip(lease).is_some_and(|(age, lease)| age <= lease);
             (!is_leased).then_some(vote)

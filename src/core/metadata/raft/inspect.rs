@@ -81,7 +81,7 @@ impl Inspection {
         let mut newest = None;
         let names = checked_file::list(disk, dir).map_err(Error::io(dir))?;
         for name in names.into_iter().filter(|name| name.ends_with(snapshots::SUFFIX)) {
-            match snapshots::read_named(disk, dir, &name) {
+            match snapshots::read_checking_name(disk, dir, &name) {
                 Ok(item) => newest = item.or(newest),
                 Err(FileError::Corrupt(_)) => self.corrupt_snapshots.push(name),
                 Err(error) => return Err(Error::file(&name, error)),

@@ -148,7 +148,7 @@ impl LogView {
     /// Returns the last entry that is known to be committed. It returns `None` unless this member's
     /// vote is still `leader`, because that leader's log may lack an entry that was committed under
     /// a later vote.
-    pub(super) fn committed_under(&self, leader: Vote) -> Option<LogId> {
+    pub(super) fn committed_if_vote_is(&self, leader: Vote) -> Option<LogId> {
         let pointers = self.0.pointers.lock();
         pointers.committed.max(pointers.purged).filter(|_| pointers.vote == Some(leader))
     }

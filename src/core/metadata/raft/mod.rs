@@ -181,7 +181,10 @@ fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBou
 
 /// Inspects the files. It either fails without changing them, or leaves a directory that can be
 /// opened. Returns how far the files can be trusted, and the state store if it could be opened.
-fn inspect_and_repair(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<OpenStore>), Error> {
+fn inspect_and_repair(
+    options: &MetadataOptions,
+    owner: Owner,
+) -> Result<(Trust, Option<OpenStore>), Error> {
     let MetadataOptions { disk, dir, state_dir, .. } = options;
     let local_id = raft_id(owner.node_id);
     let open_store = || store::open(state_dir, owner).map_err(Error::foreign(state_dir, owner));
@@ -356,7 +359,10 @@ impl Running {
 
     /// Returns a closure that records a clean stop on disk, if this member's files can be trusted.
     /// Get the closure while the engine runs, and call it once the threads have ended.
-    pub(super) fn last_write(&self, version: MetadataVersion) -> Option<impl FnOnce() + use<>> {
+    pub(super) fn clean_stop_writer(
+        &self,
+        version: MetadataVersion,
+    ) -> Option<impl FnOnce() + use<>> {
         let voter = Arc::clone(&self.voter);
         let file = self.stop_file.clone();
         CleanStop::is_recorded(version, voter.is_faulty()).then_some(move || {

@@ -92,7 +92,7 @@ impl Contacts {
 
     /// Records the leader that this member follows, and for how long it must be silent before an
     /// election.
-    pub(super) fn follow(&self, leader: NodeId, silence: Duration) {
+    pub(super) fn note_followed_leader(&self, leader: NodeId, silence: Duration) {
         *self.last_leader.lock() = Some((leader, silence));
     }
 
@@ -141,7 +141,7 @@ impl Contacts {
     }
 
     /// Notes a failed call to `tried`. If the member was not there, the other address is next.
-    pub(crate) fn failed(&self, member: u64, tried: &str, error: &purlin_rpc::Error) {
+    pub(crate) fn note_failed_call(&self, member: u64, tried: &str, error: &purlin_rpc::Error) {
         use purlin_rpc::Error::{NotANode, OtherCluster, OtherNode, Unreachable};
         let absent = matches!(
             error,
@@ -209,7 +209,7 @@ impl Network {
             }
         };
         if let Err(error) = &response {
-            self.contacts.failed(target, &address, error);
+            self.contacts.note_failed_call(target, &address, error);
         }
         response
     }
@@ -354,7 +354,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         // The commit index is raised to the one that the log store knows, because openraft sends
         // none until a new leader has committed an entry. Members need it sooner, to detect a
         // forked log and to catch up after a start.
-        let leader_commit = leader_commit.max(self.network.log.committed_under(vote));
+        let leader_commit = leader_commit.max(self.network.log.committed_if_vote_is(vote));
         Ok(self.append(AppendRequest { vote, prev_log_id, entries, leader_commit }).await?)
     }
 

@@ -153,7 +153,8 @@ impl Voter {
         // poll. A response with less shows that it has lost entries.
         let held = self.log().progress().held(id);
         let response = self.request_vote(id, address, request()).await?;
-        let is_rolled_back = || self.log().progress().check(id, held, response.last_log_id);
+        let is_rolled_back =
+            || self.log().progress().detect_rollback(id, held, response.last_log_id);
         Some((id, read(&response, self.is_known_as_diverged(id), is_rolled_back)))
     }
 }

@@ -95,7 +95,12 @@ impl Progress {
 
     /// Decides whether a member was rolled back, and remembers the answer. It was if the end of its
     /// log, `last`, is below the index that it once `held`.
-    pub(super) fn check(&mut self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
+    pub(super) fn detect_rollback(
+        &mut self,
+        id: u64,
+        held: Option<u64>,
+        last: Option<LogId>,
+    ) -> bool {
         let last = last.map(|last| last.index);
         let rolled_back = last < held
             && !Mutant::RolledBackVoterVotes.is_active()
@@ -122,7 +127,7 @@ impl Progress {
         counts_rolled_back: bool,
         mut response: VoteResponse,
     ) -> VoteResponse {
-        if self.check(id, held, response.last_log_id) {
+        if self.detect_rollback(id, held, response.last_log_id) {
             response.vote_granted &= counts_rolled_back;
         }
         response
@@ -191,7 +196,7 @@ mod tests {
         let vote = Vote::new_committed(2, 1);
         let at = |index| LogId::new(vote.leader_id, index);
         progress.note_unfenced(NodeId(3), BrokerEpoch(10));
-        assert!(progress.check(3, progress.held(3), Some(at(4))));
+        assert!(progress.detect_rollback(3, progress.held(3), Some(at(4))));
         progress.note_ack(3, vote, at(9), Some(at(20)));
         assert_eq!(progress.rolled_back(), [3]);
         progress.note_ack(3, vote, at(20), Some(at(20)));

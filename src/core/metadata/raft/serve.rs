@@ -58,7 +58,12 @@ fn declined(what: impl fmt::Display) -> Declined {
 
 impl Service {
     pub(crate) fn new(voter: Arc<Voter>, cluster_id: ClusterId) -> Self {
-        Self { voter, cluster_id, snapshot_buffer: Mutex::default(), log_undecodable_once: Once::new() }
+        Self {
+            voter,
+            cluster_id,
+            snapshot_buffer: Mutex::default(),
+            log_undecodable_once: Once::new(),
+        }
     }
 
     /// Responds to one call. An error means that nothing was acknowledged.
@@ -115,9 +120,12 @@ impl Service {
             // accept its commit index, which nothing has checked.
             return Ok(AppendResponse::HigherVote(local_vote));
         }
-        let is_membership_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
-        let count = append_policy
-            .count(request.entries.iter().map(|entry| (entry.log_id, is_membership_change(entry))), committed);
+        let is_membership_change =
+            |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
+        let count = append_policy.count(
+            request.entries.iter().map(|entry| (entry.log_id, is_membership_change(entry))),
+            committed,
+        );
         let is_partial = count < request.entries.len() || append_policy == AppendPolicy::Committed;
         request.entries.truncate(count);
         let last = request.entries.last().map(|entry| entry.log_id);
@@ -156,7 +164,7 @@ impl Service {
             ));
         }
         // This one asks whether the member is in a cold start that follows a clean stop.
-        if request == cold_start::stop_request() {
+        if request == cold_start::clean_stop_probe() {
             let is_clean = voter.cold_start.stop().is_some();
             return Ok(VoteResponse::new(voter.log().vote(), voter.log().last(), is_clean));
         }

@@ -142,13 +142,13 @@ impl Snapshots {
     }
 
     fn read_file(&self, name: &str) -> Result<Option<LoadedSnapshot>, FileError> {
-        read_named(&*self.disk, &self.dir, name)
+        read_checking_name(&*self.disk, &self.dir, name)
     }
 }
 
 /// Reads a snapshot's file, and checks that its name matches its content, because snapshots are
 /// ordered by name.
-pub(super) fn read_named(
+pub(super) fn read_checking_name(
     disk: &dyn Disk,
     dir: &Path,
     name: &str,

@@ -142,8 +142,8 @@ impl Store {
         let loaded = catch_sled_panic(|| {
             let corrupted = |what: String| StoreError::Corrupt(what);
             let Some(meta) = db.get(META_KEY)? else { return Ok(None) };
-            let meta: Meta =
-                codec::decode(META_FORMAT_VERSION, &meta).map_err(|error| corrupted(error.to_string()))?;
+            let meta: Meta = codec::decode(META_FORMAT_VERSION, &meta)
+                .map_err(|error| corrupted(error.to_string()))?;
             if meta.owner != owner {
                 return Err(StoreError::Foreign(meta.owner));
             }

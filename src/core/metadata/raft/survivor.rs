@@ -63,7 +63,12 @@ impl Survivor {
     }
 
     /// Does the work of `read`: salvages the usable snapshot and entries, and applies the entries.
-    fn salvage_and_apply(disk: &dyn Disk, dir: &Path, state_dir: &Path, owner: Owner) -> Result<Self, Error> {
+    fn salvage_and_apply(
+        disk: &dyn Disk,
+        dir: &Path,
+        state_dir: &Path,
+        owner: Owner,
+    ) -> Result<Self, Error> {
         let mut inspection = Inspection::of(disk, dir, owner)?;
         let stored = store::peek(state_dir, owner).map_err(Error::io(state_dir))?;
         let stored = stored.map_err(Error::foreign(state_dir, owner))?;

@@ -44,7 +44,7 @@ impl Release {
 
     /// The vote with which the leader steps down if nobody takes over. It is the lowest vote of the
     /// next term, so it blocks no candidate.
-    pub(super) fn fallback(self) -> Option<Vote> {
+    pub(super) fn step_down_vote(self) -> Option<Vote> {
         let next = Vote::new(self.leader.leader_id.term + 1, 0);
         (!Mutant::TransferNeverEnds.is_active()).then_some(next)
     }
@@ -120,31 +120,31 @@ impl Voter {
 
     /// Whether the leader that this member follows, or is, has given up its role.
     pub(super) fn is_released(&self) -> bool {
-        self.raft.released().is_some_and(|release| release.ends(self.log().vote()))
+        self.raft.last_release().is_some_and(|release| release.ends(self.log().vote()))
     }
 
     /// Whether the resigning leader has named this member as its successor.
     pub(super) fn is_successor(&self) -> bool {
         self.raft
-            .released()
+            .last_release()
             .is_some_and(|release| release.names_as_successor(self.id, self.log().vote()))
     }
 
     /// Makes this leader step down whenever no voter has taken over after its release. This is
     /// needed because openraft cannot cancel a transfer.
     pub(super) async fn end_failed_transfers(&self) {
-        let mut releases = self.raft.releases();
-        while releases.changed().await.is_ok() {
-            let latest = *releases.borrow_and_update();
+        let mut release_changes = self.raft.release_changes();
+        while release_changes.changed().await.is_ok() {
+            let latest = *release_changes.borrow_and_update();
             let is_own = |release: &Release| release.leader.leader_id.node_id == self.id;
             let Some(release) = latest.filter(is_own) else { continue };
             sleep(self.timing().lease() * TRANSFER_WAIT_LEASES).await;
             while release.ends(self.log().vote())
-                && let Some(vote) = release.fallback()
+                && let Some(vote) = release.step_down_vote()
             {
                 let successor = release.successor;
                 purlin_base::warn!(successor, "no voter has taken over; stepping down");
-                self.raft.adopt(vote).await;
+                self.raft.raise_own_vote(vote).await;
                 sleep(Duration::from_millis(POLL_PAUSE_MS)).await;
             }
         }
@@ -169,8 +169,8 @@ mod tests {
         for later in [Vote::new_committed(5, 3), Vote::new_committed(6, 1), Vote::new(6, 2)] {
             assert!(!release.ends(later) && !release.names_as_successor(2, later));
         }
-        let fallback = release.fallback().expect("it steps down");
-        assert!(leader < fallback && fallback <= Vote::new(6, 0));
+        let step_down_vote = release.step_down_vote().expect("it steps down");
+        assert!(leader < step_down_vote && step_down_vote <= Vote::new(6, 0));
     }
 
     #[test]

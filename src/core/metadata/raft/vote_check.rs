@@ -174,7 +174,8 @@ impl VoteCheck {
             Vec::new()
         } else if self.is_clean
             || ((self.silent_learners.is_empty() || Mutant::SilentLearnerNotAwaited.is_active())
-                && (!self.has_silent_voter_that_ran_on || waited >= Duration::from_millis(WAIT_FOR_VOTER_MS)))
+                && (!self.has_silent_voter_that_ran_on
+                    || waited >= Duration::from_millis(WAIT_FOR_VOTER_MS)))
         {
             self.voters_with_longer_log
         } else {
@@ -254,7 +255,11 @@ mod tests {
                 ColdStartQuorum::Known,
                 &[2, 4],
             ),
-            (VoteCheck { voters_with_longer_log: vec![3], ..vote_check(true) }, ColdStartQuorum::Known, &[3]),
+            (
+                VoteCheck { voters_with_longer_log: vec![3], ..vote_check(true) },
+                ColdStartQuorum::Known,
+                &[3],
+            ),
         ] {
             assert_eq!(vote_check.awaited(required_quorum, Duration::ZERO), awaited);
         }

@@ -88,7 +88,7 @@ pub(super) fn save(disk: &dyn Disk, dir: &Path, vote: &Vote) -> io::Result<()> {
     }
     let mut block = encode(vote).repeat(2);
     block.resize(BLOCK_BYTES, 0);
-    checked_file::replace_with(disk, dir, VOTE, [&block, &block])
+    checked_file::replace_without_header(disk, dir, VOTE, [&block, &block])
 }
 
 #[cfg(test)]

@@ -96,7 +96,8 @@ impl Voter {
     /// Starts the background tasks, which end with openraft. `stored` is the metadata that the
     /// previous run left on disk.
     pub(crate) async fn start(self: &Arc<Self>, stored: &Image) {
-        self.cold_start.remember_serving(stored.brokers_alive().map(|broker| raft_id(broker.id)));
+        self.cold_start
+            .remember_alive_nodes(stored.brokers_alive().map(|broker| raft_id(broker.id)));
         let committed =
             self.raft.with_raft_state(|state| *state.membership_state.committed().log_id());
         let committed = committed.await.ok().flatten();
@@ -168,7 +169,7 @@ impl Voter {
                 // once the leader has released its role.
                 let silence =
                     if self.is_released() { Duration::ZERO } else { self.timing().lease() };
-                self.network.contacts.follow(leader, silence);
+                self.network.contacts.note_followed_leader(leader, silence);
             }
         }
     }
@@ -212,7 +213,7 @@ impl Voter {
         // A leader that has written recently counts as working even without responses, because
         // openraft sends no heartbeats while it waits for a sync.
         self.log().activity().wrote_within(lease)
-            || self.raft.quorum_silence().is_some_and(|silence| silence <= 2 * lease)
+            || self.raft.time_since_quorum_ack().is_some_and(|silence| silence <= 2 * lease)
     }
 
     /// Whether a fault of its own keeps this member out of elections.
@@ -240,7 +241,7 @@ impl Voter {
     }
 
     /// The voters whose history conflicted with this member's at the last pre-vote.
-    pub(crate) fn conflicting(&self) -> Vec<NodeId> {
+    pub(crate) fn conflicting_voters(&self) -> Vec<NodeId> {
         self.conflicts.nodes()
     }
 
@@ -282,7 +283,8 @@ impl Voter {
         let mut local_view = self.local_view();
         // The last committed membership change counts as applied, because the applied state may lag
         // after a crash.
-        local_view.applied = local_view.applied.max(self.committed_membership_at_start.get().copied().flatten());
+        local_view.applied =
+            local_view.applied.max(self.committed_membership_at_start.get().copied().flatten());
         if let Some((applied, other)) = local_view.contradiction(sender, entries) {
             return Err(self.diverged(&format!(
                 "this node applied metadata entry {applied}, but the controller has {other}"
@@ -388,7 +390,7 @@ impl Voter {
         let vote = self.log().vote();
         let now = self.network.clock.now();
         if let Some(term) = self.cold_start.fresh_term(self.id, vote, misses_a_term, now) {
-            self.raft.adopt(Vote::new(term, 0)).await;
+            self.raft.raise_own_vote(Vote::new(term, 0)).await;
         }
     }
 

@@ -22,7 +22,7 @@ impl State {
     /// Notes which users of this state are the same accounts as in `earlier`. A running node calls
     /// this when a snapshot replaces `earlier`, because those users may have open sessions.
     pub(crate) fn continue_accounts(&mut self, earlier: &Self) {
-        Arc::make_mut(&mut self.access).continue_from(&earlier.access);
+        Arc::make_mut(&mut self.access).carry_over_accounts(&earlier.access);
     }
 }
 

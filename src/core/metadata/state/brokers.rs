@@ -129,7 +129,7 @@ fn change_broker_fencing(
     change: &FencingChange,
     delta: &mut Delta,
 ) -> Result<bool, Refusal> {
-    let before = registered(state, change.node_id, change.broker_epoch)?;
+    let before = require_registration(state, change.node_id, change.broker_epoch)?;
     let is_unchanged = before.fenced == change.fenced
         && before.in_controlled_shutdown == change.in_controlled_shutdown;
     if is_unchanged {
@@ -149,7 +149,7 @@ fn change_broker_fencing(
 }
 
 /// Returns the broker. Fails unless it is registered with this broker epoch.
-pub(super) fn registered(
+pub(super) fn require_registration(
     state: &State,
     id: NodeId,
     epoch: BrokerEpoch,

@@ -52,7 +52,9 @@ impl ReplicaCounts {
         topic: &str,
         new: &[Partition],
     ) -> BTreeMap<NodeId, Refusal> {
-        let Some(counts) = self.count_if_limit_reachable(state, topic, new.len()) else { return BTreeMap::new() };
+        let Some(counts) = self.count_if_limit_reachable(state, topic, new.len()) else {
+            return BTreeMap::new();
+        };
         let check = |(node, more)| Some((node, check_room_on_node(counts, node, more).err()?));
         count_replicas_by_node(new.iter()).into_iter().filter_map(check).collect_tree()
     }
@@ -90,7 +92,9 @@ impl ReplicaCounts {
             })
         };
         let added = next.replicas.iter().filter(|node| !before.replicas.contains(node));
-        added.filter(|node| !relieves(node)).try_for_each(|node| check_room_on_node(counts, *node, 1))
+        added
+            .filter(|node| !relieves(node))
+            .try_for_each(|node| check_room_on_node(counts, *node, 1))
     }
 
     /// Counts a change of one partition's replicas.
@@ -106,7 +110,9 @@ impl ReplicaCounts {
 }
 
 /// The number of replicas that each node has of these partitions.
-fn count_replicas_by_node<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeMap<NodeId, usize> {
+fn count_replicas_by_node<'a>(
+    partitions: impl Iterator<Item = &'a Partition>,
+) -> BTreeMap<NodeId, usize> {
     let mut counts = BTreeMap::new();
     for node in partitions.flat_map(|partition| &partition.replicas) {
         *counts.entry(*node).or_default() += 1;
@@ -115,7 +121,11 @@ fn count_replicas_by_node<'a>(partitions: impl Iterator<Item = &'a Partition>) -
 }
 
 /// Refuses `more` replicas on `node` if they would take it above the limit.
-fn check_room_on_node(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<(), Refusal> {
+fn check_room_on_node(
+    counts: &BTreeMap<NodeId, usize>,
+    node: NodeId,
+    more: usize,
+) -> Result<(), Refusal> {
     let held = counts.get(&node).copied().unwrap_or(0);
     if held + more <= NODE_PARTITIONS_MAX {
         return Ok(());
@@ -159,7 +169,7 @@ impl PartitionDemand {
             requested => requested,
         };
         let factor = match (new.replication_factor, command.replication_factor_default) {
-            (-1, ..=0) => state.replication_factor_derived(),
+            (-1, ..=0) => state.fallback_replication_factor(),
             (-1, configured) => configured,
             (requested, _) => requested,
         };
@@ -199,7 +209,8 @@ pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Respo
         }
         Command::CreatePartitions(command) => {
             let topics = &command.topics;
-            let demands = topics.iter().filter_map(|more| PartitionDemand::of_added_partitions(state, more));
+            let demands =
+                topics.iter().filter_map(|more| PartitionDemand::of_added_partitions(state, more));
             let refusal = check_total_demand(state, &Vec::from_iter(demands)).err()?;
             let results = topics.iter().map(|more| refused(&more.name, &refusal));
             Some(Response::CreatePartitions(results.collect()))
@@ -215,7 +226,7 @@ fn check_total_demand(state: &State, demands: &[PartitionDemand]) -> Result<(), 
     if partitions <= INDIVIDUAL_RESULTS_PARTITIONS_MAX {
         return Ok(());
     }
-    topics::check_cluster_bound(state, partitions)?;
+    topics::check_cluster_partition_limit(state, partitions)?;
     let mut load = ReplicaCounts::default();
     let Some(counts) = load.count_if_limit_reachable(state, "", partitions) else { return Ok(()) };
     let capacity_of =
@@ -238,7 +249,7 @@ impl State {
     /// Why a partition limit forbids a new topic of this size, if one does. A replication factor
     /// below 1 means the default.
     pub fn partition_limit_refusal(&self, count: usize, factor: i16) -> Option<Refusal> {
-        let factor = if factor > 0 { factor } else { self.replication_factor_derived() };
+        let factor = if factor > 0 { factor } else { self.fallback_replication_factor() };
         let try_placement = |()| {
             let request = partitions::PlacementRequest {
                 topic: "",

@@ -62,13 +62,14 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
     // Topic defaults can depend on the removed nodes' settings, so those that would change are
     // stored as cluster configs. This skips validation, because a state at an old metadata version
     // would refuse their key.
-    let retained_defaults = defaults::kept_by_removal(before, &state);
+    let retained_defaults = defaults::configs_to_set_after_removal(before, &state);
     let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
     cluster.extend(retained_defaults.into_iter().map(|(name, value)| (name.to_owned(), value)));
     let unused_delta = &mut super::Delta::default();
     configs::store(&mut state, &ConfigResource::BrokerDefault, cluster, unused_delta);
     for topic in before.topics() {
-        let shrunk = |(_, partition)| Arc::new(surviving_partition(partition, local_node, survivors));
+        let shrunk =
+            |(_, partition)| Arc::new(surviving_partition(partition, local_node, survivors));
         let mut next = Topic {
             partitions: topic.partitions().map(shrunk).collect(),
             // The topic grows back to its replication factor as nodes join. A higher target from an
@@ -76,7 +77,7 @@ pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>)
             replenish_to: topic.replenish_to.max(Some(topic.replication_factor())),
             ..topic.clone()
         };
-        next.note_replenished(before.metadata_version());
+        next.forget_reached_target(before.metadata_version());
         for (index, partition) in topic.partitions() {
             if surviving_data(partition, |id| survivors.contains(&id)) != SurvivingData::Complete {
                 next.risky_elections.insert_mut(index, accepted_loss_record(partition, local_node));
@@ -131,7 +132,11 @@ fn accepted_loss_record(partition: &Partition, local_node: NodeId) -> RiskyElect
 }
 
 /// The partition with only its surviving replicas, no leader, and raised epochs.
-fn surviving_partition(before: &Partition, local_node: NodeId, survivors: &BTreeSet<NodeId>) -> Partition {
+fn surviving_partition(
+    before: &Partition,
+    local_node: NodeId,
+    survivors: &BTreeSet<NodeId>,
+) -> Partition {
     let surviving = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| survivors.contains(id)).collect()
     };

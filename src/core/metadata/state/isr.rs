@@ -6,7 +6,7 @@
 //! The *ELR* is the set of eligible leader replicas (KIP-966). A `Delta` collects what a command
 //! has changed. A `Mutant` is a deliberate bug that tests switch on.
 
-use super::brokers::registered;
+use super::brokers::require_registration;
 use super::command::{AlterPartitions, IsrChange, LeaderRecoveryState, ReplicasFailed};
 use super::delta::Delta;
 use super::election::{self, BrokerStatuses};
@@ -24,7 +24,7 @@ pub(super) fn alter(
     command: &AlterPartitions,
     delta: &mut Delta,
 ) -> Vec<Result<Partition, Refusal>> {
-    if let Err(refusal) = registered(state, command.node_id, command.broker_epoch)
+    if let Err(refusal) = require_registration(state, command.node_id, command.broker_epoch)
         && !Mutant::AskersBrokerEpochNotChecked.is_active()
     {
         return command.changes.iter().map(|_| Err(refusal.clone())).collect();
@@ -149,7 +149,7 @@ fn check_eligible(
     (id, epoch): (NodeId, purlin_base::types::BrokerEpoch),
 ) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(RefusalKind::IneligibleReplica, message));
-    if let Err(refusal) = registered(state, id, epoch)
+    if let Err(refusal) = require_registration(state, id, epoch)
         && !Mutant::MembersBrokerEpochNotChecked.is_active()
     {
         return refuse(refusal.message);
@@ -176,7 +176,7 @@ pub(super) fn replicas_failed(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let id = command.node_id;
-    if let Err(refusal) = registered(state, id, command.broker_epoch) {
+    if let Err(refusal) = require_registration(state, id, command.broker_epoch) {
         return command.partitions.iter().map(|_| Err(refusal.clone())).collect();
     }
     let statuses = BrokerStatuses::of(state);

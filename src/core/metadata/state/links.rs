@@ -77,12 +77,14 @@ impl Links {
         partition: &Partition,
         leader: NodeId,
     ) -> Option<NodeId> {
-        let better_connected_replica = |node| self.better_connected_replica(state, topic, partition, node);
+        let better_connected_replica =
+            |node| self.better_connected_replica(state, topic, partition, node);
         better_connected_replica(leader).or_else(|| {
             let uploads = || tier::uses_bucket(state, &topic.name);
             (state.bucket().is_cut_off(leader) && uploads()).then_some(())?;
-            candidates(state, partition)
-                .find(|node| !state.bucket().is_cut_off(*node) && better_connected_replica(*node).is_none())
+            candidates(state, partition).find(|node| {
+                !state.bucket().is_cut_off(*node) && better_connected_replica(*node).is_none()
+            })
         })
     }
 

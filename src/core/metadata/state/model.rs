@@ -276,8 +276,8 @@ impl State {
     /// The replication factor of a new topic if neither the request nor a config sets one: one
     /// replica per registered broker, up to 3.
     #[must_use]
-    pub fn replication_factor_derived(&self) -> i16 {
-        i16::try_from(self.brokers.size()).unwrap_or(i16::MAX).clamp(1, FACTOR_DEFAULT)
+    pub fn fallback_replication_factor(&self) -> i16 {
+        i16::try_from(self.brokers.size()).unwrap_or(i16::MAX).clamp(1, REPLICATION_FACTOR_DEFAULT)
     }
 
     /// The partitions that are being reassigned, by topic.
@@ -370,7 +370,7 @@ impl State {
 
     /// The value of `purlin.http.confluent.bytes.enable` that is in force.
     #[must_use]
-    pub fn has_confluent_bytes(&self) -> bool {
+    pub fn is_confluent_bytes_enabled(&self) -> bool {
         let cluster = purlin_settings::SingleLayer(self.configs(&ConfigResource::BrokerDefault));
         let given = purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&cluster);
         given.unwrap_or(self.has_defaults_of_version_11)
@@ -388,7 +388,7 @@ pub const INTERNAL_TOPICS: [&str; 4] =
     ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
 
 /// The replication factor of a topic whose creator chose none, in a cluster with enough nodes.
-pub(super) const FACTOR_DEFAULT: i16 = 3;
+pub(super) const REPLICATION_FACTOR_DEFAULT: i16 = 3;
 
 impl State {
     /// What the cluster has decided about its bucket.

@@ -71,7 +71,7 @@ fn create_one(
     append(state, &topic, added, delta);
     if more.assignments.is_some() {
         // Manually assigned partitions are pinned, which keeps a rebalance from moving them.
-        rebalance::pin_new(state, topic.id, topic.partition_count());
+        rebalance::pin_new_partitions(state, topic.id, topic.partition_count());
     }
     Ok(())
 }
@@ -224,11 +224,11 @@ fn from_exact_assignment(
             assignments.len()
         )));
     }
-    on_replicas(state, assignments, first, Some(factor))
+    from_assignments(state, assignments, first, Some(factor))
 }
 
 /// New partitions on the given replicas, numbered from `first`.
-pub(super) fn on_replicas(
+pub(super) fn from_assignments(
     state: &State,
     assignments: &[Vec<NodeId>],
     first: usize,

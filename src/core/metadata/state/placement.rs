@@ -103,11 +103,13 @@ pub(super) fn place(
             let mut chosen = match (&mut weighted, &mut even) {
                 (Some(weighted), _) => weighted.next(replication_factor),
                 (None, Some(even)) => even.next(replication_factor),
-                (None, None) => spread(rotation(&active, start, shift), replication_factor),
+                (None, None) => {
+                    spread_over_racks(rotation(&active, start, shift), replication_factor)
+                }
             };
             for ring in [&draining, &fenced] {
                 let missing = replication_factor - chosen.len();
-                chosen.extend(spread(rotation(ring, start, shift), missing));
+                chosen.extend(spread_over_racks(rotation(ring, start, shift), missing));
             }
             chosen
         })
@@ -164,7 +166,8 @@ impl<'a> WeightedPlacement<'a> {
     fn next(&mut self, count: usize) -> Vec<NodeId> {
         let virtual_time = |turn: &StrideState<'_>| turn.replicas * turn.stride + turn.jitter();
         self.0.sort_by_cached_key(|turn| (turn.candidate.crowded, virtual_time(turn)));
-        let mut chosen = spread(self.0.iter().map(|turn| turn.candidate).collect(), count);
+        let mut chosen =
+            spread_over_racks(self.0.iter().map(|turn| turn.candidate).collect(), count);
         let mut turns: Vec<_> =
             self.0.iter_mut().filter(|turn| chosen.contains(&turn.candidate.id)).collect();
         turns.iter_mut().for_each(|turn| turn.replicas += 1);
@@ -180,7 +183,7 @@ impl<'a> WeightedPlacement<'a> {
 
 /// Picks up to `count` candidates. Each pick is the first candidate whose rack was used least so
 /// far.
-fn spread(mut candidates: Vec<&Candidate>, count: usize) -> Vec<NodeId> {
+fn spread_over_racks(mut candidates: Vec<&Candidate>, count: usize) -> Vec<NodeId> {
     let mut used: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let mut chosen = Vec::with_capacity(count.min(candidates.len()));
     while chosen.len() < count {

@@ -164,7 +164,7 @@ impl BrokerCounts {
 
 /// Ranks a broker as the place for one more replica of a partition that has `other_replicas`. The
 /// lowest rank is the best.
-fn rank(
+fn placement_rank(
     broker: &LayoutBroker,
     topic: &str,
     other_replicas: &[NodeId],
@@ -223,7 +223,7 @@ pub fn plan_preferred_leaders(
 
 /// The partitions that have just finished gaining replicas and are not led by their preferred one.
 /// Electing their preferred replicas spreads the leaders without waiting for the periodic check.
-pub(crate) fn plan_grown_leaders(
+pub(crate) fn plan_elections_after_growth(
     before: &State,
     after: &State,
     delta: &Delta,
@@ -337,8 +337,9 @@ fn resize_replicas<'a>(
         let worst = |id: &&NodeId| {
             let others: Vec<NodeId> =
                 replicas.iter().copied().filter(|other| other != *id).collect();
-            let broker_rank =
-                layout.broker(**id).map(|broker| rank(broker, topic, &others, layout, load));
+            let broker_rank = layout
+                .broker(**id)
+                .map(|broker| placement_rank(broker, topic, &others, layout, load));
             let leads = partition.leader == Some(**id);
             // The greatest is dropped: a follower, first one out of sync, then an unregistered one,
             // then the one with the worst rank.
@@ -349,7 +350,8 @@ fn resize_replicas<'a>(
     }
     while replicas.len() < factor {
         let others = layout.brokers.iter().filter(|broker| !replicas.contains(&broker.id));
-        let best = others.min_by_key(|broker| rank(broker, topic, &replicas, layout, load));
+        let best =
+            others.min_by_key(|broker| placement_rank(broker, topic, &replicas, layout, load));
         let Some(best) = best else { break };
         replicas.push(best.id);
     }

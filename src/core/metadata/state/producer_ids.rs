@@ -2,7 +2,7 @@
 //!
 //! Invariant: no id is handed out twice. Blocks need not be consecutive.
 
-use super::brokers::registered;
+use super::brokers::require_registration;
 use super::command::AllocateProducerIds;
 use super::delta::Delta;
 use super::migration::OldRule;
@@ -21,7 +21,7 @@ pub(super) fn allocate(
     command: &AllocateProducerIds,
     delta: &mut Delta,
 ) -> Result<ProducerIdBlock, Refusal> {
-    let process = registered(state, command.node_id, command.broker_epoch)?.incarnation;
+    let process = require_registration(state, command.node_id, command.broker_epoch)?.incarnation;
     let first = ProducerId(state.producer_id_next.0.saturating_add(gap(state, process)));
     let Some(next) = first.0.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
         return Err(Refusal::new(RefusalKind::PolicyViolation, "all producer ids are used up"));

@@ -248,7 +248,8 @@ impl<'de> Visitor<'de> for ProposalVisitor {
             }
             return Ok(Proposal::Extension(extension));
         }
-        Command::deserialize(EnumAccessDeserializer::new(EnumAfterIndex(index, body))).map(Into::into)
+        Command::deserialize(EnumAccessDeserializer::new(EnumAfterIndex(index, body)))
+            .map(Into::into)
     }
 }
 

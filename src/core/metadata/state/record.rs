@@ -420,7 +420,11 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         let encoded = |topic: Option<&Topic>| value(topic.and_then(stored_first_epoch));
         push(first_epoch_key(*id), encoded(old), encoded(new));
         if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pins, &new.pins)) {
-            push(hard_pins_key(*id), value(old.and_then(stored_hard_pins)), value(new.and_then(stored_hard_pins)));
+            push(
+                hard_pins_key(*id),
+                value(old.and_then(stored_hard_pins)),
+                value(new.and_then(stored_hard_pins)),
+            );
             let encoded = |topic: Option<&Topic>| value(topic.and_then(stored_soft_pins));
             push(soft_pins_key(*id), encoded(old), encoded(new));
         }

@@ -9,7 +9,7 @@
 
 use super::command::{NewTopic, Reassignment};
 use super::delta::Delta;
-use super::model::{FACTOR_DEFAULT, Partition, State, Topic};
+use super::model::{Partition, REPLICATION_FACTOR_DEFAULT, State, Topic};
 use super::plan::{Layout, plan_replication_factor};
 use super::response::{Refusal, RefusalKind};
 use super::{INTERNAL_TOPICS, sweep};
@@ -47,7 +47,7 @@ impl Topic {
 
     /// Forgets a target that every partition has reached, unless `version` has
     /// `Feature::GrowingReplication`.
-    pub(super) fn note_replenished(&mut self, version: MetadataVersion) {
+    pub(super) fn forget_reached_target(&mut self, version: MetadataVersion) {
         let has_reached_target = |(_, partition): (_, &Partition)| {
             !partition.is_reassigning() && !self.is_below_target(partition)
         };
@@ -62,7 +62,8 @@ impl Topic {
     /// The factor to grow to. The pipelines' topic always grows with the cluster, as the
     /// coordinators' topics do.
     fn target_factor(&self) -> Option<i16> {
-        self.replenish_to.max((self.name.as_str() == PIPELINES_TOPIC).then_some(FACTOR_DEFAULT))
+        self.replenish_to
+            .max((self.name.as_str() == PIPELINES_TOPIC).then_some(REPLICATION_FACTOR_DEFAULT))
     }
 }
 
@@ -92,7 +93,8 @@ pub(super) fn take_target(
             && !Mutant::ChosenFactorGrows.is_active();
     // Internal topics get no target, because their coordinators raise the factor by their own
     // settings.
-    Ok((!is_chosen && !INTERNAL_TOPICS.contains(&new.name.as_str())).then_some(FACTOR_DEFAULT))
+    Ok((!is_chosen && !INTERNAL_TOPICS.contains(&new.name.as_str()))
+        .then_some(REPLICATION_FACTOR_DEFAULT))
 }
 
 /// Sets or ends a topic's target.
@@ -105,7 +107,7 @@ pub(super) fn set_target(state: &mut State, id: TopicId, target: Option<i16>, de
 }
 
 /// Ends the target of the named topic, or of all, because an operator chooses their factor.
-pub(super) fn keep_factor(state: &mut State, name: Option<&str>, delta: &mut Delta) {
+pub(super) fn clear_targets(state: &mut State, name: Option<&str>, delta: &mut Delta) {
     let named = state.topics().filter(|topic| name.is_none_or(|name| topic.name.as_str() == name));
     for id in Vec::from_iter(named.map(|topic| topic.id)) {
         set_target(state, id, None, delta);

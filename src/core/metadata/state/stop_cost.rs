@@ -103,7 +103,7 @@ impl StopCost {
 /// The cost of stopping `nodes`, by the metadata alone. It takes one pass over the partitions.
 #[must_use]
 pub fn of(state: &State, voters: &[NodeId], nodes: &[NodeId]) -> StopCost {
-    StopCostBuilder::new(nodes, NodeAvailability::of(state)).cost_in(state, voters)
+    StopCostBuilder::new(nodes, NodeAvailability::of(state)).cost_for_all_topics(state, voters)
 }
 
 /// The registered nodes, each with the reason why it cannot be counted on, if there is one.
@@ -163,7 +163,7 @@ impl<'a> StopCostBuilder<'a> {
 
     /// Adds all topics of `state`, and returns the cost of the stop.
     #[must_use]
-    pub fn cost_in(mut self, state: &State, voters: &[NodeId]) -> StopCost {
+    pub fn cost_for_all_topics(mut self, state: &State, voters: &[NodeId]) -> StopCost {
         for topic in state.topics() {
             let configured_insync_min = shared_config(state, &topic.name).insync_replicas_min;
             let partitions = topic.partitions().map(|(_, partition)| partition);
@@ -203,7 +203,12 @@ impl<'a> StopCostBuilder<'a> {
         StopCost { costs: self.costs_by_impact.into_values().map(|(cost, _)| cost).collect() }
     }
 
-    fn add_partition(&mut self, topic: &str, configured_insync_min: Option<i32>, partition: &Partition) {
+    fn add_partition(
+        &mut self,
+        topic: &str,
+        configured_insync_min: Option<i32>,
+        partition: &Partition,
+    ) {
         let stays =
             |id: &NodeId| !self.nodes.contains(id) && self.availability.absence(*id).is_none();
         let (copies, needed) = if partition.is_reassigning() {
@@ -212,12 +217,19 @@ impl<'a> StopCostBuilder<'a> {
             let mut after = partition.clone();
             after.isr.retain(stays);
             let statuses = &BrokerStatuses::default();
-            let election =
-                Election { statuses, insync_min: configured_insync_min, unclean: false, partition_id: None };
+            let election = Election {
+                statuses,
+                insync_min: configured_insync_min,
+                unclean: false,
+                partition_id: None,
+            };
             election.complete_reassignment(&mut after);
             (after.isr.len(), insync_min(configured_insync_min, &after))
         } else {
-            (partition.isr.iter().filter(|id| stays(id)).count(), insync_min(configured_insync_min, partition))
+            (
+                partition.isr.iter().filter(|id| stays(id)).count(),
+                insync_min(configured_insync_min, partition),
+            )
         };
         if copies >= needed.max(2) {
             return;

@@ -110,7 +110,7 @@ pub(super) fn put(
         }
         // This may forget the topic's target replication factor, once every partition has reached
         // it.
-        topic.note_replenished(version);
+        topic.forget_reached_target(version);
     }
 }
 
@@ -144,7 +144,10 @@ pub(super) fn by_name(
     clone_topic_and_partition(existing, partition)
 }
 
-fn clone_topic_and_partition(topic: &Topic, index: PartitionIndex) -> Result<(Topic, Partition), Refusal> {
+fn clone_topic_and_partition(
+    topic: &Topic,
+    index: PartitionIndex,
+) -> Result<(Topic, Partition), Refusal> {
     match topic.partition(index) {
         Some(partition) => Ok((topic.clone(), partition.clone())),
         None => Err(Refusal::new(

@@ -34,7 +34,7 @@ pub(super) fn create(
     let factor = command.replication_factor_default;
     let defaults = Defaults {
         partitions: command.partitions_default,
-        replication_factor: if factor > 0 { factor } else { state.replication_factor_derived() },
+        replication_factor: if factor > 0 { factor } else { state.fallback_replication_factor() },
         is_factor_configured: factor > 0,
         now: command.now,
     };
@@ -133,7 +133,7 @@ fn create_one(
     insert(state, topic.clone());
     if !new.assignments.is_empty() {
         // Pinning keeps a rebalance from moving the replicas that the request placed.
-        rebalance::pin_new(state, topic.id, 0);
+        rebalance::pin_new_partitions(state, topic.id, 0);
     }
     if !configs.is_empty() {
         state.configs.insert_mut(ConfigResource::Topic(name), Arc::new(configs.clone()));
@@ -274,11 +274,14 @@ pub(super) fn check_bounds(state: &State, more_partitions: usize) -> Result<(), 
         );
         return Err(Refusal::new(RefusalKind::PolicyViolation, message));
     }
-    check_cluster_bound(state, more_partitions)
+    check_cluster_partition_limit(state, more_partitions)
 }
 
 /// Refuses `more_partitions` if the cluster would then exceed its partition limit.
-pub(super) fn check_cluster_bound(state: &State, more_partitions: usize) -> Result<(), Refusal> {
+pub(super) fn check_cluster_partition_limit(
+    state: &State,
+    more_partitions: usize,
+) -> Result<(), Refusal> {
     if state.partition_count().saturating_add(more_partitions) > PARTITIONS_MAX {
         let message = format!(
             "the cluster has {} partitions; {more_partitions} more would exceed its bound of \

@@ -92,7 +92,11 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
                 Some(AddedPartitions { topic: topic.id, first, replicas: replicas(topic, first) })
             });
             let added = added.map(|more| (is_pinned(more.topic, more.first), more));
-            entry_for_items(added.collect(), Extension::AddPartitions, Extension::AddPartitionsWithPins)
+            entry_for_items(
+                added.collect(),
+                Extension::AddPartitions,
+                Extension::AddPartitionsWithPins,
+            )
         }
         (Command::AlterConfigs(command), Response::AlterConfigs(results)) => {
             let all = command.resources.iter().zip(results);
@@ -165,7 +169,7 @@ pub(super) fn add_topics(
         if state.topic_by_id(id).is_some() {
             return Err(conflict(&format!("topic id {id}")));
         }
-        let partitions = partitions::on_replicas(state, &replicas, 0, None)?;
+        let partitions = partitions::from_assignments(state, &replicas, 0, None)?;
         let first_epoch = state.first_epochs.of(name.as_str());
         let partitions = partitions.into_iter().map(|new| new.starting_at(first_epoch)).collect();
         let resource = ConfigResource::Topic(name.clone());
@@ -187,10 +191,10 @@ pub(super) fn add_topics(
             },
         );
         if pinned {
-            rebalance::pin_new(state, id, 0);
+            rebalance::pin_new_partitions(state, id, 0);
         }
         delta.create_topic(id);
-        super::mirror::note_added(state, id, 0, delta);
+        super::mirror::note_added_partitions(state, id, 0, delta);
         if !Mutant::TopicConfigsDropped.is_active() {
             super::configs::store(state, &resource, configs, delta);
         }
@@ -208,11 +212,11 @@ pub(super) fn add_partitions(
     let add = |(pinned, item): &(bool, AddedPartitions)| {
         let topic = state.topic_by_id(item.topic).filter(|t| t.partition_count() == item.first);
         let topic = topic.cloned().ok_or_else(|| conflict("the topic"))?;
-        let partitions = partitions::on_replicas(state, &item.replicas, item.first, None)?;
+        let partitions = partitions::from_assignments(state, &item.replicas, item.first, None)?;
         partitions::append(state, &topic, partitions, delta);
-        super::mirror::note_added(state, topic.id, item.first, delta);
+        super::mirror::note_added_partitions(state, topic.id, item.first, delta);
         if *pinned {
-            rebalance::pin_new(state, topic.id, item.first);
+            rebalance::pin_new_partitions(state, topic.id, item.first);
         }
         Ok(())
     };

@@ -113,7 +113,7 @@ impl Partition {
     ) -> T {
         let batch = batch.into();
         let config = || Some(self.lock().leader_log(LeaderEpoch::NONE).ok()?.config().clone());
-        let batch = match batch.is_expensive().then(config).flatten() {
+        let batch = match batch.should_validate_before_locking().then(config).flatten() {
             Some(config) => batch.checked(&config, origin, self.clock.now()),
             None => batch,
         };
@@ -149,7 +149,7 @@ impl EpochLeader<'_> {
     ///
     /// # Errors
     /// Those that the append would return.
-    pub fn check_coordinator(&self) -> Result<(), Error> {
+    pub fn check_coordinator_append(&self) -> Result<(), Error> {
         let inner = self.partition.lock();
         inner.check_leader(self.epoch)?;
         if !inner.replica.has_enough_replicas() {

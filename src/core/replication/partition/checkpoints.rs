@@ -88,8 +88,12 @@ impl Checkpoints<'_> {
     /// Writes the recovery point to the file `durable-offsets`, by which a restart detects lost
     /// records.
     pub fn record_recovery_point(&self) {
-        let update =
-            self.0.lock().log.as_ref().and_then(|log| log.durability().durable_update(false));
+        let update = self
+            .0
+            .lock()
+            .log
+            .as_ref()
+            .and_then(|log| log.durability().prepare_durable_update(false));
         if let Some(update) = update {
             update.write();
         }

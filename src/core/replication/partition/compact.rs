@@ -139,7 +139,7 @@ impl Compaction<'_> {
         if matches!(error, purlin_storage::Error::Corrupt { .. }) {
             self.0.integrity().record_corruption(&error);
         }
-        self.0.change(Inner::fail_if_log_did);
+        self.0.change(Inner::fail_if_log_failed);
         error.into()
     }
 

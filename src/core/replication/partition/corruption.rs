@@ -175,7 +175,7 @@ impl Inner {
             let dir = log.dir().display();
             purlin_base::error!(%dir, %error, "the corruption could not be recorded");
         }
-        self.corruption_changed()
+        self.on_corruption_changed()
     }
 
     /// Begins a refetch if the leader's `records` were refused because this log ends inside
@@ -188,12 +188,12 @@ impl Inner {
         let is_better =
             first.record_count > 0 || log.corrupt_ranges().holes().any(|hole| hole.upto >= end);
         if splits(end, &first) && is_better {
-            spawn::in_place(|| self.refetch_split(first.base_offset));
+            spawn::in_place(|| self.refetch_misaligned_batches(first.base_offset));
         }
     }
 
     /// Begins a refetch, because the batches from `from` on may not end where the leader's do.
-    pub(super) fn refetch_split(&mut self, from: Offset) {
+    pub(super) fn refetch_misaligned_batches(&mut self, from: Offset) {
         let Some(log) = self.log.as_ref() else { return };
         let dir = log.dir().display();
         purlin_base::warn!(%dir, %from, "the log does not fit the leader's batches, and will be fetched again from its damage");
@@ -224,7 +224,7 @@ impl Inner {
 
     /// Reacts to a change of the log's corrupt ranges. It requests a flush of the placeholders that
     /// stand in for them, and begins a refetch if they cannot be repaired in place.
-    pub(super) fn corruption_changed(&mut self) {
+    pub(super) fn on_corruption_changed(&mut self) {
         self.activity.wake(&mut self.replica, &*self.clock);
         self.deferred.flush = true;
         let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
@@ -290,12 +290,12 @@ impl Inner {
         let is_isr_full = self.replicas.are_all_in_sync();
         let is_dispensable = is_isr_full
             || self.replicas.has_min_isr_without(node, self.replica.settings().min_insync_replicas);
-        self.refetch_from(log).filter(|_| is_dispensable).unwrap_or(end)
+        self.refetch_start_offset(log).filter(|_| is_dispensable).unwrap_or(end)
     }
 
     /// Where the refetch fetches from, or `None` if no refetch is needed. The offset is at least
     /// the log start, because a leader serves nothing below that.
-    pub(super) fn refetch_from(&self, log: &Log) -> Option<Offset> {
+    pub(super) fn refetch_start_offset(&self, log: &Log) -> Option<Offset> {
         let from = log.corrupt_ranges().first_offset().filter(|_| !self.repairs_in_place())?;
         Some(from.max(self.history.log_start()).min(log.log_end_offset()))
     }
@@ -314,7 +314,7 @@ impl Inner {
         let is_unelectable = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
-        let requested = self.log.as_ref().and_then(|log| self.refetch_from(log));
+        let requested = self.log.as_ref().and_then(|log| self.refetch_start_offset(log));
         let usable = self.condition.is_usable();
         let (Some(from), Some(log)) = (from, self.log.as_mut()) else {
             return;

@@ -73,7 +73,8 @@ impl FlushTarget for Partition {
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
         // The durable offset is recorded before the acknowledgement, so that recovery can detect a
         // loss. The write happens without the lock, because it may wait for the disk.
-        let update = || self.lock().log.as_ref()?.durability().durable_update(result.is_ok());
+        let update =
+            || self.lock().log.as_ref()?.durability().prepare_durable_update(result.is_ok());
         if let Some(update) = (!job.is_recorded()).then(update).flatten() {
             update.write();
         }
@@ -88,7 +89,7 @@ impl Partition {
             let job = start(inner.log.as_mut().filter(|_| !inner.condition.is_closing())?);
             if job.is_none() {
                 // Either there is nothing to flush, or the log has failed and cannot be flushed.
-                inner.fail_if_log_did();
+                inner.fail_if_log_failed();
             }
             job
         })

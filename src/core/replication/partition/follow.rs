@@ -140,7 +140,9 @@ impl Following<'_> {
                 let applied = inner.append_fetched(leader_epoch, &records, |inner, end| {
                     let extension = Extension { end, flushed, high_watermark };
                     inner.note_markers();
-                    inner.step_by(|state, effects| fast_path::extend(state, extension, effects));
+                    inner.step_with_rule(|state, effects| {
+                        fast_path::extend(state, extension, effects)
+                    });
                 });
                 applied.map(|applied| inner.with_behind_flag(applied))
             }
@@ -204,7 +206,7 @@ impl Inner {
         log_start: Offset,
     ) -> bool {
         self.condition.is_usable()
-            && fast_path::continues(&self.replica, epoch, fetch_offset, log_start)
+            && fast_path::can_extend(&self.replica, epoch, fetch_offset, log_start)
             && self.log.as_ref().is_some_and(|log| !self.history.may_lack_tombstones(log, epoch))
     }
 
@@ -235,7 +237,7 @@ impl Inner {
         // A corrupt replica fetches from where its corruption begins. If the leader rejects even
         // that prefix, the response is applied as if the fetch had been made from the log end.
         let is_rejected = !matches!(reply, FetchReply::Records { .. })
-            && self.refetch_from(log) == Some(fetch_offset);
+            && self.refetch_start_offset(log) == Some(fetch_offset);
         let fetch_offset = if is_rejected { log.log_end_offset() } else { fetch_offset };
         self.step(Input::FetchResponded { leader_epoch, fetch_offset, reply });
         let mut log_actions = std::mem::take(&mut self.deferred.log_actions);
@@ -340,7 +342,7 @@ impl Inner {
             LogAction::RaiseStart(start) => {
                 let raised = log.raise_log_start(start).map(|_| log.log_start_offset());
                 let start = raised.map_err(|error| self.stop_or_retry(&error))?;
-                self.start_raised(start);
+                self.note_log_start_raised(start);
                 // The caller ignores `Stale`, so the outcome of the response's other actions
                 // stands.
                 return Ok(Applied::Stale);
@@ -382,7 +384,11 @@ impl Inner {
             if is_restart { records } else { local_snapshot.as_deref().unwrap_or_default() };
         let truncated = quarantined
             .and_then(|()| {
-                if empties_log { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) }
+                if empties_log {
+                    log.restart_at(to, producer_snapshot)
+                } else {
+                    log.truncate_to(to)
+                }
             })
             // The log may have a note that its last records were lost. That note is dropped,
             // because lost records that followed divergent ones were divergent too.

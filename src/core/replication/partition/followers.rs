@@ -185,7 +185,7 @@ impl Followers<'_> {
             TallyOutcome::NeedsSlowPath => false,
             TallyOutcome::Due => {
                 let mut inner = self.0.lock_without_delivery();
-                let is_counted = self.0.inbox.deliver_with(&mut inner, fetch);
+                let is_counted = self.0.inbox.deliver_with_fetch(&mut inner, fetch);
                 self.0.release(inner);
                 is_counted
             }
@@ -237,7 +237,7 @@ impl Followers<'_> {
     /// Whether the partition's high watermark waits for this follower: it is in the ISR, or about
     /// to be. Its fetches go before those of followers that are behind.
     #[must_use]
-    pub fn counts_replica(&self, follower: NodeId) -> bool {
+    pub fn high_watermark_waits_for(&self, follower: NodeId) -> bool {
         let inner = self.0.lock();
         inner.replica.leader().is_some_and(|leader| leader.waits_for(follower))
     }

@@ -62,7 +62,7 @@ impl PlannedHandover<'_> {
             let missing = handover.stop(state, now_ms)?;
             // While every follower lacks records, none is removed from the ISR for lagging. Lag
             // from before the stop could otherwise remove them, and end the wait for them early.
-            state.keep_followers(missing.iter().all(|(_, count)| *count > 0));
+            state.set_keeps_followers(missing.iter().all(|(_, count)| *count > 0));
             Some((state.leader_epoch(), missing))
         };
         self.poll_handover(stop).map(Option::flatten)
@@ -84,7 +84,7 @@ impl PlannedHandover<'_> {
     pub(super) fn quarantine_stranded(&self, log: &Log) {
         let inner = self.0.lock();
         let promised = inner.handover.promised(&inner.replica);
-        let from = inner.handover.handed_over();
+        let from = inner.handover.handed_over_upto();
         drop(inner);
         if let Some(from) = from.filter(|from| breaks_promise(log, promised, *from)) {
             warn_of_loss(log, from);

@@ -78,7 +78,7 @@ impl History {
 
     /// The end of the remote tier, if `log` lacks the tier's last record or has a different one
     /// there. Only an unclean election lets such a log lead.
-    pub(super) fn uploaded_beyond(&self, log: &Log) -> Option<Offset> {
+    pub(super) fn remote_end_if_not_in_log(&self, log: &Log) -> Option<Offset> {
         let pointer = self.bounds.pointer()?;
         let is_same = pointer.end <= log.log_end_offset()
             && log.epochs().epoch_for(pointer.end.plus(-1)) == Some(pointer.last_epoch);

@@ -138,7 +138,7 @@ impl Inbox {
 
     /// As [`Self::deliver`], with a fetch that may complete a commit. Returns false if the fetch
     /// could no longer be counted on the fast path.
-    pub(super) fn deliver_with(&self, inner: &mut Inner, fetch: CommitInput) -> bool {
+    pub(super) fn deliver_with_fetch(&self, inner: &mut Inner, fetch: CommitInput) -> bool {
         self.with_contents(|contents| {
             let is_regular = contents.tally().is_some_and(|tally| tally.add(fetch));
             contents.deliver(inner, None);
@@ -215,7 +215,8 @@ impl Contents {
         let flushed = self.end_flush(inner).or(flushed);
         let tally = self.tally().filter(|tally| tally.has_fetches());
         if flushed.is_some() || tally.is_some() {
-            inner.step_by(|state, effects| fast_path::settle(state, tally, flushed, effects));
+            inner
+                .step_with_rule(|state, effects| fast_path::settle(state, tally, flushed, effects));
         }
     }
 }

@@ -190,7 +190,7 @@ impl Partition {
         // If the log has failed, the replica must stop before the new settings apply. With
         // `write.caching` turned on, it would no longer wait for flushes, and so would acknowledge
         // batches that were never written.
-        inner.fail_if_log_did();
+        inner.fail_if_log_failed();
         inner.step(Input::Configured(settings));
         self.release(inner);
     }

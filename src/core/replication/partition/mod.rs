@@ -466,12 +466,12 @@ impl Inner {
         }
         let is_tick = matches!(input, Input::Tick { .. });
         let rule = |state: &mut _, effects: &mut _| replica::step_into(state, input, effects);
-        if is_tick { self.run_transition(rule) } else { self.step_by(rule) }
+        if is_tick { self.run_transition(rule) } else { self.step_with_rule(rule) }
     }
 
     /// As [`Self::step`], for any transition of the state machine. It also marks the partition as
     /// active.
-    fn step_by(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
+    fn step_with_rule(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
         self.activity.wake(&mut self.replica, &*self.clock);
         self.run_transition(rule);
     }
@@ -525,7 +525,7 @@ impl Inner {
                     // Consumers are woken first, so that a fetch that follows the acknowledgement
                     // finds the records.
                     self.changes.notify_watchers();
-                    self.waiters.reached(high_watermark, Outcome::of_commit(&self.replica));
+                    self.waiters.finish_up_to(high_watermark, Outcome::of_commit(&self.replica));
                     (deferred.wake, deferred.are_watchers_notified) = (true, true);
                 }
                 Effect::ProposeIsr(proposal) => deferred.isr = Some(Box::new(proposal)),
@@ -558,7 +558,7 @@ impl Inner {
     }
 
     /// Updates the replica after its log start has moved up to `start`.
-    fn start_raised(&mut self, start: Offset) {
+    fn note_log_start_raised(&mut self, start: Offset) {
         self.end_refetch_if_intact();
         self.step(Input::StartRaised { start });
         self.deferred.wake = true;
@@ -581,7 +581,7 @@ impl Inner {
     }
 
     /// Stops the replica if its log has failed.
-    fn fail_if_log_did(&mut self) {
+    fn fail_if_log_failed(&mut self) {
         if let Some(reason) = self.log.as_ref().and_then(Log::failure).map(str::to_owned) {
             self.fail(&reason);
         }

@@ -2,7 +2,7 @@
 //! page cache are returned at once. Others are read from the disk outside the async workers.
 //!
 //! A node that cannot reach the metadata quorum serves only the prefix that it knows to be
-//! committed: [`Reads::read_known`].
+//! committed: [`Reads::read_committed_prefix`].
 
 use super::read_ahead::READ_AHEAD_MS_MAX;
 use super::tiers::ReadCheck;
@@ -164,7 +164,7 @@ impl<'a> Reads<'a> {
 
     /// As [`Self::read`] in any role, without a leader epoch check. An offset outside the committed
     /// prefix gives [`Error::NotLeader`], since another replica may hold it.
-    pub fn read_known(self, request: ReadRequest) -> Result<ReadResult, Error> {
+    pub fn read_committed_prefix(self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.read_tiers(Inner::check_committed_read, request)
     }
 
@@ -185,7 +185,7 @@ impl<'a> Reads<'a> {
             if !self.partition.read_ahead.has_pending(plan)
                 && let Some(streamed) = plan.stream(cursors)
             {
-                purlin_storage::yield_for(streamed.first.len()).await;
+                purlin_storage::yield_for_bytes(streamed.first.len()).await;
                 return Ok(streamed);
             }
         }
@@ -223,7 +223,7 @@ impl<'a> Reads<'a> {
             let next_plan = {
                 let inner = partition.lock();
                 let log = inner.log.as_ref().filter(|log| next >= log.log_start_offset());
-                log.and_then(|log| finished_plan.read_on(log, next))
+                log.and_then(|log| finished_plan.continued_from(log, next))
             };
             match next_plan {
                 Some(next_plan) => (plan, without_records) = (next_plan, bytes),

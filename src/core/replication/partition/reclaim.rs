@@ -17,8 +17,8 @@ impl Partition {
 
 impl Reclaim<'_> {
     /// Gives back disk space that the log has reserved and not used. May wait for the disk.
-    pub fn release_unused(&self) {
-        if let Some(Err(error)) = self.0.lock().log.as_mut().map(Log::release_unused) {
+    pub fn free_preallocated_space(&self) {
+        if let Some(Err(error)) = self.0.lock().log.as_mut().map(Log::free_preallocated_space) {
             purlin_base::debug!(partition = %self.0.name, %error, "reserved space was not given back");
         }
     }
@@ -68,9 +68,9 @@ impl Reclaim<'_> {
         if result.is_err() {
             // A failed read may succeed later. A failed write or removal has failed the log, which
             // stops the replica.
-            inner.fail_if_log_did();
+            inner.fail_if_log_failed();
         } else if start != before {
-            inner.start_raised(start);
+            inner.note_log_start_raised(start);
         }
         self.0.release(inner);
         if result.as_ref().is_ok_and(|removed| !removed.is_empty()) {

@@ -101,7 +101,14 @@ fn is_after(sequence: Sequence, other: Sequence) -> bool {
 
 impl Gap {
     fn new(first: Sequence, last: Sequence, code: ErrorCode) -> Self {
-        Self { first, last, code, held: None, total_hold_count: 0, holds_max: 2 * PRODUCER_BATCHES_KEPT }
+        Self {
+            first,
+            last,
+            code,
+            held: None,
+            total_hold_count: 0,
+            holds_max: 2 * PRODUCER_BATCHES_KEPT,
+        }
     }
 
     /// Whether `batch` must be held back: it comes after the gap's start, and no limit is reached.
@@ -161,7 +168,11 @@ impl RejectedBatches {
 
     /// The start of a gap before the batch, if another node may have rejected the missing batches.
     /// librdkafka can send later batches to a new leader before it retries the rejected ones.
-    fn start_of_gap_from_other_node(&self, batch: &ProducerBatch, inner: &Inner) -> Option<Sequence> {
+    fn start_of_gap_from_other_node(
+        &self,
+        batch: &ProducerBatch,
+        inner: &Inner,
+    ) -> Option<Sequence> {
         let (next, oldest) =
             inner.log.as_ref()?.producer_state().next_sequence(batch.key.0, batch.key.1).unzip();
         let first = Some(next.unwrap_or(Sequence(0)))
@@ -198,7 +209,9 @@ impl RejectedBatches {
         let mut shard = self.shard(batch);
         let gap = shard.take(&batch.key);
         let (code, gap) = match gap {
-            Some(gap) if code == ErrorCode::OutOfOrderSequenceNumber && gap.must_hold_back(batch) => {
+            Some(gap)
+                if code == ErrorCode::OutOfOrderSequenceNumber && gap.must_hold_back(batch) =>
+            {
                 let (lowest, times) = gap
                     .held
                     .filter(|held| !is_after(held.0, batch.first))

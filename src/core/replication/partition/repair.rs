@@ -75,7 +75,7 @@ impl Repair<'_> {
     /// `OffsetOutOfRange`.
     pub fn read_range(&self, request: &RangeRequest) -> Result<Bytes, ReplicaError> {
         let inner = self.0.lock();
-        let agrees = inner.replica.agreed_epoch() == Some(request.leader_epoch);
+        let agrees = inner.replica.matched_epoch() == Some(request.leader_epoch);
         let log = inner.log.as_ref().filter(|_| agrees).ok_or(ReplicaError::UnknownLeaderEpoch)?;
         let start = log.log_start_offset();
         let end = log.log_end_offset();
@@ -189,7 +189,7 @@ impl Repair<'_> {
         let result = step(log);
         match log.failure().map(str::to_owned) {
             Some(reason) => inner.fail(&reason),
-            None if log.corrupt_ranges().all() != before => inner.corruption_changed(),
+            None if log.corrupt_ranges().all() != before => inner.on_corruption_changed(),
             None => return result,
         }
         self.0.release(inner);
@@ -207,11 +207,11 @@ impl Repair<'_> {
                 // This replica cannot repair holes now, so the response to its corruption is
                 // decided again. Its role or its compaction bounds may have changed since the
                 // corruption was found.
-                inner.corruption_changed();
+                inner.on_corruption_changed();
                 self.0.release(inner);
                 return Ok(0);
             }
-            match inner.log.as_ref().zip(inner.replica.agreed_epoch()) {
+            match inner.log.as_ref().zip(inner.replica.matched_epoch()) {
                 Some((log, epoch)) => (log.corrupt_ranges().holes().collect::<Vec<_>>(), epoch),
                 None => return Ok(0),
             }
@@ -274,8 +274,8 @@ impl Repair<'_> {
                 .log
                 .as_ref()
                 .is_some_and(|log| log.corrupt_ranges().end_of_holes(from) >= request.upto);
-            if has_hole && inner.replica.agreed_epoch() == Some(leader_epoch) {
-                inner.refetch_split(from);
+            if has_hole && inner.replica.matched_epoch() == Some(leader_epoch) {
+                inner.refetch_misaligned_batches(from);
             }
         });
         None

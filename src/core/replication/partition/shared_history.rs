@@ -159,7 +159,7 @@ impl SharedHistory<'_> {
             purlin_base::error!(partition = %self.0.name, %error, "that could not be recorded");
         }
         inner.condition.begin_refetch();
-        inner.corruption_changed();
+        inner.on_corruption_changed();
         self.0.release(inner);
     }
 
@@ -218,7 +218,7 @@ impl Inner {
         let elected = self.log.as_ref().filter(|_| is_elected);
         // After an unclean election, the log may lack records that are in object storage. It then
         // starts at the end of those records.
-        let uploaded = elected.and_then(|log| self.history.uploaded_beyond(log));
+        let uploaded = elected.and_then(|log| self.history.remote_end_if_not_in_log(log));
         let start = self.history.bounds().log_start.max(uploaded.unwrap_or_default()).min(limit);
         let is_usable = self.condition.is_usable();
         let Some(log) = self.log.as_mut().filter(|log| is_usable && log.log_start_offset() < start)
@@ -228,7 +228,7 @@ impl Inner {
         let adopted = if start > log.log_end_offset() {
             log.reset_to(start).map(|()| view_of(log)).map(|view| self.on_truncated(view))
         } else {
-            log.raise_log_start(start).map(|_| self.start_raised(start))
+            log.raise_log_start(start).map(|_| self.note_log_start_raised(start))
         };
         if let Err(error) = adopted {
             // A replica that cannot hide deleted records must not serve.

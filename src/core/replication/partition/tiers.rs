@@ -10,7 +10,7 @@
 //! - No request to the bucket is awaited under the partition's lock, or by a fetch.
 //! - A remote offset that cannot be read is an error. It is never skipped or out of range.
 //!
-//! A `Miss` means that a remote read has failed or is still downloading, and `settled` repeats a
+//! A `Miss` means that a remote read has failed or is still downloading, and `retry_after_downloads` repeats a
 //! read until its downloads have ended. A *fault* is a failed remote read, which the health check
 //! reports.
 
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::limits::REPAIR_READ_BYTES_MAX;
 use bytes::Bytes;
-use purlin_base::remote_tier::{self, Batches, Miss, TierRef, settled};
+use purlin_base::remote_tier::{self, Batches, Miss, TierRef, retry_after_downloads};
 use purlin_base::types::point::Snapshot;
 use purlin_base::types::tier::Pointer;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
@@ -86,15 +86,18 @@ impl TieredLog<'_> {
 
     /// The size of the block that holds `offset`, if reading there would wait for the bucket.
     pub fn missing_bytes(self, offset: Offset) -> Option<u64> {
-        let evicted = self.remote_only_range().filter(|evicted| evicted.offsets.contains(&offset))?;
+        let evicted =
+            self.remote_only_range().filter(|evicted| evicted.offsets.contains(&offset))?;
         self.0.tiers.reader().ok()?.missing_bytes(self.at(evicted.pointer), offset)
     }
 
     /// As [`Reads::read`](super::Reads::read), but waits for the download of remote records.
-    pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadResult, Error> {
-        settled(|| match self.read_tiers(Inner::check_leader_read, request, ReaderKind::Consumer) {
-            Ok((_, Some(loading))) => Err(loading),
-            done => Ok(done.map(|(response, _)| response.joined())),
+    pub async fn read_awaiting_downloads(self, request: ReadRequest) -> Result<ReadResult, Error> {
+        retry_after_downloads(|| {
+            match self.read_tiers(Inner::check_leader_read, request, ReaderKind::Consumer) {
+                Ok((_, Some(loading))) => Err(loading),
+                done => Ok(done.map(|(response, _)| response.joined())),
+            }
         })
         .await?
     }
@@ -105,9 +108,10 @@ impl TieredLog<'_> {
         let pointer =
             self.0.lock().history.bounds().pointer().filter(|pointer| offsets.end <= pointer.end);
         let Some(pointer) = pointer else { return self.read_snapshot(offsets).await };
-        let read =
-            settled(|| self.read_remote(pointer, offsets.clone(), REPAIR_READ_BYTES_MAX, true))
-                .await;
+        let read = retry_after_downloads(|| {
+            self.read_remote(pointer, offsets.clone(), REPAIR_READ_BYTES_MAX, true)
+        })
+        .await;
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
@@ -208,7 +212,11 @@ impl TieredLog<'_> {
             Ok(matched) => Ok(matched.map_or(local, listed)),
             // The manifest changed during the search, and retention may have deleted objects that
             // the older one lists. So the client retries, and no fault is recorded.
-            Err(_) if self.remote_only_range().is_none_or(|current| current.pointer != evicted.pointer) => {
+            Err(_)
+                if self
+                    .remote_only_range()
+                    .is_none_or(|current| current.pointer != evicted.pointer) =>
+            {
                 Err(Error::OffsetNotAvailable)
             }
             Err(error) => Err(self.note_fault(evicted.offsets.start, error)),
@@ -224,13 +232,15 @@ impl TieredLog<'_> {
         local: (LeaderEpoch, Offset),
         deadline: Instant,
     ) -> (LeaderEpoch, Offset) {
-        let evicted =
-            self.remote_only_range().filter(|evicted| local.0.is_known() && local.1 <= evicted.offsets.end);
+        let evicted = self
+            .remote_only_range()
+            .filter(|evicted| local.0.is_known() && local.1 <= evicted.offsets.end);
         let Some(evicted) = evicted.filter(|evicted| requested < evicted.pointer.last_epoch) else {
             return local;
         };
         let Ok(reader) = self.0.tiers.reader() else { return local };
-        let lookup = settled(|| reader.epoch_end(self.at(evicted.pointer), requested));
+        let lookup =
+            retry_after_downloads(|| reader.epoch_end(self.at(evicted.pointer), requested));
         match timeout_at(deadline, lookup).await {
             Ok(Ok(end)) => end.unwrap_or(local),
             _ => local,
@@ -266,7 +276,8 @@ impl TieredLog<'_> {
         let Some(offset) = self.0.tiers.fault_offset() else {
             return;
         };
-        if let Some(evicted) = self.remote_only_range().filter(|evicted| evicted.offsets.contains(&offset))
+        if let Some(evicted) =
+            self.remote_only_range().filter(|evicted| evicted.offsets.contains(&offset))
             && self.read_remote(evicted.pointer, offset..offset.next(), 0, false).is_err()
         {
             return;

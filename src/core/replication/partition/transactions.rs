@@ -103,7 +103,7 @@ impl Transactions<'_> {
         let leader_epoch = inner.replica.leader_epoch();
         let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
         if let Some(sequence) = sequence {
-            log.producer_state_mut().await_batch(id, epoch, sequence);
+            log.producer_state_mut().note_batch_awaiting_verification(id, epoch, sequence);
         }
         let log_end = log.log_end_offset();
         let is_open = log.producer_state().is_in_transaction(id, epoch);
@@ -141,9 +141,11 @@ impl Transactions<'_> {
         let is_same_transaction = inner.check_same_transaction(guard).is_ok();
         let Some(log) = inner.log.as_ref().filter(|_| is_same_transaction) else { return Ok(()) };
         let (id, epoch) = guard.producer();
-        let opening =
-            log.producer_state().opening_after_abort(id, epoch).filter(|_| !guard.trusts_opening);
-        let last_transaction = match log.producer_state().has_aborted(id, epoch) {
+        let opening = log
+            .producer_state()
+            .first_batch_after_abort(id, epoch)
+            .filter(|_| !guard.trusts_opening);
+        let last_transaction = match log.producer_state().may_have_aborted_last(id, epoch) {
             None => LastTransaction::Nothing,
             Some(_) if log.producer_state().is_in_transaction(id, epoch) => {
                 LastTransaction::Open { opening: opening.map(|(sequence, _)| sequence) }

@@ -65,8 +65,9 @@ impl VisibleLog<'_> {
         };
         // The pointer describes the part of the log that is in the remote tier.
         let uploaded = self.history.bounds().pointer().map(|pointer| pointer.end);
-        let at =
-            |offset: Option<Offset>| offset.map_or(ListedOffset::NOTHING, |offset| self.listed_offset(offset));
+        let at = |offset: Option<Offset>| {
+            offset.map_or(ListedOffset::NOTHING, |offset| self.listed_offset(offset))
+        };
         match spec {
             OffsetSpec::Earliest => Ok(self.listed_offset(self.log_start())),
             OffsetSpec::EarliestLocal => Ok(self.listed_offset(log.log_start_offset())),
@@ -132,7 +133,7 @@ impl VisibleLog<'_> {
                     VisibleBatches::Some { batches, .. } => break Records::Ready(batches),
                     VisibleBatches::Nothing => break Records::Ready(last_empty_batch),
                 };
-                match plan.read_on(log, next) {
+                match plan.continued_from(log, next) {
                     Some(next_plan) => (plan, last_empty_batch) = (next_plan, bytes),
                     None => break Records::Ready(bytes),
                 }

@@ -148,7 +148,7 @@ impl Waiters {
     }
 
     /// Ends the waits that need no more than `high_watermark`.
-    pub(super) fn reached(&mut self, high_watermark: Offset, outcome: Outcome) {
+    pub(super) fn finish_up_to(&mut self, high_watermark: Offset, outcome: Outcome) {
         while self.0.front().is_some_and(|first| first.needed <= high_watermark)
             && let Some(first) = self.0.pop_front()
         {
@@ -161,7 +161,7 @@ impl Waiters {
 
     /// Ends every wait.
     pub(super) fn fail_all(&mut self, outcome: Outcome) {
-        self.reached(Offset(i64::MAX), outcome);
+        self.finish_up_to(Offset(i64::MAX), outcome);
     }
 
     #[cfg(test)]

@@ -157,7 +157,12 @@ impl Tally {
     }
 
     /// Stores the position that `position_after` returned for `input`.
-    fn store_position(&mut self, input: CommitInput, member_index: Option<usize>, position: LogOffsets) {
+    fn store_position(
+        &mut self,
+        input: CommitInput,
+        member_index: Option<usize>,
+        position: LogOffsets,
+    ) {
         match (input, member_index.and_then(|member_index| self.members.get_mut(member_index))) {
             (CommitInput::Fetched { now_ms, .. }, Some(member)) => {
                 (member.position, member.fetched_ms) = (position, Some(now_ms));
@@ -194,7 +199,7 @@ pub fn settle(
 /// this epoch that the follower's log is a prefix of its own. That log must end at `fetch_offset`,
 /// and must not start below the leader's `log_start`.
 #[must_use]
-pub fn continues(
+pub fn can_extend(
     state: &State,
     epoch: LeaderEpoch,
     fetch_offset: Offset,
@@ -205,7 +210,7 @@ pub fn continues(
         && log_start <= state.log.start
 }
 
-/// The offsets of a follower's log after a response that [`continues`] it.
+/// The offsets of a follower's log after a response that [`can_extend`] it.
 #[derive(Debug, Clone, Copy)]
 pub struct Extension {
     /// The log end after the response's records were appended.
@@ -291,12 +296,12 @@ mod tests {
         let log = LogView { start, end, flushed: end };
         let mut state = State::new(NodeId(2), Settings::default(), log, start);
         step(&mut state, Input::Follow { leader: NodeId(1), epoch });
-        assert!(!continues(&state, epoch, end, start), "not matched");
+        assert!(!can_extend(&state, epoch, end, start), "not matched");
         let reply = FetchReply::Records { high_watermark: start, log_start: start };
         step(&mut state, Input::FetchResponded { leader_epoch: epoch, fetch_offset: end, reply });
-        assert!(continues(&state, epoch, end, start));
-        assert!(!continues(&state, LeaderEpoch(2), end, start), "another epoch");
-        assert!(!continues(&state, epoch, Offset(8), start), "a gap");
-        assert!(!continues(&state, epoch, end, Offset(3)), "a deletion");
+        assert!(can_extend(&state, epoch, end, start));
+        assert!(!can_extend(&state, LeaderEpoch(2), end, start), "another epoch");
+        assert!(!can_extend(&state, epoch, Offset(8), start), "a gap");
+        assert!(!can_extend(&state, epoch, end, Offset(3)), "a deletion");
     }
 }

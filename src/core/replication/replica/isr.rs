@@ -122,7 +122,7 @@ pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mu
 /// Reconsiders every follower after a metadata change. A follower may have caught up or lost
 /// records while a proposal was pending, and may send no further fetch that would prompt a new
 /// proposal.
-pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
+pub(super) fn reconsider_all_followers(state: &mut State, effects: &mut Vec<Effect>) {
     let log_end = state.log.end;
     let high_watermark = state.high_watermark;
     let commit_rule = state.commit_rule();
@@ -142,7 +142,11 @@ pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
 /// Proposes an ISR and an ELR without a member that fetches from below the high watermark, as after
 /// corruption of its log. It has lost committed records, so it must not be elected. This holds for
 /// the ELR too, because the high watermark passes no record that its members lack.
-pub(super) fn consider_loss(state: &mut State, follower: NodeId, effects: &mut Vec<Effect>) {
+pub(super) fn propose_removal_if_lost(
+    state: &mut State,
+    follower: NodeId,
+    effects: &mut Vec<Effect>,
+) {
     let high_watermark = state.high_watermark;
     let Role::Leader(leader) = &mut state.role else { return };
     if leader.may_propose() && leader.has_lost(follower, high_watermark) {

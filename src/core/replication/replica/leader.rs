@@ -181,10 +181,13 @@ impl Progress {
         if report.fetch {
             // `leader_end_at_earlier_fetch` is kept until the follower reaches its offset, which
             // takes several fetches if they are pipelined.
-            let unreached = self.leader_end_at_earlier_fetch.filter(|(earlier_end, _)| report.end < *earlier_end);
+            let unreached = self
+                .leader_end_at_earlier_fetch
+                .filter(|(earlier_end, _)| report.end < *earlier_end);
             self.leader_end_at_earlier_fetch = unreached.or(Some((log.end, report.now_ms)));
             let is_truncated = self.end > Some(report.end);
-            self.has_lost_records = is_truncated || (self.has_lost_records && self.end == Some(report.end));
+            self.has_lost_records =
+                is_truncated || (self.has_lost_records && self.end == Some(report.end));
             self.flushed = if is_truncated { flushed } else { self.flushed.max(flushed) };
             self.end = Some(report.end);
         } else {
@@ -264,7 +267,7 @@ pub(super) fn lead(
     if same_leadership {
         // All followers are reconsidered for the ISR, because one that caught up while another
         // proposal was pending will not report again.
-        isr::consider_all(state, effects);
+        isr::reconsider_all_followers(state, effects);
     }
 }
 
@@ -308,7 +311,7 @@ pub(super) fn count(
         return false;
     }
     progress.note(report, log);
-    isr::consider_loss(state, follower, effects);
+    isr::propose_removal_if_lost(state, follower, effects);
     isr::consider_joining(state, follower, effects);
     true
 }

@@ -216,7 +216,7 @@ impl State {
     /// enough (KIP-966 caps the wanted number by the replicas there are).
     #[must_use]
     pub fn has_enough_replicas(&self) -> bool {
-        self.leader().is_some_and(|leader| leader.isr().len() >= self.isr_needed(leader))
+        self.leader().is_some_and(|leader| leader.isr().len() >= self.effective_min_isr(leader))
     }
 
     /// Whether this node leads, and its commits wait for the flush of a follower.
@@ -242,7 +242,7 @@ impl State {
     }
 
     /// While this is set, no follower leaves the ISR for being behind.
-    pub(crate) fn keep_followers(&mut self, keeps_followers: bool) {
+    pub(crate) fn set_keeps_followers(&mut self, keeps_followers: bool) {
         self.keeps_followers = keeps_followers;
     }
 
@@ -288,12 +288,12 @@ impl State {
     }
 
     /// `min.insync.replicas`, capped by the number of replicas, and at least 1.
-    fn isr_needed(&self, leader: &Leader) -> usize {
+    fn effective_min_isr(&self, leader: &Leader) -> usize {
         self.settings.min_insync_replicas.min(leader.replica_count()).max(1)
     }
 
     /// The current leader epoch, if the log is known to be a prefix of that leader's.
-    pub(crate) fn agreed_epoch(&self) -> Option<LeaderEpoch> {
+    pub(crate) fn matched_epoch(&self) -> Option<LeaderEpoch> {
         let agrees = self.leader().is_some() || self.follower().is_some_and(Follower::is_matched);
         agrees.then(|| self.leader_epoch())
     }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 
 /// The leader notes its log end when it begins to check a successor. The successor is close if it
 /// reaches that offset within this time.
-pub const CLOSE_MS: i64 = 1_000;
+pub const CATCH_UP_MS_MAX: i64 = 1_000;
 /// How long a sealed leader refuses writes.
 pub const PAUSE_MS: i64 = 1_000;
 /// For this long, another request to seal is taken for a retry, and pauses no writes.
@@ -73,7 +73,7 @@ pub struct HandoverState {
     /// Truncating the log below it loses acknowledged writes.
     promised: Option<Acknowledged>,
     /// The offset that the most advanced in-sync follower had reached at the last call of `stop`.
-    handed_over: Option<Offset>,
+    handed_over_upto: Option<Offset>,
     /// Whether the node is stopping. It then acknowledges only committed writes, even in a leader
     /// epoch that it gains meanwhile.
     is_stopping: bool,
@@ -144,7 +144,7 @@ impl HandoverState {
             if !lacks(state.log.end) {
                 return Drain::Done;
             }
-            let is_old = |target: &LogEndMark| now_ms - target.at_ms > CLOSE_MS;
+            let is_old = |target: &LogEndMark| now_ms - target.at_ms > CATCH_UP_MS_MAX;
             // An old target that the successor has reached is replaced, because it does not show
             // how far the successor lags now.
             self.target
@@ -215,9 +215,10 @@ impl HandoverState {
             let end = self.seal(state, now_ms);
             let followers = leader.followers().map(|(node, _)| node);
             let in_sync = followers.filter(|node| leader.waits_for(*node));
-            let mut lacking: Vec<_> =
-                in_sync.map(|node| (node, missing_offset_count(state, leader, node, end))).collect();
-            self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
+            let mut lacking: Vec<_> = in_sync
+                .map(|node| (node, missing_offset_count(state, leader, node, end)))
+                .collect();
+            self.handed_over_upto = lacking.iter().map(|(_, count)| end.plus(-count)).max();
             // The eligible leader replicas (the ELR) may be waited for too, because one may lead
             // next. If their shutdowns left this leader in the minority, they may still be copying
             // its last records, and a clean shutdown will prove that they kept them.
@@ -230,7 +231,8 @@ impl HandoverState {
             });
             // If no follower is in sync (`must_rejoin`), an eligible replica is reported as lacking
             // at least one offset, because it can take over only once it is in the ISR again.
-            let lacks = |node| missing_offset_count(state, leader, node, end).max(i64::from(must_rejoin));
+            let lacks =
+                |node| missing_offset_count(state, leader, node, end).max(i64::from(must_rejoin));
             lacking.extend(eligible.map(|(node, _)| (node, lacks(node))));
             // The previous leader may have acknowledged records that are still not committed.
             self.promised = self.promised.max(Some((leader.epoch, leader.epoch_start)));
@@ -252,8 +254,8 @@ impl HandoverState {
     }
 
     /// The offset from which no in-sync follower had this leader's records when it stopped.
-    pub(crate) fn handed_over(&self) -> Option<Offset> {
-        self.handed_over
+    pub(crate) fn handed_over_upto(&self) -> Option<Offset> {
+        self.handed_over_upto
     }
 
     /// Restores, after a restart, the value that [`Self::promised`] returned before it.

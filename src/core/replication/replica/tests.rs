@@ -622,20 +622,23 @@ fn the_seal_of_a_collection_ends_when_its_collector_is_back_in_sync() {
 
 #[test]
 fn a_successor_is_close_once_it_fetches_a_backlog_in_time() {
-    use seal::CLOSE_MS;
+    use seal::CATCH_UP_MS_MAX;
     let mut script = ahead_of_its_followers();
     let mut handover = HandoverState::default();
     let mut approach =
         |script: &Script, now_ms| handover.approach(&script.state, LeaderEpoch(1), TWO, now_ms);
     assert_eq!(approach(&script, 0), Drain::Pending);
-    assert_eq!(approach(&script, CLOSE_MS + 1), Drain::Behind);
+    assert_eq!(approach(&script, CATCH_UP_MS_MAX + 1), Drain::Behind);
     script.append(20);
     script.fetch(TWO, 1, 9, 9);
-    assert_eq!(approach(&script, 5 * CLOSE_MS), Drain::Pending, "it came too late");
+    assert_eq!(approach(&script, 5 * CATCH_UP_MS_MAX), Drain::Pending, "it came too late");
     script.append(30);
     script.fetch(TWO, 1, 20, 20);
-    assert_eq!(approach(&script, 6 * CLOSE_MS), Drain::Done, "although writes go on");
-    assert_eq!(handover.write_admission(&script.state, || 6 * CLOSE_MS), WriteAdmission::Open);
+    assert_eq!(approach(&script, 6 * CATCH_UP_MS_MAX), Drain::Done, "although writes go on");
+    assert_eq!(
+        handover.write_admission(&script.state, || 6 * CATCH_UP_MS_MAX),
+        WriteAdmission::Open
+    );
 }
 
 #[test]

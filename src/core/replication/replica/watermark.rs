@@ -68,7 +68,7 @@ pub fn unrecorded(
 /// off from the controller must not commit on the smaller set.
 pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     let Role::Leader(leader) = &state.role else { return };
-    let enough = leader.isr.decided.len() >= state.isr_needed(leader);
+    let enough = leader.isr.decided.len() >= state.effective_min_isr(leader);
     if !enough && !Mutant::MinIsrNotChecked.is_active() {
         return;
     }

@@ -151,7 +151,12 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
         let id = self.next_id;
         self.next_id += 1;
         let deadline = Instant::from(context.deadline);
-        self.calls.push(Call { id, deadline, deadline_max: deadline + DEADLINE_EXTENSION_MAX, caller });
+        self.calls.push(Call {
+            id,
+            deadline,
+            deadline_max: deadline + DEADLINE_EXTENSION_MAX,
+            caller,
+        });
         let Ok(()) = self.transport.start_send_unpin(ClientMessage::Request(Request {
             context,
             id,

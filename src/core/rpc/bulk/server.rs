@@ -130,7 +130,7 @@ impl Connection {
             {
                 self.calls.retain(|call| call.deadline > first);
             }
-            if self.shared_waker.can_sleep(cx) {
+            if self.shared_waker.try_sleep(cx) {
                 return Poll::Pending;
             }
         }

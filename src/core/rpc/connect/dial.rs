@@ -88,7 +88,7 @@ pub(crate) async fn dial(
     hello: &Hello,
     trust: Option<&Trust>,
 ) -> Result<(Socket, Welcome), Error> {
-    dial_by(address, class, hello, trust, None).await
+    dial_with_route(address, class, hello, trust, None).await
 }
 
 /// The relay (a third node that forwards the connection) to connect through; `None` to connect
@@ -96,7 +96,7 @@ pub(crate) async fn dial(
 type RelayRoute<'a> = Option<(&'a Relay, RelayRequest)>;
 
 /// As [`dial`], optionally through a relay. A relayed connection gets twice the time.
-pub(crate) async fn dial_by(
+pub(crate) async fn dial_with_route(
     address: &str,
     class: Class,
     hello: &Hello,
@@ -345,12 +345,12 @@ pub async fn identify(address: &str, trust: Option<&Trust>) -> Result<Identity, 
 /// that drops packets costs little time, while a busy process that has accepted the connection gets
 /// `RPC_CONNECT_MS_MAX`.
 pub async fn who_responds(address: &str, trust: Option<&Trust>) -> Option<Identity> {
-    Some(probe_stage(address, trust).await?.identity)
+    Some(probe_upgrade_stage(address, trust).await?.identity)
 }
 
 /// As [`who_responds`], but also returns the process's release, and the stage of an upgrade that
 /// its protocol versions show.
-pub async fn probe_stage(address: &str, trust: Option<&Trust>) -> Option<ProbedNode> {
+pub async fn probe_upgrade_stage(address: &str, trust: Option<&Trust>) -> Option<ProbedNode> {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);
     let exchange = exchange_hello(address, Class::Probe, &hello, trust, None, connected_by);
@@ -361,7 +361,7 @@ pub async fn probe_stage(address: &str, trust: Option<&Trust>) -> Option<ProbedN
 
 /// Returns the id of the node at `address` if that node accepts plaintext, and `None` if the
 /// handshake fails. It is an error only if something other than a node's rpc port responds.
-pub(crate) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
+pub(crate) async fn probe_plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     match dial(address, Class::Probe, &hello, None).await {
         Ok((_, welcome)) => Ok(Some(welcome.identity.node_id)),
@@ -377,11 +377,17 @@ pub(crate) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Erro
 pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> ProbeResponse {
     let time_limit = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
     let until = Instant::now() + time_limit;
-    timeout(time_limit, probe_without_timeout(address, trust, until)).await.unwrap_or(ProbeResponse::Unknown)
+    timeout(time_limit, probe_without_timeout(address, trust, until))
+        .await
+        .unwrap_or(ProbeResponse::Unknown)
 }
 
 /// Does the work of `probe`, whose timeout bounds it.
-async fn probe_without_timeout(address: &str, trust: Option<&Trust>, until: Instant) -> ProbeResponse {
+async fn probe_without_timeout(
+    address: &str,
+    trust: Option<&Trust>,
+    until: Instant,
+) -> ProbeResponse {
     let hello = anonymous_hello(IncarnationId::ZERO, "");
     // A dying process resets the connections that wait to be accepted, and only the next attempt is
     // refused. So a reset is retried.

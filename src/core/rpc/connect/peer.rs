@@ -8,7 +8,7 @@
 //! - One attempt to connect runs at a time, and failed attempts back off.
 //! - A call is retried only if it was never sent, so this module delivers no call twice.
 
-use super::dial::{dial_by, member_hello, probe};
+use super::dial::{dial_with_route, member_hello, probe};
 use super::relay::{self, Relay, RelayRequest};
 use crate::connection_table::{CLOSED_LOCALLY, ConnectionSlot, ConnectionTable};
 use crate::handshake::{Class, Hello, Identity};
@@ -249,7 +249,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         let relay = self.relay.as_deref().filter(|_| is_relayed);
         let relay_route = relay.map(|relay| (relay, RelayRequest::new(self.node, self.class)));
         let (socket, welcome) =
-            dial_by(&self.address, self.class, &hello, trust, relay_route).await?;
+            dial_with_route(&self.address, self.class, &hello, trust, relay_route).await?;
         let close_signal = CloseSignal::default();
         let incarnation = welcome.identity.incarnation;
         let slot = claim(
@@ -487,9 +487,7 @@ pub(crate) async fn call_over<Req: WireRequest, Resp: WireResponse>(
     };
     let outcome = match channel {
         // Boxed, so that the bulk calls' futures stay small.
-        Channel::Tarpc(channel) => {
-            Box::pin(timeout_at(until, channel.call(context, call))).await
-        }
+        Channel::Tarpc(channel) => Box::pin(timeout_at(until, channel.call(context, call))).await,
         Channel::Bulk(client) => Ok(client.call(context, call).await),
     };
     match outcome {

@@ -65,7 +65,7 @@ async fn the_newest_common_version_is_spoken_and_none_is_refused_by_name() {
 
 #[tokio::test]
 async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
-    use crate::{Protocol, Stage, probe_stage};
+    use crate::{Protocol, Stage, probe_upgrade_stage};
     use purlin_base::types::version::{MetadataVersion, VersionGate};
 
     let server = node(1, 1).await;
@@ -79,14 +79,17 @@ async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
         (Protocol::Migrating, false, Stage::Starting),
         (serving(MetadataVersion::LATEST), false, Stage::Serving),
     ] {
-        server.pool.speak(protocol.clone());
+        server.pool.set_protocol(protocol.clone());
         let refusal = say(&server.address, Class::Raft, &older).await.err();
         let reason = refusal.and_then(|refusal| refusal.reason());
         assert_eq!(reason, (!is_peer).then_some(Reason::Version), "{protocol:?}");
-        assert_eq!(server.pool.older_caller().is_none(), is_peer, "{protocol:?}");
+        assert_eq!(server.pool.last_incompatible_caller().is_none(), is_peer, "{protocol:?}");
         say(&server.address, Class::Raft, &hello).await.expect("this release is a peer");
         say(&server.address, Class::Probe, &probe).await.expect("every release may probe");
-        assert_eq!(probe_stage(&server.address, None).await.expect("it responds").stage, stage);
+        assert_eq!(
+            probe_upgrade_stage(&server.address, None).await.expect("it responds").stage,
+            stage
+        );
     }
 }
 

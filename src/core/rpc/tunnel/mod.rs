@@ -11,7 +11,7 @@
 mod streams;
 
 use super::Payload;
-use super::connect::dial::{dial_by, member_hello};
+use super::connect::dial::{dial_with_route, member_hello};
 use super::connect::peer::{DialContext, claim};
 use super::connect::relay::RelayRequest;
 use super::handshake::{Class, Hello};
@@ -176,7 +176,7 @@ async fn dial(
     let trust = connection_table.trust.as_deref();
     let relay = relay.filter(|relay| relay.via(node).is_some());
     let relay_route = relay.map(|relay| (&**relay, RelayRequest::new(node, Class::Bulk)));
-    let dialled = dial_by(address, Class::Probe, &hello, trust, relay_route).await;
+    let dialled = dial_with_route(address, Class::Probe, &hello, trust, relay_route).await;
     let (socket, welcome) = dialled.map_err(|error| error.to_string())?;
     let incarnation = welcome.identity.incarnation;
     let slot =

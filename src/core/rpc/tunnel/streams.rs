@@ -143,8 +143,8 @@ impl Tunnel {
         {
             let next_stream_before = self.next_stream.load(Relaxed);
             tokio::time::sleep(PING_INTERVAL).await;
-            let is_used =
-                !self.streams.lock().is_empty() || next_stream_before != self.next_stream.load(Relaxed);
+            let is_used = !self.streams.lock().is_empty()
+                || next_stream_before != self.next_stream.load(Relaxed);
             unused_intervals = if is_used { 0 } else { unused_intervals + 1 };
             let _ = self.outbox.try_send(Frame { kind: PING, stream: 0, bytes: Bytes::new() });
         }
@@ -195,7 +195,8 @@ impl Tunnel {
 
     /// Starts a stream, and returns its user's end.
     fn start_stream(self: &Arc<Self>, stream: u64) -> Option<Pipe> {
-        let flow = Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), uncredited_bytes: 0.into() });
+        let flow =
+            Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), uncredited_bytes: 0.into() });
         // The channel never fills, because each frame takes at least one byte of the window.
         let (inbox, arrivals) = mpsc::channel(WINDOW_BYTES);
         let (tunnel_end, user_end) = Pipe::pair();

@@ -146,7 +146,7 @@ impl Acls {
     }
 
     /// Every pattern of a resource type.
-    pub(super) fn of_type(&self, kind: ResourceType) -> impl Iterator<Item = &Pattern> {
+    pub(super) fn patterns_of_type(&self, kind: ResourceType) -> impl Iterator<Item = &Pattern> {
         let maps = PatternType::ALL
             .iter()
             .filter_map(move |pattern_type| self.patterns.get(&(kind, *pattern_type)));
@@ -154,7 +154,10 @@ impl Acls {
     }
 
     /// The patterns that select a resource.
-    pub(super) fn selecting(&self, resource: Resource<'_>) -> impl Iterator<Item = &Pattern> {
+    pub(super) fn patterns_selecting(
+        &self,
+        resource: Resource<'_>,
+    ) -> impl Iterator<Item = &Pattern> {
         let literal = self.patterns.get(&(resource.kind, PatternType::Literal));
         let exact = [resource.name, WILDCARD].map(|name| literal?.get(name));
         let prefixed = self.patterns.get(&(resource.kind, PatternType::Prefixed));
@@ -166,7 +169,10 @@ impl Acls {
 
 /// The pattern whose name is the longest prefix of `rest`. Shortens `rest`, so that the next call
 /// finds the next shorter prefix.
-fn next_prefix_match<'a>(names: &'a Map<Arc<str>, Pattern>, rest: &mut &str) -> Option<&'a Pattern> {
+fn next_prefix_match<'a>(
+    names: &'a Map<Arc<str>, Pattern>,
+    rest: &mut &str,
+) -> Option<&'a Pattern> {
     while !rest.is_empty() {
         // This finds the last stored name that does not sort after `rest`. Every stored prefix of
         // `rest` is also a prefix of that name, so on a mismatch `rest` shrinks to the part that

@@ -126,7 +126,7 @@ impl Policy {
         }
         let mut is_protected = false;
         let mut allowed_by = None;
-        for pattern in enforced.rules.acls().selecting(resource) {
+        for pattern in enforced.rules.acls().patterns_selecting(resource) {
             is_protected = true;
             for acl in pattern.matching_acls(enforced, session, operation) {
                 if acl.permission == Permission::Deny {
@@ -183,7 +183,7 @@ impl Policy {
         const NO_LITERAL_MATCH: &str = "\0";
         let allows =
             |name: &str| self.allows(enforced, session, operation, Resource { kind, name });
-        let patterns = enforced.rules.acls().of_type(kind);
+        let patterns = enforced.rules.acls().patterns_of_type(kind);
         let mut candidates =
             patterns.flat_map(|pattern| pattern.matching_acls(enforced, session, operation));
         allows(NO_LITERAL_MATCH)

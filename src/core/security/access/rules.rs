@@ -184,7 +184,7 @@ impl Rules {
     /// Carries the users' accounts over from `earlier`, after these rules were loaded from a
     /// snapshot to replace it. A snapshot does not tell a new password from a new user of the same
     /// name. So a user keeps its account only if one of its credentials is unchanged.
-    pub fn continue_from(&mut self, earlier: &Self) {
+    pub fn carry_over_accounts(&mut self, earlier: &Self) {
         let mut accounts = earlier.accounts.clone();
         for (user, _, _) in earlier.credentials() {
             let is_unchanged = |mechanism: &ScramMechanism| {

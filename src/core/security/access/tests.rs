@@ -366,7 +366,7 @@ fn a_snapshot_keeps_only_the_users_who_still_have_one_of_their_credentials() {
     let load = |earlier: &Rules, items: &[Change]| {
         let mut loaded = Rules::default();
         items.iter().for_each(|item| loaded.apply(item.clone()));
-        loaded.continue_from(earlier);
+        loaded.carry_over_accounts(earlier);
         loaded
     };
 

@@ -134,7 +134,12 @@ impl BasicLogins {
     }
 
     /// Counts a failed guess towards the throttle, and then does what `refuse` does.
-    fn count_guess_and_refuse(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
+    fn count_guess_and_refuse(
+        &self,
+        ip: IpAddr,
+        user: Option<&str>,
+        reason: &'static str,
+    ) -> BasicRefusal {
         self.guesses.failed(ip, user.unwrap_or_default());
         self.refuse(ip, user, reason)
     }

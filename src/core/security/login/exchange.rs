@@ -26,16 +26,17 @@ impl Rejection {
     }
 
     pub fn bad_credentials(user: &str) -> Self {
-        Self::new("bad_credentials", "wrong user name or password").of(user)
+        Self::new("bad_credentials", "wrong user name or password").with_user(user)
     }
 
     /// The rejection of a client that asks to act as a user other than the one it logs in as.
     pub(crate) fn impersonation(user: &str) -> Self {
-        Self::new("impersonation", "the authorization id differs from the user name").of(user)
+        Self::new("impersonation", "the authorization id differs from the user name")
+            .with_user(user)
     }
 
     /// Adds the user name that the client claimed.
-    pub fn of(self, user: &str) -> Self {
+    pub fn with_user(self, user: &str) -> Self {
         Self { user: Some(user.to_owned()), ..self }
     }
 }

@@ -30,7 +30,7 @@ pub fn sasl(data: &[u8]) {
         for message in data.split(|byte| *byte == 0xff) {
             // Each NUL byte is replaced with the SCRAM nonce, which the fuzzer cannot guess.
             let message = match &exchange {
-                Exchange::Challenged(challenge) => challenge.with_nonce(message),
+                Exchange::Challenged(challenge) => challenge.splice_in_nonce(message),
                 _ => message.to_vec(),
             };
             let step = match exchange.step(&message, |_, _| None, b"key") {

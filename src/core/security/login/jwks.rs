@@ -169,7 +169,7 @@ pub(super) fn validate(
     };
     let left_ms = check_issuer_and_audience(settings, &claims)
         .and_then(|()| time_left_ms(settings, &claims, now_ms))
-        .map_err(|rejection| rejection.of(user))?;
+        .map_err(|rejection| rejection.with_user(user))?;
     let groups = groups_claim::read(&claims, &settings.groups_claim);
     Ok(Login { user: user.to_owned(), valid_ms: Some(left_ms), groups })
 }

@@ -106,13 +106,20 @@ impl<'a> ClientFirst<'a> {
         for extension in fields {
             let (key, value) = extension.split_once('=').ok_or_else(malformed)?;
             if key == "tokenauth" && value.eq_ignore_ascii_case("true") {
-                return Err(Rejection::malformed("delegation tokens are not supported").of(&user));
+                return Err(
+                    Rejection::malformed("delegation tokens are not supported").with_user(&user)
+                );
             }
         }
         if acting_as.is_some_and(|other| other != user) {
             return Err(Rejection::impersonation(&user));
         }
-        Ok(Self { header: &message[..message.len() - message_without_header.len()], message_without_header, nonce, user })
+        Ok(Self {
+            header: &message[..message.len() - message_without_header.len()],
+            message_without_header,
+            nonce,
+            user,
+        })
     }
 
     /// The server's first message, and the state that checks the client's proof.
@@ -157,13 +164,13 @@ pub struct Challenge {
 impl Challenge {
     /// Replaces each NUL byte in `message` with the combined nonce. This lets a fuzzer, which
     /// cannot guess the nonce, produce messages that have it.
-    pub(super) fn with_nonce(&self, message: &[u8]) -> Vec<u8> {
+    pub(super) fn splice_in_nonce(&self, message: &[u8]) -> Vec<u8> {
         message.split(|byte| *byte == 0).collect::<Vec<_>>().join(self.nonce.as_bytes())
     }
 
     /// Checks the client's final message, and returns the server's.
     pub(super) fn verify(&self, message: &[u8]) -> Result<Vec<u8>, Rejection> {
-        let malformed = |what| Rejection::malformed(what).of(&self.user);
+        let malformed = |what| Rejection::malformed(what).with_user(&self.user);
         let parse = || {
             let (signed, proof) = std::str::from_utf8(message).ok()?.rsplit_once(",p=")?;
             let mut fields = signed.split(',');
@@ -209,8 +216,12 @@ impl Client {
         password: Secret,
         nonce: String,
     ) -> (Vec<u8>, Self) {
-        let message_without_header = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
-        (format!("n,,{message_without_header}").into_bytes(), Self { mechanism, password, nonce, message_without_header })
+        let message_without_header =
+            format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
+        (
+            format!("n,,{message_without_header}").into_bytes(),
+            Self { mechanism, password, nonce, message_without_header },
+        )
     }
 
     /// Returns the client's final message, and the final message that the server must send.

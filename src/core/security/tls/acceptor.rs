@@ -3,7 +3,7 @@
 use super::client_verifier::ClientVerifier;
 use super::pem::{self, Error};
 use super::provider;
-use super::trust_store::{check_name, has_common_name};
+use super::trust_store::{check_name, common_name_matches};
 use aws_lc_rs::digest;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;
@@ -79,7 +79,7 @@ impl Acceptor {
     pub fn is_valid_for(&self, host: &str) -> bool {
         let leaf = self.loaded.lock().leaf.clone();
         ServerName::try_from(host)
-            .is_ok_and(|name| check_name(&leaf, &name).is_ok() || has_common_name(&leaf, &name))
+            .is_ok_and(|name| check_name(&leaf, &name).is_ok() || common_name_matches(&leaf, &name))
     }
 
     /// Reloads the PEM files if their content has changed. Files that cannot be used leave the

@@ -113,7 +113,8 @@ impl MappingRules {
                 rules.push(Rule::Default);
                 rest = after;
             } else {
-                let (pattern, after) = rest.strip_prefix("RULE:").and_then(split_at_slash).ok_or(SYNTAX)?;
+                let (pattern, after) =
+                    rest.strip_prefix("RULE:").and_then(split_at_slash).ok_or(SYNTAX)?;
                 let (replacement, after) = split_at_slash(after).ok_or(SYNTAX)?;
                 let case = after.chars().next().filter(|case| matches!(case, 'L' | 'U'));
                 rest = &after[usize::from(case.is_some())..];

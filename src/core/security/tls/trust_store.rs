@@ -120,7 +120,7 @@ impl TrustStore {
         // webpki does not apply name constraints to a common name, so the chain must also pass
         // `verify`, which refuses CAs that have any.
         if checked.is_err()
-            && has_common_name(leaf, name)
+            && common_name_matches(leaf, name)
             && self.verify(leaf, chain, Role::Server, now).is_ok()
         {
             return Ok(());
@@ -144,7 +144,7 @@ pub(super) fn check_name(
 
 /// Whether the certificate's common name matches the host `name`. It is false if the certificate
 /// has alternative names that take precedence.
-pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+pub(super) fn common_name_matches(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
     let Ok(leaf) = parse(leaf) else { return false };
     let Ok(alternatives) = leaf.subject_alternative_name() else { return false };
     let is_dns = matches!(name, ServerName::DnsName(_));

@@ -119,7 +119,10 @@ impl JoinCredential {
     /// Checks the member's proof, and returns the cluster's CAs.
     pub fn accept(&self, binding: &[u8], grant: Grant) -> Result<Keyring, Error> {
         let keyring = Zeroizing::new(grant.keyring);
-        if !is_equal_in_constant_time(&grant.proof, &mac(self.key(), &[MEMBER_PROOF_PREFIX, binding, &keyring])) {
+        if !is_equal_in_constant_time(
+            &grant.proof,
+            &mac(self.key(), &[MEMBER_PROOF_PREFIX, binding, &keyring]),
+        ) {
             return Err(Error("it does not know the token or secret; check --seed".to_owned()));
         }
         Keyring::parse(&keyring).map_err(|error| Error(format!("its CA is unusable: {error}")))

@@ -37,7 +37,7 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
         Err(decode_error) if has_extension("properties") && !bytes.contains(&0) => {
             (String::from_utf8_lossy(encoding::without_bom(&bytes)), Some(decode_error))
         }
-        Err(decode_error) => return Err(syntax(path, decode_error.to_string())),
+        Err(decode_error) => return Err(syntax_error(path, decode_error.to_string())),
     };
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (entries, dialect) = match parse_toml(&text) {
@@ -47,22 +47,25 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
             if has_extension("properties")
                 || (!has_extension("toml") && properties::resembles(&text)) =>
         {
-            (properties::parse(&text).map_err(|reason| syntax(path, reason))?, Dialect::Properties)
+            (
+                properties::parse(&text).map_err(|reason| syntax_error(path, reason))?,
+                Dialect::Properties,
+            )
         }
         Err(reason) if properties::resembles(&text) => {
             let hint = "if this is a Java properties file, give it a name that ends in .properties";
-            return Err(syntax(path, format!("{reason}; {hint}")));
+            return Err(syntax_error(path, format!("{reason}; {hint}")));
         }
-        Err(reason) => return Err(syntax(path, reason)),
+        Err(reason) => return Err(syntax_error(path, reason)),
     };
     let is_garbled = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
     if let Some(decode_error) = decode_error
         && entries.iter().any(|(key, value)| is_garbled(key) || is_garbled(value))
     {
-        return Err(syntax(path, decode_error.to_string()));
+        return Err(syntax_error(path, decode_error.to_string()));
     }
     if entries.len() > ENTRIES_MAX {
-        return Err(syntax(path, format!("it has more than {ENTRIES_MAX} keys")));
+        return Err(syntax_error(path, format!("it has more than {ENTRIES_MAX} keys")));
     }
     Ok((entries, dialect))
 }
@@ -72,11 +75,11 @@ pub(super) fn read_text(path: &Path) -> Result<String, Error> {
     let bytes = read_bytes(path)?;
     encoding::decode(&bytes)
         .map(Cow::into_owned)
-        .map_err(|decode_error| syntax(path, decode_error.to_string()))
+        .map_err(|decode_error| syntax_error(path, decode_error.to_string()))
 }
 
 /// The error for a settings file that cannot be parsed.
-pub(super) fn syntax(path: &Path, reason: String) -> Error {
+pub(super) fn syntax_error(path: &Path, reason: String) -> Error {
     Error::Syntax { path: path.to_owned(), reason }
 }
 

@@ -83,7 +83,7 @@ pub(super) fn translate(
 
 /// Drops `unclean.leader.election.enable=false`, which many of Kafka's files have. A node may not
 /// set that config, but the value is the default, so a warning is enough.
-pub(super) fn drop_restated_default(layer: &mut Layer, problems: &mut Problems) {
+pub(super) fn drop_unclean_election_false(layer: &mut Layer, problems: &mut Problems) {
     if layer.get(UNCLEAN).is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("false"))
         && let Some(setting) = layer.remove(UNCLEAN)
     {
@@ -111,7 +111,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         let is_misspelled = misspelled(key, names()).is_some()
             || listener_key
                 .is_some_and(|(_, base_key)| misspelled(base_key, per_listener()).is_some());
-        if INAPPLICABLE_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
+        if INAPPLICABLE_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled
+        {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);
         } else if key.contains("retention")

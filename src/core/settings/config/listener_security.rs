@@ -110,7 +110,10 @@ impl ListenerSecurity {
     ) -> Result<Self, InvalidSetting> {
         let scope = Scope::new(&config.broker, name);
         Ok(Self {
-            tls: protocol.has_tls().then(|| read_tls_settings(config, &scope, protocol)).transpose()?,
+            tls: protocol
+                .has_tls()
+                .then(|| read_tls_settings(config, &scope, protocol))
+                .transpose()?,
             sasl: protocol.has_sasl().then(|| read_sasl_settings(&scope, protocol)).transpose()?,
         })
     }
@@ -159,7 +162,10 @@ fn read_tls_settings(
     })
 }
 
-fn read_sasl_settings(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, InvalidSetting> {
+fn read_sasl_settings(
+    scope: &Scope<'_>,
+    protocol: Protocol,
+) -> Result<SaslSettings, InvalidSetting> {
     let allows_plain = protocol.has_tls() || PLAIN_WITHOUT_TLS.get(scope);
     let jwks = JWKS_URL.get(scope).as_deref().map(Location::parse).transpose();
     let jwks = jwks.map_err(|reason| scope.invalid(JWKS_URL.name, reason))?;

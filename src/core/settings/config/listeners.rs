@@ -54,8 +54,10 @@ fn is_valid_listener_name(name: &str) -> bool {
 fn parse_listener_list(key: &str, list: Option<&str>) -> Result<Vec<NamedAddress>, InvalidSetting> {
     let mut entries: Vec<NamedAddress> = Vec::new();
     for item in items(list.unwrap_or_default()) {
-        let entry =
-            item.split_once("://").filter(|(name, _)| is_valid_listener_name(name)).and_then(|(name, rest)| {
+        let entry = item
+            .split_once("://")
+            .filter(|(name, _)| is_valid_listener_name(name))
+            .and_then(|(name, rest)| {
                 let port = rest.strip_prefix(':').and_then(|port| port.parse().ok());
                 let hostless = port.map(|port| HostPort { host: String::new(), port });
                 Some((name.to_ascii_uppercase(), hostless.or_else(|| HostPort::parse(rest))?))
@@ -134,7 +136,8 @@ impl NodeConfig {
     /// Checks the listeners while the settings are loaded. The default security protocol is not
     /// known yet, so it is guessed from the name of the first advertised listener.
     pub(super) fn check_listeners(&self, settings: &Layer) -> Result<(), Error> {
-        let advertised = parse_listener_list(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
+        let advertised =
+            parse_listener_list(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
         let likely_protocol = advertised.first().and_then(|(name, _)| Protocol::from_name(name));
         let Err(InvalidSetting { key, reason }) =
             self.resolve_listeners(likely_protocol.unwrap_or_default())
@@ -259,7 +262,10 @@ impl NodeConfig {
 }
 
 /// Rejects addresses that cannot be bound, or that clients could not use.
-fn check_addresses(bound: &[NamedAddress], advertised: &[NamedAddress]) -> Result<(), InvalidSetting> {
+fn check_addresses(
+    bound: &[NamedAddress],
+    advertised: &[NamedAddress],
+) -> Result<(), InvalidSetting> {
     for (index, (name, address)) in bound.iter().enumerate() {
         let clashes = |(_, other): &&NamedAddress| {
             let this = bind_address(address);

@@ -61,7 +61,7 @@ pub(super) fn read(
     let source_name = path.display().to_string();
     let setting =
         |value| Setting { saved: true, ..Setting::new(value, &source_name, Origin::Unknown) };
-    let entries = file::parse_toml(&text).map_err(|reason| file::syntax(path, reason))?;
+    let entries = file::parse_toml(&text).map_err(|reason| file::syntax_error(path, reason))?;
     let mut layer: Layer =
         entries.into_iter().map(|(key, value)| (key, setting(value))).collect_tree();
     for (index, line) in text.lines().enumerate() {
@@ -71,7 +71,7 @@ pub(super) fn read(
         match (hidden, file::parse_toml(hidden.unwrap_or(line))) {
             (Some(_), Err(_)) => {
                 let reason = format!("line {} is not valid TOML after its `#+`", index + 1);
-                return Err(file::syntax(path, reason));
+                return Err(file::syntax_error(path, reason));
             }
             (Some(_), Ok(entries)) => {
                 for (key, value) in entries {

@@ -5,7 +5,9 @@
 //! image" is Purlin's own container image.
 
 use super::file::{self, Dialect};
-use super::kafka_variables::{KafkaFiles, KafkaVariables, PROPERTIES_VARIABLE, several_voters};
+use super::kafka_variables::{
+    KafkaFiles, KafkaVariables, PROPERTIES_VARIABLE, voters_setting_if_several,
+};
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
 use super::{
     BrokerConfig, ClusterProvisioning, Error, HostPort, Image, NodeConfig, SAVED_SETTINGS_FILE,
@@ -267,7 +269,7 @@ impl Sources {
                 .flatten()
                 .for_each(|layer| provisions.take_cluster_defaults(layer, &mut problems));
         } else if let Some((_, layer)) = &mut file {
-            kafka_names::drop_restated_default(layer, &mut problems);
+            kafka_names::drop_unclean_election_false(layer, &mut problems);
         }
         let before = render(&saved);
         let mut settings = overrides.clone();
@@ -278,7 +280,13 @@ impl Sources {
         if let Some((path, layer)) = file {
             let replaces = saved_path.as_ref().is_some_and(|saved| !is_same_file(saved, &path));
             if replaces && problems.errors.is_empty() {
-                replace_saved_file_settings(&mut saved, (&path, &layer), &settings, known, &mut problems);
+                replace_saved_file_settings(
+                    &mut saved,
+                    (&path, &layer),
+                    &settings,
+                    known,
+                    &mut problems,
+                );
             }
             add_missing(&mut settings, layer);
         }
@@ -562,7 +570,7 @@ fn layer_of_file(
             problems.warnings.push(format!("{source_name} sets {key} twice; {value} is used"));
         }
     }
-    *voters = several_voters(&layer);
+    *voters = voters_setting_if_several(&layer);
     match dialect {
         Dialect::Properties => kafka_names::translate(&mut layer, overrides, names, problems),
         Dialect::Toml => reject_unknown(&mut layer, names, problems),

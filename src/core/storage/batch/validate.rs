@@ -135,7 +135,7 @@ impl IncomingBatch {
     }
 
     /// Whether validation takes so long that it should be done before the log is locked.
-    pub fn is_expensive(&self) -> bool {
+    pub fn should_validate_before_locking(&self) -> bool {
         self.batch.len() > LOCKED_VALIDATION_BYTES_MAX
             || self.header().is_ok_and(|header| header.compression() != Ok(Compression::None))
     }
@@ -143,11 +143,11 @@ impl IncomingBatch {
     /// Whether validation may take so long that an async worker has to move its other tasks to
     /// another thread.
     pub fn is_slow(&self) -> bool {
-        self.header().is_ok_and(Self::is_slow_to_read)
+        self.header().is_ok_and(Self::is_slow_to_decompress)
     }
 
     /// As [`Self::is_slow`], by a batch's header.
-    pub fn is_slow_to_read(header: &BatchHeader) -> bool {
+    pub fn is_slow_to_decompress(header: &BatchHeader) -> bool {
         match header.compression() {
             Ok(Compression::Gzip | Compression::Zstd) => true,
             // A small batch in these codecs is fast, because it expands at most 255 times.
@@ -320,7 +320,7 @@ fn scan_without_blocking_worker<T>(
     header: &BatchHeader,
     scan: impl Fn(usize) -> Result<T, BatchError>,
 ) -> Result<T, BatchError> {
-    let is_slow = IncomingBatch::is_slow_to_read(header);
+    let is_slow = IncomingBatch::is_slow_to_decompress(header);
     let bytes = header.total_bytes();
     if is_slow && bytes <= QUICK_VALIDATION_BYTES_MAX {
         match scan(QUICK_OUTPUT_BYTES_MAX.min(QUICK_RATIO_MAX * bytes)) {

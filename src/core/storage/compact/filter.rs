@@ -106,11 +106,11 @@ pub(super) struct Filter {
     last_epoch: Option<LeaderEpoch>,
     /// The aborted transactions whose markers stay. They become the transaction index of the
     /// segment that is being written.
-    pub(super) still_aborted: Vec<AbortedTransaction>,
+    pub(super) kept_aborted_transactions: Vec<AbortedTransaction>,
     /// The number of records that were removed.
     pub(super) records_removed: u64,
     /// Whether an expired tombstone or marker was among the removed records.
-    pub(super) has_expired_any: bool,
+    pub(super) has_removed_expired: bool,
     /// The offset after the last expired tombstone that was removed.
     pub(super) tombstones_removed_below: Offset,
     /// The delete horizons of the batches that stay, which tell when a later round can remove more.
@@ -147,9 +147,9 @@ impl Filter {
             aborted,
             in_transaction: HashSet::new(),
             last_epoch: None,
-            still_aborted: Vec::new(),
+            kept_aborted_transactions: Vec::new(),
             records_removed: 0,
-            has_expired_any: false,
+            has_removed_expired: false,
             tombstones_removed_below: Offset::ZERO,
             delete_horizons: DeleteHorizons::default(),
             is_partial: false,
@@ -266,7 +266,8 @@ impl Filter {
             let is_past_horizon = self.has_expired(header);
             if !is_newest || (!record.has_value && is_past_horizon) {
                 if is_newest {
-                    (self.has_expired_any, self.tombstones_removed_below) = (true, offset.next());
+                    (self.has_removed_expired, self.tombstones_removed_below) =
+                        (true, offset.next());
                 }
                 continue;
             }
@@ -347,7 +348,7 @@ impl Filter {
         let has_records = ends_transaction && self.in_transaction.remove(&header.producer_id);
         let is_in_range = header.last_offset() < self.upto;
         if has_records || !is_in_range {
-            self.still_aborted.extend(self.aborted.ended_by(header));
+            self.kept_aborted_transactions.extend(self.aborted.ended_by(header));
             return keep(header);
         }
         let holds_producer_state = self.producers.get(&header.producer_id).is_some_and(|active| {
@@ -363,7 +364,7 @@ impl Filter {
             _ if !header.has_delete_horizon() => self.marker_with_horizon(header, batch),
             _ if !self.has_expired(header) => keep(header),
             _ => {
-                self.has_expired_any = true;
+                self.has_removed_expired = true;
                 if holds_producer_state {
                     without_records(header, KeepReason::Producer)
                 } else {
@@ -415,8 +416,8 @@ fn without_records(header: &BatchHeader, reason: KeepReason) -> FilteredBatch {
         remaining.producer_id = ProducerId::NONE;
         remaining.producer_epoch = ProducerEpoch::NONE;
         remaining.base_sequence = Sequence::NONE;
-    } else if let Some(time) = header.key_time() {
-        // `key_time` is when a node wrote the batch with an idempotency key.
+    } else if let Some(time) = header.idempotency_key_time() {
+        // `idempotency_key_time` is when a node wrote the batch with an idempotency key.
         remaining.base_timestamp = time;
     }
     let timestamp = match header.timestamp_kind() {

@@ -125,7 +125,7 @@ impl<'a> SegmentWriter<'a> {
     }
 
     /// Notes that all batches of `source` were added.
-    pub(super) fn end_source(&mut self, source: &SourceSegment) {
+    pub(super) fn note_source_added(&mut self, source: &SourceSegment) {
         self.sources.push(source.clone());
     }
 

@@ -70,7 +70,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Makes the round skip at least the first `count` segments. `None` if none remains.
-    pub(super) fn skipping(mut self, count: usize) -> Option<Self> {
+    pub(super) fn skip_first_segments(mut self, count: usize) -> Option<Self> {
         if count > 0 {
             // The round must not begin inside an aborted transaction. A marker whose records the
             // round does not see would lose its entry in the transaction index.

@@ -73,8 +73,8 @@ pub fn compact(
     }
     // The disk is too full for a whole round, so rounds that skip the first 1, 2, 4, … segments are
     // tried. Later segments may be mostly superseded records, which need no space.
-    let mut partial_rounds =
-        (0..usize::BITS).map(|power| plan_and_run_round(target, limits, Expiry::Deferred, 1 << power, pace));
+    let mut partial_rounds = (0..usize::BITS)
+        .map(|power| plan_and_run_round(target, limits, Expiry::Deferred, 1 << power, pace));
     match partial_rounds.find(|result| !lacks_space(result)) {
         Some(Ok(Some(stats))) if stats.bytes_after < stats.bytes_before => Ok(Some(stats)),
         Some(Err(error)) => Err(error),
@@ -91,7 +91,9 @@ fn plan_and_run_round(
     pace: Pace<'_>,
 ) -> Result<Option<CompactionStats>, Error> {
     let planned = target.with_log(|log| log.compaction().plan(limits)).ok_or(Error::Moved)?;
-    let Some(mut plan) = planned?.and_then(|plan| plan.skipping(skipped)) else { return Ok(None) };
+    let Some(mut plan) = planned?.and_then(|plan| plan.skip_first_segments(skipped)) else {
+        return Ok(None);
+    };
     let mut throttle = Throttle { pace, bytes: 0 };
     let stats = run(target, &mut plan, limits, expiry, &mut throttle);
     throttle.report_remainder();
@@ -142,7 +144,7 @@ fn run(
         at += source_count;
         if let Some(finished) = finished {
             let base = finished.base;
-            let expired_tombstones_end = std::mem::take(&mut filter.has_expired_any)
+            let expired_tombstones_end = std::mem::take(&mut filter.has_removed_expired)
                 .then_some(filter.tombstones_removed_below);
             install_segment(target, plan, finished, expired_tombstones_end)
                 .inspect_err(|_| discard(plan, base))?;
@@ -259,7 +261,7 @@ fn write_next_segment(
     throttle: &mut Throttle<'_>,
 ) -> Result<(usize, Option<CompactedSegment>), Error> {
     let mut output = SegmentWriter::create(plan, sources[0].files.base)?;
-    filter.still_aborted.clear();
+    filter.kept_aborted_transactions.clear();
     let mut source_count = 0;
     for source in sources {
         if source_count > 0 && !output.has_capacity_for(source) {
@@ -273,10 +275,10 @@ fn write_next_segment(
             throttle.count_and_pace(2 * batch.len())?;
             Ok(true)
         })?;
-        output.end_source(source);
+        output.note_source_added(source);
         source_count += 1;
     }
-    Ok((source_count, output.finish(&filter.still_aborted)?))
+    Ok((source_count, output.finish(&filter.kept_aborted_transactions)?))
 }
 
 /// Passes each verified batch of a segment to `visit`, until that returns false.

@@ -120,8 +120,8 @@ impl LogDir {
 
     /// Durably lowers the log's entries in `durable-offsets` and `epoch-starts` to `end`. It is
     /// called before the log is truncated to `end`.
-    pub(crate) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
-        self.change_durable(|old| {
+    pub(crate) fn lower_durable_offsets(&self, end: Offset) -> Result<(), Error> {
+        self.change_durable_offsets(|old| {
             let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
             let flushed = old.flushed.min(end);
             let recovery_point = old.recovery_point.min(end);
@@ -131,7 +131,7 @@ impl LogDir {
     }
 
     /// Changes or removes the log's entry in `durable-offsets` durably, if it has one.
-    pub(crate) fn change_durable(
+    pub(crate) fn change_durable_offsets(
         &self,
         change: impl FnOnce(DurableOffsets) -> Option<DurableOffsets>,
     ) -> Result<(), Error> {

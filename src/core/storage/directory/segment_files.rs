@@ -10,7 +10,7 @@ use super::shared::SharedResources;
 use super::stage::StagedFile;
 use crate::file::access::{FileKind, ignore_not_found, path_of};
 use crate::file::unreadable::BadBlocks;
-use crate::state::page_window::{Access, Readers, Span};
+use crate::state::page_window::{Access, Piece, Readers};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -151,7 +151,7 @@ impl SegmentFiles {
 
     /// Whether this read should look for its bytes in the page cache. If not, the read is deducted
     /// from `probes_to_skip`.
-    pub(crate) fn may_probe_page_cache(&self) -> bool {
+    pub(crate) fn take_page_cache_probe_turn(&self) -> bool {
         let skip = |left: u32| left.checked_sub(1);
         self.probes_to_skip.try_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
     }
@@ -177,8 +177,8 @@ impl SegmentFiles {
         if bytes.is_empty() || !self.shared.pages.is_enabled() {
             return;
         }
-        let piece = Span { file: Arc::downgrade(self), base: self.base, bytes };
-        for Span { file, bytes, .. } in self.shared.pages.record_access(piece, access, readers) {
+        let piece = Piece { file: Arc::downgrade(self), base: self.base, bytes };
+        for Piece { file, bytes, .. } in self.shared.pages.record_access(piece, access, readers) {
             if let Some(file) = file.upgrade().filter(|file| !file.is_removed()) {
                 spawn::in_place(|| file.release_pages(bytes));
             }
@@ -192,7 +192,8 @@ impl SegmentFiles {
             self.last_seen_used_at_ms.store(now.0, Ordering::Relaxed);
         }
         self.shared.pages.is_enabled()
-            || now.0.saturating_sub(self.last_seen_used_at_ms.load(Ordering::Relaxed)) > SCRUB_KEEPS_CACHE_MS
+            || now.0.saturating_sub(self.last_seen_used_at_ms.load(Ordering::Relaxed))
+                > SCRUB_KEEPS_CACHE_MS
     }
 
     /// Lets the system drop bytes of the log file from its cache.
@@ -211,8 +212,8 @@ impl SegmentFiles {
     }
 
     /// Whether `bytes` of disk blocks may be allocated ahead of the writes.
-    pub(crate) fn can_preallocate(&self, bytes: u64) -> bool {
-        self.shared.space.can_preallocate(bytes)
+    pub(crate) fn try_claim_preallocation(&self, bytes: u64) -> bool {
+        self.shared.space.try_claim_preallocation(bytes)
     }
 
     /// Whether the disk has so much free space that small appends may be queued without a

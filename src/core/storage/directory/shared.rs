@@ -205,7 +205,7 @@ impl SharedResources {
 
     /// Frees the read buffers, and the batches that were already cached at the previous call.
     pub fn age_caches(&self) {
-        self.tail_budget.age();
+        self.tail_budget.evict_aged();
         self.buffers.clear();
     }
 

@@ -62,14 +62,20 @@ impl crate::SharedResources {
     /// Whether the unused blocks may be near their limit, so that they have to be counted.
     pub fn may_exceed_unused_limit(&self) -> bool {
         let bytes = self.space.unused_bytes.load(Ordering::Relaxed);
-        bytes > 0 && self.usable_bytes().is_some_and(|usable| 4 * bytes >= usable / UNUSED_RESERVATIONS_DIVISOR)
+        bytes > 0
+            && self
+                .usable_bytes()
+                .is_some_and(|usable| 4 * bytes >= usable / UNUSED_RESERVATIONS_DIVISOR)
     }
 
     /// Stores `bytes`, the size of all logs' unused reservations. Returns whether they must be
     /// released.
     pub fn report_unused_bytes(&self, bytes: u64) -> bool {
         self.space.unused_bytes.store(bytes, Ordering::Relaxed);
-        bytes > 0 && self.usable_bytes().is_some_and(|usable| bytes / 2 >= usable / UNUSED_RESERVATIONS_DIVISOR)
+        bytes > 0
+            && self
+                .usable_bytes()
+                .is_some_and(|usable| bytes / 2 >= usable / UNUSED_RESERVATIONS_DIVISOR)
     }
 }
 
@@ -122,7 +128,7 @@ impl DiskSpaceGuard {
     }
 
     /// The free bytes beyond the reserve, or zero if the disk does not report them.
-    pub(crate) fn usable_now(&self) -> u64 {
+    pub(crate) fn query_usable_bytes(&self) -> u64 {
         self.available_bytes().map_or(0, |bytes| bytes.saturating_sub(self.reserve_bytes))
     }
 
@@ -151,13 +157,13 @@ impl DiskSpaceGuard {
     /// Whether there is so much free space that `bytes` can be preallocated. If so, they are
     /// counted as unused, and the next append checks the free space again, because preallocation
     /// reduces it.
-    pub(crate) fn can_preallocate(&self, bytes: u64) -> bool {
+    pub(crate) fn try_claim_preallocation(&self, bytes: u64) -> bool {
         // The margin keeps the unused blocks of many logs from making the disk count as full.
         let spare =
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
         let unused = self.unused_bytes.load(Ordering::Relaxed);
-        let has_capacity =
-            spare / PREALLOCATION_DIVISOR >= bytes && spare / UNUSED_RESERVATIONS_DIVISOR >= unused + bytes;
+        let has_capacity = spare / PREALLOCATION_DIVISOR >= bytes
+            && spare / UNUSED_RESERVATIONS_DIVISOR >= unused + bytes;
         if has_capacity {
             self.unused_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.bytes_until_check.store(0, Ordering::Relaxed);

@@ -190,7 +190,8 @@ impl<'a> Walker<'a> {
         } else {
             let end =
                 self.extent.end.offset().unwrap_or(from).min(self.extent.offset_limit()).max(from);
-            (self.position, self.next_offset) = self.resynchronise()?.unwrap_or((self.extent.size, end));
+            (self.position, self.next_offset) =
+                self.resynchronise()?.unwrap_or((self.extent.size, end));
         }
         let bytes = position..self.position;
         let offsets = from..self.next_offset;
@@ -227,7 +228,7 @@ impl<'a> Walker<'a> {
 
     /// Whether the hole begins with a batch that was rejected only because the gap index has no row
     /// for it.
-    pub(crate) fn is_unindexed(&self, hole: &Hole) -> bool {
+    pub(crate) fn lacks_only_gap_row(&self, hole: &Hole) -> bool {
         self.missing_gap_row_at == Some(hole.bytes.start)
     }
 
@@ -282,7 +283,9 @@ impl<'a> Walker<'a> {
                 && self.extent.end.offset().is_none_or(|end| {
                     header.base_offset == self.next_offset || header.next_offset() <= end
                 })),
-            None => Ok(header.base_offset == self.next_offset || self.is_gap_real(header, position)?),
+            None => {
+                Ok(header.base_offset == self.next_offset || self.is_gap_real(header, position)?)
+            }
         }
     }
 

@@ -94,14 +94,19 @@ pub(super) fn positions(
     path: Arc<Path>,
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
-    EntryReader::new(file, path, PositionEntry::SIZE, move |bytes, previous: Option<PositionEntry>| {
-        let entry = PositionEntry::decode(bytes, base);
-        let dump_entry = Entry::Position { offset: entry.offset, position: entry.position };
-        let ascends = previous.is_none_or(|previous| {
-            previous.offset < entry.offset && previous.position < entry.position
-        });
-        (entry, dump_entry, (!ascends).then_some(NOT_ASCENDING))
-    })
+    EntryReader::new(
+        file,
+        path,
+        PositionEntry::SIZE,
+        move |bytes, previous: Option<PositionEntry>| {
+            let entry = PositionEntry::decode(bytes, base);
+            let dump_entry = Entry::Position { offset: entry.offset, position: entry.position };
+            let ascends = previous.is_none_or(|previous| {
+                previous.offset < entry.offset && previous.position < entry.position
+            });
+            (entry, dump_entry, (!ascends).then_some(NOT_ASCENDING))
+        },
+    )
 }
 
 /// The entries of a time index.

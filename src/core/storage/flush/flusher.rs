@@ -133,7 +133,8 @@ impl Queue {
     }
 
     fn can_sync(&self, threads: usize) -> bool {
-        self.syncing_threads < threads && (!self.blocking_requests.is_empty() || !self.remaining_steps.is_empty())
+        self.syncing_threads < threads
+            && (!self.blocking_requests.is_empty() || !self.remaining_steps.is_empty())
     }
 
     fn set_phase(&mut self, target: &Target, phase: Phase) {
@@ -239,7 +240,10 @@ impl Flusher {
     pub fn waiting_count(&self) -> usize {
         let queue = self.0.0.queue.lock();
         let small = queue.requested.len() + queue.started.len();
-        small + queue.blocking_requests.len() + queue.remaining_steps.len() + queue.streams.waiting().count()
+        small
+            + queue.blocking_requests.len()
+            + queue.remaining_steps.len()
+            + queue.streams.waiting().count()
     }
 
     /// How long the oldest request has waited for a thread.
@@ -390,8 +394,12 @@ impl FlusherState {
         // Once the flusher has stopped, the stream threads may be gone, so nothing is routed to
         // them.
         let bytes = if queue.stopped { 0 } else { bytes };
-        let refused =
-            queue.streams.offer((identity(target), request), bytes, now - self.created_at, add_thread);
+        let refused = queue.streams.offer(
+            (identity(target), request),
+            bytes,
+            now - self.created_at,
+            add_thread,
+        );
         refused.map(|request| queue.requested.push_back(request)).is_some()
     }
 
@@ -531,7 +539,8 @@ impl FlusherState {
         }
         queue.syncing_threads += 1;
         // The two lists take turns, so that neither starves.
-        queue.is_turn_of_requests = !queue.is_turn_of_requests && !queue.blocking_requests.is_empty();
+        queue.is_turn_of_requests =
+            !queue.is_turn_of_requests && !queue.blocking_requests.is_empty();
         if !queue.is_turn_of_requests
             && let Some((_, step)) = queue.remaining_steps.pop_front()
         {

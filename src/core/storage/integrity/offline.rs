@@ -101,7 +101,8 @@ impl OfflineLogs {
     /// from `durable-offsets` before it removes the directory on purpose, so a replica that is
     /// still listed there should have one.
     fn find_missing(&mut self) -> Result<(), Error> {
-        let id_of = |name: &TopicPartition| Some((self.dir_and_hints(name).1.topic_id?, name.clone()));
+        let id_of =
+            |name: &TopicPartition| Some((self.dir_and_hints(name).1.topic_id?, name.clone()));
         let identified: Vec<_> = self.partitions.iter().filter_map(id_of).collect();
         let mut topics: BTreeMap<_, _> =
             identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect_tree();
@@ -175,7 +176,7 @@ impl OfflineLogs {
     }
 
     /// The replicas that have lost their directory, and whose topic no file names.
-    pub fn unnamed_missing(&self) -> &[PartitionId] {
+    pub fn missing_without_topic_name(&self) -> &[PartitionId] {
         &self.unnamed
     }
 
@@ -288,7 +289,8 @@ fn inspect(
     let mut unreadable_segments = Vec::new();
     let recorded_start = crate::recovery::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);
-    let start = recorded_start.max(listing.missing_first(hints, durable, false).unwrap_or(first));
+    let start =
+        recorded_start.max(listing.lost_first_segment(hints, durable, false).unwrap_or(first));
     let mut scan = RecoveryScan::starting_at(first);
     for (segment_index, base) in listing.bases.iter().copied().enumerate() {
         if !scan.covers(base) {

@@ -91,13 +91,16 @@ impl RepairJob {
         for batch in BatchIter::new(batches) {
             let checked =
                 batch.and_then(|(_, bytes)| Ok((BatchHeader::parse_checked(bytes)?, bytes)));
-            let (header, bytes) = checked.map_err(|error| self.bad_batch_error(&error.to_string()))?;
+            let (header, bytes) =
+                checked.map_err(|error| self.bad_batch_error(&error.to_string()))?;
             let base = header.base_offset;
             let next = header.next_offset();
             let overlaps = base < self.written_upto;
             let advances = base < next && self.wanted.start < next && next <= self.wanted.end;
             if !advances || (overlaps && header.record_count > 0) {
-                return Err(self.bad_batch_error(&format!("offsets {base} to {next} do not fit the hole")));
+                return Err(
+                    self.bad_batch_error(&format!("offsets {base} to {next} do not fit the hole"))
+                );
             }
             if !overlaps {
                 // Offsets before the log start get a filler instead of a gap. A rebuild of producer
@@ -247,7 +250,7 @@ impl Repairer<'_> {
             self.editor().isolate(base, &rest, Reason::Corrupt)?;
         }
         if must_rebuild {
-            let rebuilt = self.derived().rebuild_producers_and_aborted(base, segment_index);
+            let rebuilt = self.derived().rebuild_producers_and_txn_indexes(base, segment_index);
             self.dir.fail_on_error(rebuilt)?;
         }
         self.dir.shared.counts.repaired_ranges.fetch_add(1, Ordering::Relaxed);
@@ -309,7 +312,7 @@ impl Editor<'_> {
             // The recovery point is lowered, so that recovery reads the repaired batches. Until the
             // next checkpoint, their epochs are stored nowhere else.
             let from = job.hole.offsets.start;
-            self.dir.change_durable(|old| {
+            self.dir.change_durable_offsets(|old| {
                 Some(DurableOffsets { recovery_point: old.recovery_point.min(from), ..old })
             })?;
         }

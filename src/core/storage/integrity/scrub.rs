@@ -142,7 +142,8 @@ impl ScrubJob {
             }
             let position;
             (position, next) = walker.cursor();
-            if position - paced_position >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
+            if position - paced_position >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size
+            {
                 if self.releases_pages {
                     // The pages are dropped so that the next scrub reads from the device, and so
                     // that they do not push readers' data out of the cache.
@@ -291,8 +292,9 @@ impl Repairer<'_> {
                 || self.txn_provenance.has_checksums()
             {
                 self.derived().mark_for_rebuild(segment_index)?;
-                let rebuilt =
-                    self.derived().rebuild_producers_and_aborted(job.extent.base, segment_index);
+                let rebuilt = self
+                    .derived()
+                    .rebuild_producers_and_txn_indexes(job.extent.base, segment_index);
                 self.dir.fail_on_error(rebuilt)?;
             }
         }

@@ -21,7 +21,7 @@ use crate::error::{AppendError, Error, is_descriptor_shortage, is_full};
 use crate::file::access::FileKind;
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::page_window::{Access, completed_steps};
+use crate::state::page_window::{Access, completed_pieces};
 use crate::state::producers::{self, KeyError, Keys};
 use crate::state::unsynced::UnsyncedChanges;
 use bytes::Bytes;
@@ -95,7 +95,12 @@ impl Log {
             self.epochs.latest()
         );
         if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header)) {
-            return answer_key_probe(header, &self.producers.keys, &self.config, self.segments.start());
+            return answer_key_probe(
+                header,
+                &self.producers.keys,
+                &self.config,
+                self.segments.start(),
+            );
         }
         let now = self.dir.clock.now();
         let checked = incoming.checked.take();
@@ -157,7 +162,12 @@ impl Log {
         let base_offset = header.base_offset;
         let last_offset = header.last_offset();
         let write_options = WriteOptions { may_queue, is_follower: false, has_gap: false };
-        self.append_run(&bytes, &[PendingBatch { header, marker, byte_range }], write_options, now)?;
+        self.append_run(
+            &bytes,
+            &[PendingBatch { header, marker, byte_range }],
+            write_options,
+            now,
+        )?;
         if is_key {
             self.producers.keys.mark_newest_as_leader_append();
         }
@@ -207,7 +217,12 @@ impl Log {
                 next = batch.header.next_offset();
             }
             let now = self.dir.clock.now();
-            self.append_run(&bytes, run, WriteOptions { may_queue: true, is_follower: true, has_gap }, now)?;
+            self.append_run(
+                &bytes,
+                run,
+                WriteOptions { may_queue: true, is_follower: true, has_gap },
+                now,
+            )?;
             from = until;
         }
         Ok(LogAppendInfo {
@@ -272,12 +287,14 @@ impl Log {
                 }
             }
         }
-        let gap_file = if write_options.has_gap { self.side_files().open_gap_index()? } else { None };
+        let gap_file =
+            if write_options.has_gap { self.side_files().open_gap_index()? } else { None };
         let offsets =
             run.iter().map(|batch| (batch.header.base_offset, batch.header.last_offset()));
         let admitted = self.segments.admit(offsets, bytes.len() as u64);
         self.dir.require_order(admitted).map_err(|error| AppendError::Failed(error.to_string()))?;
-        self.queue_or_write(bytes, write_options).map_err(|error| self.dir.append_error("appending", error))?;
+        self.queue_or_write(bytes, write_options)
+            .map_err(|error| self.dir.append_error("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
         let mut gap_rows = Vec::new();
@@ -307,7 +324,7 @@ impl Log {
             self.dir.shared.tail_budget.push(&self.tail, base, last, stored);
         }
         let active = self.segments.back().expect("invariant: it was just written to");
-        let written = completed_steps(active.size - bytes.len() as u64, active.size);
+        let written = completed_pieces(active.size - bytes.len() as u64, active.size);
         active.files.note_access(written, Access::Written, &self.readers);
         let has_headers_to_back_up = !new_epochs.is_empty() || !gap_rows.is_empty();
         let Some(partition_id) =
@@ -360,8 +377,8 @@ impl Log {
         // flush, and must at least have reached the file.
         let may_queue = write_options.may_queue && has_wal && !self.config.write_caching;
         let has_readers = self.readers.note_write(bytes.len() as u64);
-        let is_cached =
-            has_readers || !wal.is_some_and(|wal| wal.stage.allows_direct(write_options.is_follower));
+        let is_cached = has_readers
+            || !wal.is_some_and(|wal| wal.stage.allows_direct(write_options.is_follower));
         let segment_bytes = u64::from(self.config.segment_bytes);
         let active = self.segments.active();
         if may_queue && active.queue(bytes, segment_bytes, is_cached) {
@@ -403,7 +420,9 @@ impl Segments {
     pub(crate) fn drain_write_stage(&self, wal_member: Option<&WalMember>) {
         let file = self.back().and_then(|active| active.files.pinned());
         if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
-            file.discard_from(wal_member.map_or(0, |wal_member| wal_member.logged_end()));
+            file.discard_from(
+                wal_member.map_or(0, |wal_member| wal_member.last_entry_end_position()),
+            );
         }
     }
 

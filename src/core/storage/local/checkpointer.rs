@@ -172,7 +172,7 @@ impl Checkpointer<'_> {
         result.map_err(Error::io(&job.dir.join(epochs::FILE)))?;
         if let Some((text, version)) = &job.epochs {
             self.checkpoints.note_epochs(text.as_bytes());
-            self.epochs.saved(*version);
+            self.epochs.note_saved(*version);
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl Checkpointer<'_> {
         let text = self.epochs.encode();
         access::replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
         self.checkpoints.note_epochs(text.as_bytes());
-        self.epochs.saved(self.epochs.version());
+        self.epochs.note_saved(self.epochs.version());
         Ok(())
     }
 
@@ -202,8 +202,12 @@ impl Checkpointer<'_> {
         // The interval grows with the number of idempotency keys, because the checkpoint holds them
         // all, and should be smaller than the records that it covers.
         let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
-        let interval =
-            self.dir.wal_for(self.wal_member.as_ref())?.bounds.resume_interval_bytes.max(key_bytes);
+        let interval = self
+            .dir
+            .wal_for(self.wal_member.as_ref())?
+            .bounds
+            .checkpoint_interval_bytes
+            .max(key_bytes);
         self.derived().note_txn_indexes();
         let active = self.segments.back()?;
         let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;

@@ -89,7 +89,7 @@ impl Durability<'_> {
     /// Prepares the log's entry in `durable-offsets`. With `includes_flush_in_flight`, the entry
     /// includes the flush in flight, and must be written only once that is durable. `None` if the
     /// log has failed or has no such entry.
-    pub fn durable_update(&self, includes_flush_in_flight: bool) -> Option<DurableUpdate> {
+    pub fn prepare_durable_update(&self, includes_flush_in_flight: bool) -> Option<DurableUpdate> {
         if self.dir.failure().is_some() || !self.dir.has_full_layout() {
             return None;
         }
@@ -116,7 +116,7 @@ impl Durability<'_> {
 
     /// Writes the flushed offset to `durable-offsets`.
     pub(crate) fn record_flushed(&self) {
-        if let Some(update) = self.durable_update(false) {
+        if let Some(update) = self.prepare_durable_update(false) {
             update.write();
         }
     }
@@ -124,7 +124,7 @@ impl Durability<'_> {
     /// Raises the log start in `durable-offsets`, before the offsets below it are deleted.
     pub(crate) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
         let first_base = self.segments[self.segments.index_of(start)].base();
-        self.dir.change_durable(|old| Some(DurableOffsets { start, first_base, ..old }))
+        self.dir.change_durable_offsets(|old| Some(DurableOffsets { start, first_base, ..old }))
     }
 
     pub(super) fn needs_flush(&self) -> bool {

@@ -64,7 +64,8 @@ impl Flushing<'_> {
 
     /// As [`Self::start_flush`], without the write-ahead log.
     pub fn start_segment_flush(&mut self) -> Option<FlushJob> {
-        (self.check_can_flush() && self.durability().needs_flush()).then(|| self.start_segment_sync())?
+        (self.check_can_flush() && self.durability().needs_flush())
+            .then(|| self.start_segment_sync())?
     }
 
     /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the
@@ -73,8 +74,10 @@ impl Flushing<'_> {
         let entry = self.check_can_flush().then(|| self.durability().wal_entry())??;
         self.segments.active().dirty = false;
         let mut job = self.begin_job(Vec::new());
-        job.small =
-            Some(Box::new(SmallFlush { entry, durable: self.durability().durable_update(true) }));
+        job.small = Some(Box::new(SmallFlush {
+            entry,
+            durable: self.durability().prepare_durable_update(true),
+        }));
         Some(job)
     }
 

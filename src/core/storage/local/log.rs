@@ -268,7 +268,7 @@ impl Log {
     }
 
     /// Frees the preallocated disk space. After an error it stays allocated.
-    pub fn release_unused(&mut self) -> io::Result<()> {
+    pub fn free_preallocated_space(&mut self) -> io::Result<()> {
         if self.failure().is_some() || self.segments().unused_bytes() == 0 {
             return Ok(());
         }

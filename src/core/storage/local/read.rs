@@ -8,7 +8,7 @@ mod stream;
 
 pub use locate::Cursors;
 pub use outgoing::{OutgoingRecords, Part};
-pub use stream::{RecordStream, yield_for};
+pub use stream::{RecordStream, yield_for_bytes};
 
 use super::log::Log;
 use super::txn_index;
@@ -224,7 +224,7 @@ impl ReadPlan {
     /// Plans the same read from a later offset. Returns `None` if that is at or beyond this plan's
     /// end.
     #[must_use]
-    pub fn read_on(&self, log: &Log, from: Offset) -> Option<Self> {
+    pub fn continued_from(&self, log: &Log, from: Offset) -> Option<Self> {
         if from >= self.upto {
             return None;
         }
@@ -397,7 +397,9 @@ impl ReadPlan {
         }
         // The read overwrites the buffer's earlier contents, and any rest is truncated.
         let read = read_fitting_batches(file, &mut buffer[..wanted_bytes], at, needed_bytes)?;
-        let Some(verified_bytes) = self.verify_and_repair_batches(&mut buffer[..read], at, first, view) else {
+        let Some(verified_bytes) =
+            self.verify_and_repair_batches(&mut buffer[..read], at, first, view)
+        else {
             return Ok(None);
         };
         view.files.note_access(at..at + verified_bytes as u64, Access::Read, &self.readers);
@@ -659,7 +661,8 @@ mod tests {
         let file = MemoryDisk::new().open(Path::new("/l"), OpenMode::CreateNew).expect("open");
         file.write_all_at(&stored, 7).expect("write");
         let mut buffer = vec![0; 1024 * KIB];
-        let read = read_fitting_batches(&*file, &mut buffer, 7, batches_kib[0] * KIB).expect("read");
+        let read =
+            read_fitting_batches(&*file, &mut buffer, 7, batches_kib[0] * KIB).expect("read");
         assert!(stored.starts_with(&buffer[..read]));
         read
     }

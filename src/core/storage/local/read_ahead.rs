@@ -39,7 +39,7 @@ impl ReadPlan {
     /// read-ahead budget is spent.
     #[must_use]
     pub fn ahead(&self, log: &Log, next: Offset) -> Option<ReadAheadPlan> {
-        let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;
+        let mut plan = self.continued_from(log, next).filter(|plan| !plan.is_cached())?;
         let bytes = u32::try_from(plan.bytes_max).ok()?;
         let permit =
             Arc::clone(&log.dir.shared.read_ahead_permits).try_acquire_many_owned(bytes).ok()?;

@@ -78,7 +78,7 @@ impl DerivedState<'_> {
 
     /// Rebuilds producer state from the batches, and the transaction indexes from the given segment
     /// on. No snapshot may be newer than `from`, where that segment begins.
-    pub(crate) fn rebuild_producers_and_aborted(
+    pub(crate) fn rebuild_producers_and_txn_indexes(
         &mut self,
         from: Offset,
         segment_index: usize,
@@ -94,9 +94,9 @@ impl DerivedState<'_> {
         Ok(())
     }
 
-    /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at
+    /// As [`Self::rebuild_producers_and_txn_indexes`], from a checkpoint in the segment at
     /// `segment_index`.
-    pub(crate) fn resume_producers_and_aborted(
+    pub(crate) fn resume_rebuild_from_checkpoint(
         &mut self,
         segment_index: usize,
         resume: RecoveryCheckpoint,
@@ -143,7 +143,8 @@ impl DerivedState<'_> {
             self.restore_recent_batches(from)?;
         }
         for segment_index in self.segments.index_of(from)..self.segments.len() {
-            let rewrites_txn_index = first_reindexed_segment.is_some_and(|first| segment_index >= first);
+            let rewrites_txn_index =
+                first_reindexed_segment.is_some_and(|first| segment_index >= first);
             self.replay_segment(segment_index, from, rewrites_txn_index, now)?;
         }
         self.close_compacted_transactions(first..from)
@@ -312,7 +313,11 @@ impl Producers {
 impl Segments {
     /// Returns the offset at which the open transaction of `id` begins now. It began at `start`,
     /// but compaction may have removed batches since. Returns `None` if none of them is left.
-    fn transaction_start_after_compaction(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
+    fn transaction_start_after_compaction(
+        &self,
+        id: ProducerId,
+        start: Offset,
+    ) -> Result<Option<Offset>, Error> {
         let first = self.index_of(start);
         let mut next = self.get(first).map_or(start, Segment::base).max(start);
         let mut is_compacted = false;

@@ -55,7 +55,8 @@ impl Log {
     }
 
     fn truncate_from(&mut self, offset: Offset) -> Result<(), Error> {
-        let segment_index = self.segments.active_index_after_truncation(offset, &self.corruption)?;
+        let segment_index =
+            self.segments.active_index_after_truncation(offset, &self.corruption)?;
         let (position, end) = self.segments.truncation_point(
             segment_index,
             offset,
@@ -68,7 +69,7 @@ impl Log {
             end <= offset && position <= size,
             format_args!("truncating to {offset} at {end}, position {position} of segment {base}"),
         )?;
-        self.dir.lower_durable(end)?;
+        self.dir.lower_durable_offsets(end)?;
         self.segments.delete_back_to(segment_index + 1, &mut self.unsynced)?;
         if position < self.segments.active().size {
             self.segments.active().truncate(position, end)?;
@@ -115,7 +116,7 @@ impl Log {
     /// Deletes all records, and leaves one empty segment at `offset`. The producer state is
     /// restored from `snapshot`.
     fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
-        self.dir.change_durable(|_| None)?;
+        self.dir.change_durable_offsets(|_| None)?;
         self.dir.shared.epoch_starts.remove_from(self.dir.partition_id, Offset::ZERO)?;
         // The snapshots go first, or a crash could leave producers whose batches are gone.
         self.dir.remove_snapshots(|_| true)?;
@@ -227,7 +228,11 @@ impl Segments {
     }
 
     /// The index of the segment that is the active one after truncating to `offset`.
-    fn active_index_after_truncation(&self, offset: Offset, ledger: &CorruptionLedger) -> Result<usize, Error> {
+    fn active_index_after_truncation(
+        &self,
+        offset: Offset,
+        ledger: &CorruptionLedger,
+    ) -> Result<usize, Error> {
         let before = self.index_of(offset.plus(-1));
         let segment_index = self.index_of(offset);
         if before == segment_index {

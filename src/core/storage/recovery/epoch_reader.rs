@@ -133,14 +133,17 @@ impl EpochReader {
                 let hole_if_unverified =
                     Hole { bytes, offsets: from..header.next_offset(), has_placeholder: false };
                 self.resolve_pending(Some(epoch));
-                self.pending = Some(PendingBatch { segment, hole_if_unverified, base, epoch, previous_epoch });
+                self.pending =
+                    Some(PendingBatch { segment, hole_if_unverified, base, epoch, previous_epoch });
             }
             Item::Hole(hole) if hole.offsets.is_empty() => {}
             // The epochs that began inside a hole are taken from the checkpoint file, because no
             // batch shows them.
             Item::Hole(hole) => {
                 self.resolve_pending(None);
-                for (epoch, start) in self.checkpoint_epochs.between(hole.offsets.start, hole.offsets.end) {
+                for (epoch, start) in
+                    self.checkpoint_epochs.between(hole.offsets.start, hole.offsets.end)
+                {
                     if hole.offsets.contains(&start) {
                         self.epochs.assign(epoch, start);
                     }

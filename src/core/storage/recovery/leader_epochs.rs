@@ -76,7 +76,7 @@ impl Recovery {
         let is_complete = verified_upto.is_some() && has_first;
         let proof = matching_durable.filter(|_| agrees && has_first);
         let proven_upto = proof.map_or(Offset::ZERO, |durable| durable.recovery_point);
-        self.log.corruption.mark_epochs_unverified_from(proven_upto);
+        self.log.corruption.mark_epochs_unproven_from(proven_upto);
         for (segment_index, segment) in self.log.segments.iter().enumerate() {
             if is_complete || segment.base() >= known_from {
                 break;

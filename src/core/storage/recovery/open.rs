@@ -43,7 +43,7 @@ impl Listing {
     /// removed does not count as lost, unless the partition has other replicas (`has_peers`). Then
     /// a doubtful case counts as a loss. This replica could otherwise become leader, and make
     /// intact replicas delete up to its log start.
-    pub(crate) fn missing_first(
+    pub(crate) fn lost_first_segment(
         &self,
         hints: &OpenHints,
         durable: Option<DurableOffsets>,
@@ -186,7 +186,7 @@ impl Recovery {
             ignore_disk_full(self.log.dir.shared.epoch_starts.prepare())?;
         }
         if !has_txn_checksums {
-            self.rebuild_unverified()?;
+            self.rebuild_unverified_txn_indexes()?;
         }
         self.apply_log_start()?;
         self.prove_epochs(&starts);
@@ -254,17 +254,23 @@ impl Recovery {
 
     /// Removes leftover files, opens the listed segments and rebuilds missing indexes.
     /// `predates_durable_offsets` says that the log is marked as older than that file.
-    fn load_segments(&mut self, listing: Listing, predates_durable_offsets: bool) -> Result<(), Error> {
+    fn load_segments(
+        &mut self,
+        listing: Listing,
+        predates_durable_offsets: bool,
+    ) -> Result<(), Error> {
         // Only a log that records its start before each deletion can tell retention from a loss.
         let records_start = self.log.dir.has_full_layout() && !predates_durable_offsets;
         let has_peers = self.evidence.redundancy == Redundancy::Replicated && records_start;
-        let missing_first = listing.missing_first(&self.hints, self.durable, has_peers);
+        let lost_first_segment = listing.lost_first_segment(&self.hints, self.durable, has_peers);
         let Listing { names, bases } = listing;
         for name in &names {
             match parse_name(name) {
                 Some((_, FileKind::Log | FileKind::Snapshot)) => {}
-                Some((base, _)) if Some(base) == missing_first => {}
-                Some((base, _)) if !names.contains(&log_name(base)) => self.remove_file_named(name)?,
+                Some((base, _)) if Some(base) == lost_first_segment => {}
+                Some((base, _)) if !names.contains(&log_name(base)) => {
+                    self.remove_file_named(name)?
+                }
                 Some(_) => {}
                 None if LEFTOVER_SUFFIXES.iter().any(|end| name.ends_with(end)) => {
                     self.remove_file_named(name)?
@@ -275,7 +281,7 @@ impl Recovery {
         let now = self.log.dir.clock.now();
         let interval = u64::from(self.log.config.index_interval_bytes);
         for (segment_index, base) in bases.into_iter().enumerate() {
-            let segment = Segment::existing(&self.log.dir, base, now)?;
+            let segment = Segment::load_existing(&self.log.dir, base, now)?;
             self.log.dir.require_order(self.log.segments.insert(segment_index, segment))?;
         }
         for segment in self.log.segments.iter_mut() {
@@ -293,7 +299,7 @@ impl Recovery {
             let start = self.log.segments.start();
             self.log.editor().insert_segment(0, start)?;
         }
-        if let Some(base) = missing_first {
+        if let Some(base) = lost_first_segment {
             let offsets = base..self.log.segments[0].base();
             self.log.editor().insert_segment(0, base)?;
             let hole = Hole { bytes: 0..0, offsets, has_placeholder: false };

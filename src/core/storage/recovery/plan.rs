@@ -40,7 +40,12 @@ impl Evidence {
         offset_gaps: OffsetGaps,
     ) -> Self {
         let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
-        Self { flushed, is_flushed_exact: durable.is_some(), redundancy: hints.redundancy, offset_gaps }
+        Self {
+            flushed,
+            is_flushed_exact: durable.is_some(),
+            redundancy: hints.redundancy,
+            offset_gaps,
+        }
     }
 
     /// What is known about a segment's end offset. `next` is the base offset of the next segment,
@@ -229,7 +234,7 @@ fn classify_hole(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Re
     if hole.has_placeholder {
         return Ok(HoleKind::Corrupted(hole.offsets.end.since(hole.offsets.start)));
     }
-    if walker.is_unindexed(hole) {
+    if walker.lacks_only_gap_row(hole) {
         // The batch follows an offset gap, but the gap index, which confirms such base offsets, has
         // no row for it. A power loss can keep a batch and lose its row.
         return Ok(HoleKind::Torn);

@@ -27,7 +27,7 @@ use crate::segments::ledger::CorruptionKind;
 use crate::segments::list::Segments;
 use crate::segments::segment::{IndexEntries, Segment};
 use crate::state::checkpoints::RecoveryCheckpoint;
-use crate::state::page_window::{Access, completed_steps};
+use crate::state::page_window::{Access, completed_pieces};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
@@ -84,13 +84,13 @@ impl Recovery {
             self.log.segments.delete(segment_index)?;
         }
         self.apply_plan(&plan)?;
-        self.log.dir.lower_durable(self.log.segments.end())?;
+        self.log.dir.lower_durable_offsets(self.log.segments.end())?;
         self.report.lost_flushed =
             self.evidence.flushed.is_none() && self.report.removed_segments > 0;
         self.rewrite_unsynced(self.evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
         match resume {
-            Some(resume) => self.log.derived().resume_producers_and_aborted(first, resume),
-            None => self.log.derived().rebuild_producers_and_aborted(base, first),
+            Some(resume) => self.log.derived().resume_rebuild_from_checkpoint(first, resume),
+            None => self.log.derived().rebuild_producers_and_txn_indexes(base, first),
         }
     }
 
@@ -155,7 +155,7 @@ impl Recovery {
                 }
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);
-                    let read = completed_steps(*position, position + header.total_bytes() as u64);
+                    let read = completed_pieces(*position, position + header.total_bytes() as u64);
                     segment.files.note_access(read, Access::Read, &self.log.readers);
                 }
             };

@@ -57,12 +57,12 @@ impl Recovery {
     /// Rebuilds the transaction indexes of a log that has transaction markers but no checksum file,
     /// because its indexes may have been deleted along with that file. Earlier releases wrote no
     /// checksums for a log without aborts.
-    pub(crate) fn rebuild_unverified(&mut self) -> Result<(), Error> {
+    pub(crate) fn rebuild_unverified_txn_indexes(&mut self) -> Result<(), Error> {
         if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
             return Ok(());
         }
         ignore_disk_full(self.log.derived().mark_for_rebuild(0))?;
         let first = self.log.segments[0].base();
-        self.log.derived().rebuild_producers_and_aborted(first, 0)
+        self.log.derived().rebuild_producers_and_txn_indexes(first, 0)
     }
 }

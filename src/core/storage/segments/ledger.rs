@@ -122,7 +122,7 @@ impl CorruptionLedger {
     }
 
     /// Notes that a corrupt range at or above `from` may hide the start of an epoch.
-    pub(crate) fn mark_epochs_unverified_from(&mut self, from: Offset) {
+    pub(crate) fn mark_epochs_unproven_from(&mut self, from: Offset) {
         self.epochs_proven_upto = self.epochs_proven_upto.min(from);
     }
 
@@ -131,7 +131,7 @@ impl CorruptionLedger {
     /// from the hole on count as unproven.
     pub(crate) fn note_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
-            self.mark_epochs_unverified_from(hole.start);
+            self.mark_epochs_unproven_from(hole.start);
         }
     }
 

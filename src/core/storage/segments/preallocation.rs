@@ -66,7 +66,7 @@ impl Segment {
     fn preallocate_blocks(&mut self, file: &dyn DiskFile, bytes: u64) {
         let end = self.size + bytes;
         let ahead = preallocated_bytes_max(end);
-        if end > self.preallocated_end && ahead > 0 && self.files.can_preallocate(ahead) {
+        if end > self.preallocated_end && ahead > 0 && self.files.try_claim_preallocation(ahead) {
             file.preallocate(self.size..end + ahead);
             self.preallocated_end = end + ahead;
         }

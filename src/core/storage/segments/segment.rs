@@ -150,7 +150,11 @@ impl Segment {
     }
 
     /// Loads a segment whose log file exists.
-    pub(crate) fn existing(dir: &LogDir, base: Offset, now: TimestampMs) -> Result<Self, Error> {
+    pub(crate) fn load_existing(
+        dir: &LogDir,
+        base: Offset,
+        now: TimestampMs,
+    ) -> Result<Self, Error> {
         let files = SegmentFiles::new(dir, base);
         let path = files.path(FileKind::Log);
         // This bypasses the cache of open files, because most segments are not read again for a
@@ -455,7 +459,7 @@ impl Segment {
         if !is_deferred && file.lacks_space_for(end) {
             let ahead = end.clamp(RESERVED_BYTES_MIN, SEGMENT_AHEAD_BYTES_MAX);
             let reserved = self.size - file.queued_bytes()..end.max(segment_bytes.min(end + ahead));
-            if self.files.can_preallocate(reserved.end - reserved.start) {
+            if self.files.try_claim_preallocation(reserved.end - reserved.start) {
                 // The end is noted even if the reservation fails, because that may leave some
                 // blocks allocated.
                 self.preallocated_end = self.preallocated_end.max(reserved.end);

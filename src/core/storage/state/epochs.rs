@@ -55,7 +55,7 @@ pub struct Epochs {
     pub(crate) dirty: bool,
     /// The offset from which the file may give wrong epochs, or `None` if it gives none.
     unsaved_from: Option<Offset>,
-    /// Counts the changes, so that `saved` notices a change that happened while the file was
+    /// Counts the changes, so that `note_saved` notices a change that happened while the file was
     /// written.
     change_count: u64,
 }
@@ -87,7 +87,7 @@ impl Epochs {
     }
 
     /// Notes that the file now holds the entries of `version`.
-    pub(crate) fn saved(&mut self, version: u64) {
+    pub(crate) fn note_saved(&mut self, version: u64) {
         if version == self.change_count {
             self.dirty = false;
             self.unsaved_from = None;

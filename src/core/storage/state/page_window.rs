@@ -38,7 +38,7 @@ const SEQUENTIAL_PIECE_BYTES: u64 = 1024 * 1024;
 
 /// Returns the bytes of the pieces that are completed when a sequential write or scan advances from
 /// `from` to `upto`. Both ends are multiples of `SEQUENTIAL_PIECE_BYTES`.
-pub(crate) fn completed_steps(from: u64, upto: u64) -> Range<u64> {
+pub(crate) fn completed_pieces(from: u64, upto: u64) -> Range<u64> {
     from - from % SEQUENTIAL_PIECE_BYTES..upto - upto % SEQUENTIAL_PIECE_BYTES
 }
 
@@ -51,7 +51,7 @@ pub(crate) enum Access {
 
 /// A piece of a log file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Span<F> {
+pub(crate) struct Piece<F> {
     pub(crate) file: F,
     /// The first offset of the segment.
     pub(crate) base: Offset,
@@ -93,11 +93,12 @@ impl Readers {
     }
 
     /// Records a read of `piece`, and whether it continued the previous read.
-    fn note_piece_read<F>(&self, piece: &Span<F>, now: u64) {
+    fn note_piece_read<F>(&self, piece: &Piece<F>, now: u64) {
         let mut reads = self.reads.lock();
         // A read at the start of a segment counts as sequential, because the reader may have just
         // finished the segment before.
-        let is_sequential = piece.bytes.start == 0 || reads.last_end == (piece.base, piece.bytes.start);
+        let is_sequential =
+            piece.bytes.start == 0 || reads.last_end == (piece.base, piece.bytes.start);
         if !is_sequential && reads.last.is_some() {
             reads.last_seek = Some(now);
         }
@@ -121,7 +122,7 @@ impl Readers {
 /// One entry of the window: a write or a read of a piece.
 #[derive(Debug)]
 struct PageAccess<F> {
-    piece: Span<F>,
+    piece: Piece<F>,
     access: Access,
     /// The readers of the log that the piece belongs to.
     readers: Arc<Readers>,
@@ -162,10 +163,10 @@ impl<F: Clone> PageWindow<F> {
     /// Adds a piece to the window, and returns the pieces whose pages should be released.
     pub(crate) fn record_access(
         &self,
-        piece: Span<F>,
+        piece: Piece<F>,
         access: Access,
         readers: &Arc<Readers>,
-    ) -> Vec<Span<F>> {
+    ) -> Vec<Piece<F>> {
         // No code that can panic runs under this lock.
         let mut state = self.state.lock();
         let since = state.passed_bytes;
@@ -210,7 +211,7 @@ mod tests {
         access: Access,
         mib: u64,
     ) -> Vec<(&'static str, u64)> {
-        let piece = Span { file: log.0, base: Offset(7), bytes: mib * MIB..(mib + 1) * MIB };
+        let piece = Piece { file: log.0, base: Offset(7), bytes: mib * MIB..(mib + 1) * MIB };
         let unwanted = window.record_access(piece, access, log.1);
         unwanted.iter().map(|piece| (piece.file, piece.bytes.start / MIB)).collect()
     }
@@ -262,7 +263,7 @@ mod tests {
         let window = PageWindow::new(MIB);
         let log = Arc::default();
         for at in 0..1000 {
-            let piece = Span { file: (), base: Offset(0), bytes: at..at + 1 };
+            let piece = Piece { file: (), base: Offset(0), bytes: at..at + 1 };
             window.record_access(piece, Read, &log);
         }
         let state = window.state.lock();

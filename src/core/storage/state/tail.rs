@@ -131,7 +131,7 @@ impl QueuedBatch {
 struct Queue {
     queued: VecDeque<QueuedBatch>,
     bytes: usize,
-    /// How many entries at the front were already queued at the last [`TailBudget::age`]. The next
+    /// How many entries at the front were already queued at the last [`TailBudget::evict_aged`]. The next
     /// call evicts them.
     due_to_expire: usize,
 }
@@ -204,7 +204,7 @@ impl TailBudget {
     }
 
     /// Evicts the batches that were already cached at the previous call.
-    pub(crate) fn age(&self) {
+    pub(crate) fn evict_aged(&self) {
         loop {
             // The lock is taken for one batch at a time, since every append needs it.
             let mut queue = self.queue.lock();
@@ -233,10 +233,10 @@ mod tests {
         let push = |at| budget.push(&tail, Offset(at), Offset(at), bytes(1));
         let has = |at| tail.read(Offset(at), Offset(at + 1), 9, true).is_some();
         (0..1000).for_each(push);
-        budget.age();
+        budget.evict_aged();
         assert!(has(0));
         push(1000);
-        budget.age();
+        budget.evict_aged();
         assert_eq!((has(999), has(1000), budget.bytes()), (false, true, 1 + OVERHEAD_BYTES));
         assert!(tail.0.lock().capacity() <= 16);
     }

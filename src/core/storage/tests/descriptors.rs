@@ -205,7 +205,7 @@ fn a_small_append_opens_no_segment_and_survives_a_power_loss() {
         flush(&mut log);
         node.shared.checkpoint_wal().expect("checkpoint");
         // A restarted log has no reservation.
-        log.release_unused().expect("released");
+        log.free_preallocated_space().expect("released");
         node.take_descriptors();
         let reopens = node.cache.reopens();
         append(&mut log, plain(1));

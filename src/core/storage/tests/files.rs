@@ -145,14 +145,14 @@ fn the_page_cache_keeps_what_was_written_last_unless_somebody_is_behind() {
         }
     };
     write(&mut log, 4);
-    assert_eq!(fixture.disk.released(), []);
+    assert_eq!(fixture.disk.released_ranges(), []);
     write(&mut log, 2);
-    let released = fixture.disk.released();
-    assert_eq!(released.last().map(|bytes| bytes.end), Some(2 * MIB), "{released:?}");
+    let released_ranges = fixture.disk.released_ranges();
+    assert_eq!(released_ranges.last().map(|bytes| bytes.end), Some(2 * MIB), "{released_ranges:?}");
     // A reader that fell out of memory will want the rest.
     log.read(Offset(0), ALL, 400, true).expect("plan").execute().expect("read");
     write(&mut log, 3);
-    assert_eq!(fixture.disk.released(), released);
+    assert_eq!(fixture.disk.released_ranges(), released_ranges);
 }
 
 #[test]

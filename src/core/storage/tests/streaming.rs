@@ -17,7 +17,7 @@ fn sized(bytes: usize, letter: &str) -> Bytes {
 
 /// A log of one segment with batches of about these sizes, whose files are open.
 fn backlog(sizes: impl IntoIterator<Item = usize>) -> (LogFixture, Log) {
-    spawn::keep_on_this_thread();
+    spawn::run_blocking_work_inline();
     let mut fixture = LogFixture::new();
     let sizes = Vec::from_iter(sizes);
     let segment_bytes = (sizes.iter().sum::<usize>() + 128 * KIB) as u32;

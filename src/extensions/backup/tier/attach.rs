@@ -62,13 +62,19 @@ impl Origin for Attachments<'_> {
         _partition: &Partition,
         restored: Offset,
     ) -> Result<LoadStats, Error> {
-        self.attach_partition(&loader, restored).await.inspect(|_| loader.session.meter.advance(1, 0))
+        self.attach_partition(&loader, restored)
+            .await
+            .inspect(|_| loader.session.meter.advance(1, 0))
     }
 }
 
 impl Attachments<'_> {
     /// Attaches one partition. `restored` is the end of the target's log.
-    async fn attach_partition(&self, loader: &Loader<'_>, restored: Offset) -> Result<LoadStats, Error> {
+    async fn attach_partition(
+        &self,
+        loader: &Loader<'_>,
+        restored: Offset,
+    ) -> Result<LoadStats, Error> {
         let Contents { url, cluster, extents, .. } = self.contents;
         let partition_id = PartitionId::new(loader.topic.id, PartitionIndex(loader.index));
         let Some(extent) = extents
@@ -87,8 +93,9 @@ impl Attachments<'_> {
         let has_grown = extent.may_grow && start < restored && restored <= end;
         let last = if has_grown { batch_before(loader, restored).await? } else { None };
         let marker = last.filter(BatchHeader::is_control);
-        let mut sent_bytes =
-            self.copy_idempotency_keys(loader, partition_id, start..attached, &mut rewriter).await?;
+        let mut sent_bytes = self
+            .copy_idempotency_keys(loader, partition_id, start..attached, &mut rewriter)
+            .await?;
         rewriter.fill(attached);
         sent_bytes += self.copy_blocks(loader, extent, &mut rewriter, marker).await?;
         rewriter.fill(end);
@@ -160,7 +167,10 @@ impl Attachments<'_> {
 
     /// Treats an object that the bucket has lost as empty. Its idempotency keys are not needed: its
     /// records are gone, so a producer's retry must be stored and not dropped as a duplicate.
-    fn empty_if_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
+    fn empty_if_lost<T: Default>(
+        &self,
+        result: Result<T, purlin_remote::Error>,
+    ) -> Result<T, Error> {
         result.or_else(|error| {
             if error.is_loss() { Ok(T::default()) } else { Err(self.bucket_error(error)) }
         })

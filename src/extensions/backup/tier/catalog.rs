@@ -257,7 +257,12 @@ impl Catalog {
 
     /// Copies the restore points from `previous`, and those of its former snapshots that are within
     /// their grace period. Nothing expires if `now` is `None`.
-    pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
+    pub fn inherit_restore_points(
+        &mut self,
+        previous: &Self,
+        grace_ms: u64,
+        now: Option<TimestampMs>,
+    ) {
         (self.point, self.former) = (previous.point.clone(), previous.former.clone());
         self.history.clone_from(&previous.history);
         self.former.retain(|former| {

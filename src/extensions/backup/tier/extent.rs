@@ -127,7 +127,7 @@ impl Source<'_> {
     }
 
     /// The blocks within `offsets` that the manifest of `tier` lists.
-    pub(super) async fn of_tier(
+    pub(super) async fn blocks_of_tier(
         &self,
         tier: &UploadedPartition,
         offsets: Range<Offset>,
@@ -138,7 +138,7 @@ impl Source<'_> {
 
     /// The blocks of a snapshot within `offsets`. Fails if an object is missing, because a
     /// compacted topic with a gap would be wrong, and not just short.
-    pub(super) async fn of_snapshot(
+    pub(super) async fn blocks_of_snapshot(
         &self,
         snapshot: &Snapshot,
         offsets: Range<Offset>,
@@ -202,7 +202,7 @@ impl Source<'_> {
     ) -> Result<Extent, purlin_remote::Error> {
         let mut extent = Extent { start: cut.start, end: cut.end, ..Extent::default() };
         if let Some(snapshot) = snapshot {
-            extent.copied.push(self.of_snapshot(&snapshot, cut.start..cut.end).await?);
+            extent.copied.push(self.blocks_of_snapshot(&snapshot, cut.start..cut.end).await?);
         }
         Ok(extent)
     }
@@ -255,12 +255,12 @@ impl Source<'_> {
             extent.attached = Offset::ZERO;
         }
         for tier in earlier.iter().chain(self.tier) {
-            extent.copied.push(self.of_tier(tier, rest.clone()).await?);
+            extent.copied.push(self.blocks_of_tier(tier, rest.clone()).await?);
         }
         if let Some(snapshot) =
             snapshot.as_ref().filter(|_| uploaded_end < cut.end || !earlier.is_empty())
         {
-            extent.copied.push(self.of_snapshot(snapshot, rest).await?);
+            extent.copied.push(self.blocks_of_snapshot(snapshot, rest).await?);
         }
         extent.copied.sort_dyn_by_key(|blocks| blocks.entries.first().map(|block| block.start));
         let first = extent.start.max(extent.attached);

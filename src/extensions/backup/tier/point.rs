@@ -253,7 +253,7 @@ impl Point {
 
     /// The number of group positions that lie below their partition's saved start, so that their
     /// next record is not saved.
-    pub fn overtaken_groups(&self) -> usize {
+    pub fn count_positions_below_start(&self) -> usize {
         let topics = saved_partitions_by_name(&self.topics);
         let start = |topic, index| {
             topics

@@ -77,7 +77,7 @@ impl<'a> RangeAssembler<'a> {
     ) -> Result<(), purlin_remote::Error> {
         let Some(snapshot) = &saved.snapshot else { return Ok(()) };
         for gap in self.gaps_in(&(snapshot.pointer.first.0.max(from)..saved.cut.end)) {
-            let read = self.source.of_snapshot(snapshot, gap.clone()).await;
+            let read = self.source.blocks_of_snapshot(snapshot, gap.clone()).await;
             let filled = read.map(|piece| self.fill(&gap, piece));
             self.warn_if_lost(filled)?;
         }
@@ -109,7 +109,7 @@ impl<'a> RangeAssembler<'a> {
         // that is kept to undo a DeleteRecords, the log start may already be past those records.
         let head = Head { start: pointer.first.0, ..head.clone() };
         let Some(tier) = uploaded(objects, head, true).await? else { return Ok(()) };
-        let mut empty = self.source.of_tier(&tier, gap.clone()).await?;
+        let mut empty = self.source.blocks_of_tier(&tier, gap.clone()).await?;
         let blocks = std::mem::take(&mut empty.entries);
         let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
         for run in blocks

@@ -225,7 +225,8 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
         let mut same_topics =
             job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);
         let is_missed = |topic| {
-            deviations_of_topic(contents, topic).any(|deviation| *deviation == PointDeviation::Unsaved)
+            deviations_of_topic(contents, topic)
+                .any(|deviation| *deviation == PointDeviation::Unsaved)
         };
         if job.options.at.is_none_or(|at| at >= former.since_ms)
             && same_topics.any(|topic| former.is_last_copy || is_missed(topic))

@@ -36,7 +36,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The reported cause for missing records that the bucket should once have had.
-const CAUSE_GONE: &str = "their grace period is over, or they were deleted before an upload, or are lost";
+const CAUSE_GONE: &str =
+    "their grace period is over, or they were deleted before an upload, or are lost";
 /// The reported cause for records that compaction removed before they reached the bucket.
 const CAUSE_COMPACTED: &str = "some were compacted before an upload";
 /// The reported cause for records that have not reached the bucket.
@@ -180,7 +181,9 @@ impl<'a> Timeline<'a> {
 
     /// What the point `state` has saved of this partition, or the default without a point.
     fn saved_at(&self, state: Option<&TopicAtPoint>) -> Saved {
-        state.map(|state| saved_partition(state, self.source.partition_id.partition)).unwrap_or_default()
+        state
+            .map(|state| saved_partition(state, self.source.partition_id.partition))
+            .unwrap_or_default()
     }
 
     /// The index in `later` of the first point that has all that was written until the requested
@@ -224,7 +227,8 @@ impl<'a> Timeline<'a> {
         let from = self.saved_at(self.before).cut.end;
         let end = self.saved_at(self.later.last()).cut.end.max(from);
         let mut assembler = RangeAssembler::new(self.source, self.restore.meter, from..end);
-        let saved_states = Vec::from_iter(self.later.iter().map(|state| self.saved_at(Some(state))));
+        let saved_states =
+            Vec::from_iter(self.later.iter().map(|state| self.saved_at(Some(state))));
         for saved in last_of_each_snapshot(&saved_states) {
             assembler.add_snapshot(saved, from).await?;
         }

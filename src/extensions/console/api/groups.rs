@@ -14,7 +14,9 @@ use purlin_base::types::{NodeId, Offset};
 use purlin_client_core::admin::positions::owners;
 use purlin_client_core::admin::{GroupListing, GroupMember, TopicPartition};
 use purlin_client_core::cluster::Snapshot;
-use purlin_client_core::requests::{OFFSET_FETCH_BY_NAME, committed_positions, positions};
+use purlin_client_core::requests::{
+    OFFSET_FETCH_BY_NAME_VERSION_MAX, committed_positions, positions,
+};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -97,7 +99,9 @@ async fn fetch_committed_offsets(
             let request = positions(groups);
             calls.push(fan_out::within_node_timeout(async move {
                 let connection = session.cluster.broker(node).await?;
-                connection.call_within(&request, fan_out::NODE_WAIT, OFFSET_FETCH_BY_NAME).await
+                connection
+                    .call_within(&request, fan_out::NODE_WAIT, OFFSET_FETCH_BY_NAME_VERSION_MAX)
+                    .await
             }));
         }
     }
@@ -183,7 +187,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
             return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
         }
         let progress = Progress::fetch(call, &session, &snapshot, &groups, &[]).await;
-        groups.sort_by_cached_key(|listed_group| Reverse(progress.total_position(&listed_group.group).lag));
+        groups.sort_by_cached_key(|listed_group| {
+            Reverse(progress.total_position(&listed_group.group).lag)
+        });
         progress_of_all = Some(progress);
     }
     let page = params.page(groups)?;
@@ -229,7 +235,9 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
                 .get(&listed_group.group)
                 .is_some_and(|offsets| !offsets.is_empty())
     });
-    rows.sort_by_cached_key(|(listed_group, _)| Reverse(progress.total_position(&listed_group.group).lag));
+    rows.sort_by_cached_key(|(listed_group, _)| {
+        Reverse(progress.total_position(&listed_group.group).lag)
+    });
     let page =
         params.page(rows)?.map(|(listed_group, members)| progress.summary(listed_group, members));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))

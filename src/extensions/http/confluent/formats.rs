@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 /// Whether the cluster converts JSON to the same bytes as Confluent's proxy, or in its own way
 /// (`purlin.http.confluent.bytes.enable`).
 pub(super) fn dialect(host: &dyn Host) -> Dialect {
-    if host.has_confluent_bytes() { Dialect::Confluent } else { Dialect::Native }
+    if host.is_confluent_bytes_enabled() { Dialect::Confluent } else { Dialect::Native }
 }
 
 /// An embedded format of version 2.
@@ -195,7 +195,7 @@ impl Encoder {
             Self::Text => serde_json::from_str::<String>(json).or(Err("expected a string"))?.into(),
             Self::Json => dialect.json(json, budget).map_err(|error| error.to_string())?,
             Self::Schema { id, schema } => schema
-                .encode_standard(*id, json, dialect, budget)
+                .encode_rest_proxy_json(*id, json, dialect, budget)
                 .map_err(|error| error.to_string())?,
         };
         Ok(Some(bytes.into()))

@@ -119,7 +119,12 @@ impl RecordParser {
             value: None,
             headers,
         };
-        Ok(Self { input, template, has_delay_parameter: params.has("delay"), encoders: Encoders::default() })
+        Ok(Self {
+            input,
+            template,
+            has_delay_parameter: params.has("delay"),
+            encoders: Encoders::default(),
+        })
     }
 
     /// Whether the whole body becomes one record's value, without parsing or encoding.
@@ -197,15 +202,18 @@ impl RecordParser {
     }
 
     fn parse_json(&self, line: &[u8]) -> Result<ProducerRecord, String> {
-        let read =
-            json_record::read_within(line, self.encoders.typed(), Records::HEADERS_BYTES_MAX);
+        let read = json_record::read_with_headers_limit(
+            line,
+            self.encoders.typed(),
+            Records::HEADERS_BYTES_MAX,
+        );
         let mut read = read.map_err(|cause| match line {
             [b'[', ..] if self.input == Input::JsonLines => {
                 "a list, not a JSON object; for a JSON array of records, use input=json".to_owned()
             }
             _ => cause.replace("leave out -i jsonl", "use input=lines"),
         })?;
-        if let Some(part) = read.unencoded {
+        if let Some(part) = read.part_with_ignored_schema_id {
             let name = part.name();
             let parameter = part.pick("key_schema", "schema");
             return Err(format!(

@@ -201,7 +201,8 @@ impl Target {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let records = Arc::new(records);
         let is_partition_count_outdated = AtomicBool::new(false);
-        let mut write_state = WriteState { records, key: None, now, deadline, is_partition_count_outdated };
+        let mut write_state =
+            WriteState { records, key: None, now, deadline, is_partition_count_outdated };
         if let Err(fault) = self.check_all(&write_state) {
             // The check is repeated with the newest metadata, because the topic may have been
             // altered a moment ago through another node.

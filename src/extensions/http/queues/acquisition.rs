@@ -291,7 +291,8 @@ impl Drop for Locks {
         if acks.is_empty() || tokio::runtime::Handle::try_current().is_err() {
             return;
         }
-        let Ok(permit) = Arc::clone(&self.port.state::<RevocationPermits>().0).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.port.state::<RevocationPermits>().0).try_acquire_owned()
+        else {
             return;
         };
         let wait_queue = Arc::clone(&self.wait_queue);

@@ -162,7 +162,11 @@ impl Query {
     }
 
     /// Resolves the query's start to a position in each selected partition.
-    async fn resolve_start(&self, caller: &Caller, session: &Arc<Session>) -> Result<Cursor, Error> {
+    async fn resolve_start(
+        &self,
+        caller: &Caller,
+        session: &Arc<Session>,
+    ) -> Result<Cursor, Error> {
         let Self { topic, partitions, .. } = self;
         let start = match &self.start {
             Start::At(start) => *start,

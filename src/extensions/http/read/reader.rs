@@ -185,7 +185,7 @@ impl Reader {
     }
 
     /// The position that is gone, if a read has failed with HTTP 410.
-    pub(crate) fn lost(&self) -> Option<&ReadPosition> {
+    pub(crate) fn gone_position(&self) -> Option<&ReadPosition> {
         self.gone_cursor.map(|cursor_index| &self.cursors[cursor_index].read_position)
     }
 
@@ -355,7 +355,11 @@ impl Reader {
         let Some(_permit) = self.fetcher.try_permit().filter(|_| self.memory.try_reserve()) else {
             return Ok(false);
         };
-        Ok(timeout(FURTHER_ROUND_TIMEOUT, self.run_round().boxed()).await.ok().transpose()?.is_some())
+        Ok(timeout(FURTHER_ROUND_TIMEOUT, self.run_round().boxed())
+            .await
+            .ok()
+            .transpose()?
+            .is_some())
     }
 
     /// Runs a round for a caller that has no output yet, and so may wait for a permit and for

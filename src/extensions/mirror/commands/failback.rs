@@ -196,7 +196,13 @@ pub(crate) async fn run(
         return Ok(afresh);
     }
     truncate(task, source, &inherited, &returns).await?;
-    readiness::rewrite(task, NoteKind::AddedMemberships, &Notes::new(), &added_memberships).await?;
+    readiness::commit_note_changes(
+        task,
+        NoteKind::AddedMemberships,
+        &Notes::new(),
+        &added_memberships,
+    )
+    .await?;
     readiness::waive(task, waivers, Vec::new()).await?;
     Ok(afresh)
 }

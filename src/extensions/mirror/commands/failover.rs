@@ -5,7 +5,7 @@
 use crate::api::items::{Item, ItemState, NamePatterns};
 use crate::error::Result;
 use crate::node::Task;
-use crate::readiness::{notes, rewrite, scope};
+use crate::readiness::{commit_note_changes, notes, scope};
 use crate::status;
 use purlin_metadata::state::mirror::{Intake, NoteKind};
 
@@ -45,5 +45,5 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
             .filter(is_permanent)
             .map(|gap| (gap.name.clone(), gap.cause.clone())),
     );
-    rewrite(task, NoteKind::FailoverGaps, &old, &new).await
+    commit_note_changes(task, NoteKind::FailoverGaps, &old, &new).await
 }

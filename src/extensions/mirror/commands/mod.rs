@@ -198,7 +198,7 @@ async fn run(task: &Task, command: Command, changes_state: bool) -> Result<Value
         }
         Command::Failback { settings, cluster, forks, starts, dry_run } => {
             return with_source(task, settings, async move |task, source| {
-                let source = source.expecting(&cluster)?;
+                let source = source.require_cluster_id(&cluster)?;
                 let split = site::Split { forks, starts };
                 Ok(json!(Box::pin(failback::run(task, &source, &split, dry_run)).await?))
             })
@@ -247,8 +247,9 @@ async fn check_all_matches_copied(task: &Task, mirror: &Mirror, patterns: &[Stri
     let id = mirror.source.clone();
     let scope = readiness::scope(task, patterns.to_vec());
     let check = async move |task: &Task, source: Source| {
-        let source_topics = Box::pin(SourceTopics::take(task, &source.expecting(&id)?)).await?;
-        if !source_topics.uncreated(&task.node.image()).is_empty() {
+        let source_topics =
+            Box::pin(SourceTopics::take(task, &source.require_cluster_id(&id)?)).await?;
+        if !source_topics.gaps_for_missing_copies(&task.node.image()).is_empty() {
             calls::call(
                 task,
                 task.node.image().controller().unwrap_or(task.node.host.node),
@@ -256,7 +257,9 @@ async fn check_all_matches_copied(task: &Task, mirror: &Mirror, patterns: &[Stri
             )
             .await?;
         }
-        let items = [source_topics.uncreated(&task.node.image()), source_topics.items].concat();
+        let items =
+            [source_topics.gaps_for_missing_copies(&task.node.image()), source_topics.items]
+                .concat();
         readiness::require(task, &items, &scope, ItemState::LeftOut).map(|()| Value::Null)
     };
     let checked = with_source(task, mirror.settings.clone(), check).await;
@@ -273,7 +276,8 @@ async fn with_source(
     let _turn = task.node.jobs.acquire().await?;
     let thread_task = task.clone();
     on_thread(move || {
-        async move { work(&thread_task, Source::reach(&settings).await?).await }.boxed_local()
+        async move { work(&thread_task, Source::connect_unverified(&settings).await?).await }
+            .boxed_local()
     })
     .await?
 }
@@ -295,7 +299,8 @@ async fn expected_partition_counts(task: &Task, mirror: &Mirror) -> Result<Value
     let id = mirror.source.clone();
     let is_open = mirror.intake != Intake::Closed;
     with_source(task, mirror.settings.clone(), async move |task, source| {
-        let topics = Box::pin(SourceTopics::take(task, &source.expecting(&id)?)).await?.selected;
+        let topics =
+            Box::pin(SourceTopics::take(task, &source.require_cluster_id(&id)?)).await?.selected;
         Ok(topics
             .into_iter()
             .filter(|_| is_open)
@@ -385,7 +390,7 @@ async fn updated_settings(task: &Task, mirror: &Mirror, update: Update) -> Resul
     if connects {
         let id = mirror.source.clone();
         with_source(task, new.clone(), async move |_, source| {
-            source.expecting(&id).map(|_| Value::Null)
+            source.require_cluster_id(&id).map(|_| Value::Null)
         })
         .await?;
     }

@@ -99,7 +99,8 @@ pub(crate) async fn check_failback(
     let scope =
         Scope { topics: Vec::new(), waivers: old.map(|mirror| mirror.waivers).unwrap_or_default() };
     let mut items =
-        Box::pin(preview_items(task, source, source_topics, inherited, &mut Report::default())).await?;
+        Box::pin(preview_items(task, source, source_topics, inherited, &mut Report::default()))
+            .await?;
     items.retain(|item| {
         item.kind() != "topic" || !item.topics.iter().any(|topic| returning.contains(topic))
     });
@@ -126,7 +127,8 @@ pub(crate) async fn write(
 ) -> Result<Report> {
     let mut report = Report { source_cluster: source.id.clone(), ..Report::default() };
     let items =
-        Box::pin(preview_items(task, source, source_topics, Preview::default(), &mut report)).await?;
+        Box::pin(preview_items(task, source, source_topics, Preview::default(), &mut report))
+            .await?;
     let list = Readiness::of(&items, &Scope::default());
     report.acls = list.equal.get("acl").copied().unwrap_or_default();
     report.gaps = list.with(ItemState::LeftOut).cloned().collect();
@@ -153,7 +155,10 @@ pub(crate) async fn write(
         }),
     );
     let parts = [
-        ("sizes and message formats", add_sizes_and_formats(source, source_topics, &mut report).await),
+        (
+            "sizes and message formats",
+            add_sizes_and_formats(source, source_topics, &mut report).await,
+        ),
         ("transactional ids", add_transactional_ids(source, &mut report).await),
         ("broker settings", add_configs_and_features(source, &mut report).await),
     ];
@@ -164,7 +169,11 @@ pub(crate) async fn write(
 }
 
 /// Adds to the report each selected topic's size, and the partitions with an old message format.
-async fn add_sizes_and_formats(source: &Source, source_topics: &SourceTopics, report: &mut Report) -> Result<()> {
+async fn add_sizes_and_formats(
+    source: &Source,
+    source_topics: &SourceTopics,
+    report: &mut Report,
+) -> Result<()> {
     let topics = &source_topics.selected;
     report.topics = topics
         .values()

@@ -225,7 +225,7 @@ impl Director {
             publish(task, job, failure_as_gap(source, plural, outcome).await?).await?;
         }
         cutover::release(task, source, &source_topics.lineages, Phase::Copying).await?;
-        source.confirm().await
+        source.confirm_cluster_id().await
     }
 
     /// Copies the schemas periodically, in rounds that are independent of the other ones.

@@ -183,8 +183,9 @@ impl Promotion<'_> {
         activities.sort_dyn_by_key(|(_, activity)| activity.wait_ms());
         let wait_ms = activities.last().map_or(0, |(_, activity)| activity.wait_ms());
         let activity_by_topic = BTreeMap::of(activities);
-        let activity_by_topic =
-            activity_by_topic.iter().filter(|(_, activity)| activity.wait_ms() > writers::WAIT_MS_MAX);
+        let activity_by_topic = activity_by_topic
+            .iter()
+            .filter(|(_, activity)| activity.wait_ms() > writers::WAIT_MS_MAX);
         items.extend(activity_by_topic.map(|(topic, activity)| activity.item(topic)));
         self.require(&items, ItemState::LeftOut)?;
 

@@ -89,7 +89,9 @@ pub(crate) async fn call<T: DeserializeOwned>(
     let response = match node == task.node.host.node {
         true => {
             request
-                .serve_by(async |request| (task.node.serve_own)(&task.node, &request).await.ok())
+                .call_local_handler(async |request| {
+                    (task.node.serve_own)(&task.node, &request).await.ok()
+                })
                 .await
         }
         false => task.node.host.peers.call(node, request).await.ok(),

@@ -111,6 +111,6 @@ pub(crate) async fn read(
         isolation,
         current_leader_epoch: LeaderEpoch::NONE,
     };
-    let read_result = partition.tiered().read_loaded(request).await?;
+    let read_result = partition.tiered().read_awaiting_downloads(request).await?;
     Ok((partition.reads().load(read_result.records).await?, read_result.aborted))
 }

@@ -41,7 +41,7 @@ pub(super) async fn failure_as_gap(
     outcome: Result<Vec<Item>>,
 ) -> Result<Vec<Item>> {
     let Err(Error(cause)) = outcome else { return outcome };
-    source.confirm().await?;
+    source.confirm_cluster_id().await?;
     Ok(vec![Item::left_out(plural, cause).unwaivable()])
 }
 
@@ -51,7 +51,7 @@ pub(super) fn notes(task: &Task, note_kind: NoteKind) -> Notes {
 }
 
 /// Changes the mirror's notes of this kind from `old` to `new`, by committing their difference.
-pub(super) async fn rewrite(
+pub(super) async fn commit_note_changes(
     task: &Task,
     note_kind: NoteKind,
     old: &Notes,
@@ -90,7 +90,7 @@ pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) ->
     if new.len() > NOTES_MAX || new.keys().map(String::len).sum::<usize>() > SETTINGS_BYTES_MAX {
         return fail("the mirror has too many waivers; use patterns, such as 'group:test-*'");
     }
-    rewrite(task, NoteKind::Waivers, &old, &new).await
+    commit_note_changes(task, NoteKind::Waivers, &old, &new).await
 }
 
 /// Removes the waivers for producers that seemed to be running at the source, because they must not
@@ -99,7 +99,7 @@ pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     let old = notes(task, NoteKind::Waivers);
     let new =
         old.clone().into_iter().filter(|(name, _)| !name.starts_with("producer")).collect_tree();
-    rewrite(task, NoteKind::Waivers, &old, &new).await
+    commit_note_changes(task, NoteKind::Waivers, &old, &new).await
 }
 
 /// Fails with the gaps that are in the state `least_severe` or a worse one. The message omits the
@@ -141,7 +141,7 @@ pub(super) async fn publish(task: &Task, job: DirectorJob, items: Vec<Item>) -> 
     new.extend(
         gaps.map(|gap| (gap.name.clone(), old.get(&gap.name).unwrap_or(&gap.cause).clone())),
     );
-    rewrite(task, NoteKind::Gaps, &old, &new).await
+    commit_note_changes(task, NoteKind::Gaps, &old, &new).await
 }
 
 fn gap_notes_as_items(notes: Notes) -> impl Iterator<Item = Item> {

@@ -41,7 +41,7 @@ pub(crate) enum Difference {
     #[error("only the source has the record at offset {0}")]
     OnlyInSource(Offset),
     #[error("the transaction at offset {0} has ended only in the source")]
-    Unended(Offset),
+    OpenTransaction(Offset),
 }
 
 /// The topic's `delete.retention.ms`, if it is compacted. A node's defaults do not matter, because
@@ -253,7 +253,7 @@ pub(crate) async fn partition(
         }
     }
     if copy_bounds.stable.max(copy_bounds.start) < source_bounds.stable {
-        return Ok(Some(Difference::Unended(copy_bounds.stable)));
+        return Ok(Some(Difference::OpenTransaction(copy_bounds.stable)));
     }
     let comparison = Comparison {
         logs,

@@ -83,8 +83,10 @@ impl Copier {
                 slots_applied_count = self.update_slots(&image).then_some(image.applied_count());
             }
             // Each fetcher counts double, because its response is in memory twice.
-            let fetchers =
-                2 * (image.state().mirrors().all().count() * self.brokers_with_fetcher.borrow().len()).max(1);
+            let fetchers = 2
+                * (image.state().mirrors().all().count()
+                    * self.brokers_with_fetcher.borrow().len())
+                .max(1);
             let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
             fetch_bytes.set(bytes.min(rate_limit::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
             let progress = slots
@@ -242,7 +244,8 @@ impl Copier {
             }
             if is_urgent
                 || (is_due
-                    && (is_checkpoint_stale || (old.copied, old.source_end) != (new.copied, new.source_end)))
+                    && (is_checkpoint_stale
+                        || (old.copied, old.source_end) != (new.copied, new.source_end)))
             {
                 rows.push((*partition_id, slot.epoch, new.clone()));
             }
@@ -357,7 +360,7 @@ impl Copier {
                     Ok(Ok(Some(
                         found @ (Difference::OnlyInCopy(_)
                         | Difference::OnlyInSource(_)
-                        | Difference::Unended(_)),
+                        | Difference::OpenTransaction(_)),
                     ))) => {
                         purlin_base::warn!(mirror = task.name, partition = %slot.partition.topic_partition(), %found, "the source's compaction has overtaken the copy; copying afresh");
                         slot.must_copy_afresh = true;

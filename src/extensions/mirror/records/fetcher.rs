@@ -173,7 +173,7 @@ impl Fetcher<'_> {
                     .as_ref()
                     .filter(|row| has_keys_for_missing_partitions(task, partition_id.topic_id, row))
                 {
-                    follower.hold_back(row.high_watermark);
+                    follower.note_unappended_up_to(row.high_watermark);
                     return fail(
                         "the copy is waiting for the partitions that were added at the source",
                     );
@@ -243,7 +243,10 @@ impl Fetcher<'_> {
 
     /// Looks up the source's log start for each partition that got OFFSET_OUT_OF_RANGE, because
     /// Kafka's fetch response does not include it then.
-    async fn look_up_log_starts(&self, rows: &BTreeMap<PartitionId, PartitionData>) -> Result<Offsets> {
+    async fn look_up_log_starts(
+        &self,
+        rows: &BTreeMap<PartitionId, PartitionData>,
+    ) -> Result<Offsets> {
         let requested: Vec<_> = rows
             .iter()
             .filter(|(_, row)| PartitionStatus::of(row) == PartitionStatus::OutOfRange)
@@ -261,13 +264,17 @@ impl Fetcher<'_> {
 
     /// The local batch at the fetch offset, if it has to be compared with the source's. Otherwise
     /// empty.
-    async fn local_batch_to_compare(&self, partition_id: &PartitionId, wanted: &FetchTarget) -> Result<Bytes> {
+    async fn local_batch_to_compare(
+        &self,
+        partition_id: &PartitionId,
+        wanted: &FetchTarget,
+    ) -> Result<Bytes> {
         let partition = self
             .shared
             .slots
             .borrow()
             .get(partition_id)
-            .filter(|slot| slot.follower.compares())
+            .filter(|slot| slot.follower.needs_last_local_batch())
             .map(|slot| Arc::clone(&slot.partition));
         let offset = wanted.row.fetch_offset;
         match partition {
@@ -302,18 +309,18 @@ fn apply_response(
     now: TimestampMs,
 ) -> Result<Effect> {
     let Some(row) = row else {
-        follower.unchanged(now);
+        follower.handle_unchanged(now);
         return Ok(Effect::None);
     };
     let status = PartitionStatus::of(&row);
     if status == PartitionStatus::OutOfRange
         && let Some(start) = start()
     {
-        return Ok(follower.out_of_range(start, now));
+        return Ok(follower.handle_out_of_range(start, now));
     }
     check(row.error_code, "fetching from the source")?;
     if matches!(status, PartitionStatus::Diverged(_)) {
-        follower.diverged();
+        follower.stop_as_diverged();
         return Ok(Effect::None);
     }
     let fetched = FetchedBatches {

@@ -98,7 +98,7 @@ impl Follower {
             pending_source_end: None,
             last_gap: end,
         };
-        this.interrupt();
+        this.restart_checks();
         this
     }
 
@@ -140,12 +140,12 @@ impl Follower {
     }
 
     /// Whether [`Self::fetched`] needs the last local batch.
-    pub(crate) fn compares(&self) -> bool {
+    pub(crate) fn needs_last_local_batch(&self) -> bool {
         self.stage == Stage::Overlap
     }
 
     /// Starts checking the source's log again, before anything more is copied.
-    pub(crate) fn interrupt(&mut self) {
+    pub(crate) fn restart_checks(&mut self) {
         self.stage = Stage::Epoch;
         if self.checkpoint.tail.is_none_or(|(_, next)| next == self.checkpoint.copied) {
             self.next_stage();
@@ -178,12 +178,12 @@ impl Follower {
     }
 
     /// Stops the copy, because the source no longer has records that were copied.
-    pub(crate) fn diverged(&mut self) {
+    pub(crate) fn stop_as_diverged(&mut self) {
         self.stop(format!("the source was truncated, and no longer has the records that were copied below offset {}", self.checkpoint.copied));
     }
 
     /// Handles a response that left the partition out, which means that nothing has changed.
-    pub(crate) fn unchanged(&mut self, now: TimestampMs) {
+    pub(crate) fn handle_unchanged(&mut self, now: TimestampMs) {
         match (self.stage, self.checkpoint.source_end) {
             (Stage::Epoch, _) => self.next_stage(),
             (Stage::Copy, Some(end)) => self.note_source_end(end, now),
@@ -192,7 +192,7 @@ impl Follower {
     }
 
     /// Notes the source's end when a fetch's records are not appended, so that they count as lag.
-    pub(crate) fn hold_back(&mut self, source_end: Offset) {
+    pub(crate) fn note_unappended_up_to(&mut self, source_end: Offset) {
         self.checkpoint.source_end = Some(source_end);
     }
 
@@ -218,10 +218,10 @@ impl Follower {
 
     /// Handles a response that the wanted offset is not in the source's log, which begins at
     /// `start`.
-    pub(crate) fn out_of_range(&mut self, start: Offset, now: TimestampMs) -> Effect {
+    pub(crate) fn handle_out_of_range(&mut self, start: Offset, now: TimestampMs) -> Effect {
         let end = self.checkpoint.copied;
         if self.wanted().is_some_and(|(offset, _)| start <= offset) {
-            self.diverged();
+            self.stop_as_diverged();
         } else if self.stage != Stage::Copy {
             self.next_stage();
         } else if self.check_gap_or_stop(start) {
@@ -293,13 +293,15 @@ impl Follower {
             (Stage::Epoch, _) => self.next_stage(),
             (_, None) => {}
             (Stage::Copy, _) => self.copy(&fetched.batches, now)?,
-            (Stage::Overlap, Some((header, batch))) if self.matches_local_batch(&batch, last)? => {
+            (Stage::Overlap, Some((header, batch)))
+                if self.matches_local_batch(&batch, last)? =>
+            {
                 self.next_stage();
                 if header.next_offset() == self.checkpoint.copied {
                     self.checkpoint.tail = Some((header.leader_epoch, self.checkpoint.copied));
                 }
             }
-            (Stage::Overlap, _) => self.diverged(),
+            (Stage::Overlap, _) => self.stop_as_diverged(),
         }
         Ok(())
     }
@@ -417,13 +419,13 @@ mod tests {
                     0 => {
                         source.truncate(source.len().saturating_sub(3));
                         (0..chance.below(6)).for_each(|_| write(&mut source, &mut chance));
-                        follower.interrupt();
+                        follower.restart_checks();
                     }
                     1..5 => saved = follower.checkpoint().clone(),
                     5..10 => follower = take_over(&saved, &copy),
                     10..40 => write(&mut source, &mut chance),
                     _ if offset > end_of(&source) => {
-                        assert_eq!(follower.out_of_range(Offset::ZERO, NOW), Effect::None)
+                        assert_eq!(follower.handle_out_of_range(Offset::ZERO, NOW), Effect::None)
                     }
                     _ => {
                         let mut batches = from(&source, offset);

@@ -147,7 +147,7 @@ impl Slot {
 
     /// Records a failure, and forgets the source's leader so that it is looked up after a backoff.
     pub(crate) fn fail(&mut self, error: &Error) {
-        self.follower.interrupt();
+        self.follower.restart_checks();
         self.backoff = (2 * self.backoff).min(BACKOFF_MAX);
         (self.route, self.problem, self.retry_at) =
             (None, Some(error.0.clone()), Instant::now() + self.backoff);

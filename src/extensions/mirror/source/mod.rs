@@ -80,15 +80,15 @@ pub(super) async fn connect(
 
 impl Source {
     /// Connects to the address in `settings`, without checking which cluster is there.
-    pub(super) async fn reach(settings: &Settings) -> Result<Self> {
+    pub(super) async fn connect_unverified(settings: &Settings) -> Result<Self> {
         let cluster = connect(settings)
             .await?
             .map_err(|error| Error(format!("cannot connect to the source: {error}")))?;
-        Self::over(cluster, settings)
+        Self::from_connection(cluster, settings)
     }
 
     /// Wraps an existing connection.
-    pub(super) fn over(cluster: Arc<Cluster>, settings: &Settings) -> Result<Self> {
+    pub(super) fn from_connection(cluster: Arc<Cluster>, settings: &Settings) -> Result<Self> {
         let Some(id) = cluster.snapshot().cluster_id else {
             return fail("the source has no cluster id");
         };
@@ -105,11 +105,11 @@ impl Source {
     pub(super) async fn of(task: &Task) -> Result<Self> {
         let image = task.node.image();
         let mirror = task.mirror(&image)?;
-        Self::reach(&mirror.settings).await?.expecting(&mirror.source)
+        Self::connect_unverified(&mirror.settings).await?.require_cluster_id(&mirror.source)
     }
 
     /// Returns this connection if its cluster has this id, and fails otherwise.
-    pub(super) fn expecting(mut self, id: &str) -> Result<Self> {
+    pub(super) fn require_cluster_id(mut self, id: &str) -> Result<Self> {
         let actual = std::mem::replace(&mut self.id, id.to_owned());
         self.check_id(Some(&actual)).map(|()| self)
     }
@@ -148,7 +148,7 @@ impl Source {
 
     /// Checks that the address still leads to the source's cluster id. Callers use it after
     /// reading, so that they never apply data from another cluster.
-    pub(super) async fn confirm(&self) -> Result<()> {
+    pub(super) async fn confirm_cluster_id(&self) -> Result<()> {
         self.topics(Some(&[])).await.map(drop)
     }
 

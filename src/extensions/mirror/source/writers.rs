@@ -144,7 +144,8 @@ impl EndOffsetHistory {
                 }
             }
             history.ends = history.ends.max(ends);
-            history.activity.silence_ms = history.last_growth_ms.map_or(0, |last_growth_ms| now_ms - last_growth_ms);
+            history.activity.silence_ms =
+                history.last_growth_ms.map_or(0, |last_growth_ms| now_ms - last_growth_ms);
         }
     }
 
@@ -214,7 +215,8 @@ pub(crate) async fn probe(
         let active = first_timestamps_since(&session, &all, now.0 - WINDOW_MS).await?;
         let active =
             Vec::from_iter(active.iter().map(|(topic, index, _)| (topic.as_str(), *index)));
-        try_join_all(probe_ages().map(|age| first_timestamps_since(&session, &active, now.0 - age))).await
+        try_join_all(probe_ages().map(|age| first_timestamps_since(&session, &active, now.0 - age)))
+            .await
     };
     let mut earliest = BTreeMap::new();
     for (age, writes) in probe_ages().zip(Box::pin(session.retrying(None, read)).await?) {
@@ -227,8 +229,8 @@ pub(crate) async fn probe(
         }
     }
     let activity = |topic: &String| {
-        let probes =
-            probe_ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
+        let probes = probe_ages()
+            .map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
         (topic.clone(), WriteActivity::from_probes(probes))
     };
     Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic))
@@ -245,8 +247,10 @@ mod tests {
     /// For writes of these ages.
     fn wait_ms(writes: impl IntoIterator<Item = i64>) -> i64 {
         let writes = BTreeSet::from_iter(writes);
-        WriteActivity::from_probes(probe_ages().map(|age| (age, writes.range(..=age).last().copied())))
-            .wait_ms()
+        WriteActivity::from_probes(
+            probe_ages().map(|age| (age, writes.range(..=age).last().copied())),
+        )
+        .wait_ms()
     }
 
     #[test]

@@ -115,8 +115,9 @@ impl<'a> Plan<'a> {
     ) {
         let mirror = self.mirror;
         let local_acls = self.rules.acls();
-        let follows_source =
-            |acl: &&Acl| acl.resource_type != ResourceType::Topic || !names_any_topic(acl, no_longer_mirrored);
+        let follows_source = |acl: &&Acl| {
+            acl.resource_type != ResourceType::Topic || !names_any_topic(acl, no_longer_mirrored)
+        };
         let is_relevant = |acl: &&Acl| match acl.pattern_type {
             _ if acl.resource_type != ResourceType::Topic
                 || mirror.settings.patterns.is_empty() =>
@@ -128,7 +129,8 @@ impl<'a> Plan<'a> {
         };
         // Denials are added first. A long list takes several metadata entries, and between them an
         // allow must not apply without its denial.
-        let mut wanted = Vec::from_iter(source_acls.iter().filter(follows_source).filter(is_relevant));
+        let mut wanted =
+            Vec::from_iter(source_acls.iter().filter(follows_source).filter(is_relevant));
         wanted.sort_dyn_by_key(|acl| acl.permission == Permission::Allow);
         for acl in wanted {
             match exclusion_reason(acl).filter(|_| !local_acls.contains(acl)) {
@@ -136,7 +138,9 @@ impl<'a> Plan<'a> {
                     self.items.push(Item::left_out(name_of(acl), cause))
                 }
                 Some(cause) => self.items.push(Item::noted(name_of(acl), cause)),
-                None if exclusion_reason(acl).is_some() => self.items.push(Item::equal(name_of(acl))),
+                None if exclusion_reason(acl).is_some() => {
+                    self.items.push(Item::equal(name_of(acl)))
+                }
                 None => {
                     self.changes
                         .extend((!local_acls.contains(acl)).then(|| Change::AddAcl(acl.clone())));
@@ -145,7 +149,12 @@ impl<'a> Plan<'a> {
             }
         }
         self.changes.extend(
-            mirror.acls.difference(source_acls).filter(follows_source).cloned().map(Change::RemoveAcl),
+            mirror
+                .acls
+                .difference(source_acls)
+                .filter(follows_source)
+                .cloned()
+                .map(Change::RemoveAcl),
         );
         let kept = local_acls
             .iter()
@@ -298,7 +307,7 @@ pub(crate) async fn copy(
         source.admin.users().export(),
         Box::pin(memberships::read(source))
     );
-    source.confirm().await?;
+    source.confirm_cluster_id().await?;
     let image = task.node.image();
     let policy = task.node.host.config.access_policy();
     let shared = image.state().mirrors().rights_shared_with(&source.id);
@@ -323,14 +332,15 @@ pub(crate) async fn copy(
                 .state()
                 .mirrored(&task.name)
                 .filter(|(_, link)| matches!(link.phase, Phase::Ending | Phase::Open));
-            let no_longer_mirrored = no_longer_mirrored.map(|(topic, _)| topic.name.as_str()).collect_tree();
+            let no_longer_mirrored =
+                no_longer_mirrored.map(|(topic, _)| topic.name.as_str()).collect_tree();
             plan.plan_acls(
                 &acls.into_iter().collect_tree(),
                 &topics.keys().map(String::as_str).collect_tree(),
                 &no_longer_mirrored,
             );
         }
-        Err(error) if purlin_client_core::bulk::is_missing(&error) => {}
+        Err(error) if purlin_client_core::bulk::is_feature_missing(&error) => {}
         Err(error) => plan.report_unreadable(
             "acls",
             "ACLs are not copied: the mirror's user needs Describe on the source cluster",
@@ -358,7 +368,7 @@ pub(crate) async fn copy(
         for part in plan.changes.chunks(ROWS_MAX) {
             task.commit(Step::Access(part.to_vec())).await?;
         }
-        readiness::rewrite(task, NoteKind::SharedRights, shared, &plan.shared).await?;
+        readiness::commit_note_changes(task, NoteKind::SharedRights, shared, &plan.shared).await?;
     }
     Ok(plan.items)
 }

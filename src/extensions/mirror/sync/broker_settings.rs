@@ -295,13 +295,18 @@ fn compare_values(local: Values, at_source: Values, exposes_data: bool) -> Vec<I
 
 /// Reads the settings of both clusters, and returns an item for each comparison.
 pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
-    let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([TIMESTAMP_DIFFERENCE, AUTHORIZER, PRESERVED_DEFAULTS]);
+    let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([
+        TIMESTAMP_DIFFERENCE,
+        AUTHORIZER,
+        PRESERVED_DEFAULTS,
+    ]);
     let keys = Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(others));
     let session = source.session();
     let read = async || {
         let what = || "the source's broker settings".to_owned();
         let node = source.cluster.snapshot().brokers.into_keys().next().unwrap_or(NodeId::NONE);
-        let request = requests::describe_configs(RESOURCE_TYPE_BROKER, &[&node.to_string()], Some(&keys));
+        let request =
+            requests::describe_configs(RESOURCE_TYPE_BROKER, &[&node.to_string()], Some(&keys));
         let result = session
             .call(node, &request)
             .await?
@@ -323,7 +328,11 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         let text = config.value.as_deref().or(is_guessed.then_some("true"))?.to_owned();
         Some((
             config.name.to_string(),
-            Value { text, is_set: is_guessed || config.config_source != CONFIG_SOURCE_DEFAULT, is_guessed },
+            Value {
+                text,
+                is_set: is_guessed || config.config_source != CONFIG_SOURCE_DEFAULT,
+                is_guessed,
+            },
         ))
     });
     let image = task.node.image();
@@ -333,7 +342,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         if *key == CONFLUENT_BYTES {
             // The value comes from the metadata, because until an upgrade is finalised, the
             // effective default can differ from the one in the table of settings.
-            let text = image.state().has_confluent_bytes().to_string();
+            let text = image.state().is_confluent_bytes_enabled().to_string();
             let is_set =
                 purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&layers).is_some();
             return Some((key.to_string(), Value { text, is_set, is_guessed: false }));
@@ -429,6 +438,9 @@ mod tests {
                 .ends_with("config set log.retention.ms=7200000")
         );
         assert!(!compared_item(&[(RETENTION, "-1"), hours("(1)")[0]], &hours("2")).is_gap());
-        assert!(compared_item(&[(TIMESTAMP_BOUNDS[0], "(9)")], &[(TIMESTAMP_DIFFERENCE, "10")]).is_gap());
+        assert!(
+            compared_item(&[(TIMESTAMP_BOUNDS[0], "(9)")], &[(TIMESTAMP_DIFFERENCE, "10")])
+                .is_gap()
+        );
     }
 }

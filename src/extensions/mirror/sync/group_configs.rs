@@ -58,7 +58,7 @@ pub(crate) async fn copy(
     let mut items = Vec::new();
     for names in Vec::from_iter(names.iter().map(String::as_str)).chunks(ROWS_MAX) {
         let mut response = source.cluster.ask_any(&Resource::Group.request(names, None)).await?;
-        source.confirm().await?;
+        source.confirm_cluster_id().await?;
         let denied = response
             .results
             .extract_if(.., |result| result.error_code == ErrorCode::GroupAuthorizationFailed);

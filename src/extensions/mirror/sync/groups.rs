@@ -297,7 +297,11 @@ async fn limits(
 /// Copies the groups' positions and configs, and returns items for the groups of the topics that
 /// are not cut over. `promoted_topics` is empty except during a promotion. This then copies only
 /// the positions in those topics, and fails unless all of their leaders respond.
-pub(crate) async fn copy(task: &Task, source: &Source, promoted_topics: &[TopicId]) -> Result<Vec<Item>> {
+pub(crate) async fn copy(
+    task: &Task,
+    source: &Source,
+    promoted_topics: &[TopicId],
+) -> Result<Vec<Item>> {
     let source_groups = SourceGroups::read(source).await?;
     let image = task.node.image();
     let copying = image.state().mirrored(&task.name).filter(|(_, link)| link.phase.copies());
@@ -310,7 +314,8 @@ pub(crate) async fn copy(task: &Task, source: &Source, promoted_topics: &[TopicI
     Box::pin(redrives.watch(task, source)).await?;
     let mut limits = limits(task, source, promoted_topics, &redrives).await?;
     let failed =
-        Box::pin(write(task, &source_groups, &limits, &redrives, promoted_topics.is_empty())).await?;
+        Box::pin(write(task, &source_groups, &limits, &redrives, promoted_topics.is_empty()))
+            .await?;
     limits.retain(|topic, _| copying.contains(topic.as_str()));
     items.extend(compare_stored(task, &source_groups, &limits, &failed).await?);
     Ok(items)

@@ -46,7 +46,7 @@ pub(crate) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
     if !problems.is_empty() {
         // Checks that the offsets really came from the source. Its host names may have just been
         // pointed at this cluster, whose own new records would look like late writes.
-        source.confirm().await?;
+        source.confirm_cluster_id().await?;
     }
     overrun.dedup();
     if !overrun.is_empty() {

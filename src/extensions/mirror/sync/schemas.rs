@@ -124,13 +124,13 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
     let is_held = task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.holds_registry);
     let known = noted.keys().filter(|_| is_held).cloned().collect_tree();
     let plan = Plan::following(&registry, &target, &known).await?;
-    source.confirm().await?;
+    source.confirm_cluster_id().await?;
     let versions = plan.versions.len() + plan.present;
     if dry_run {
         return Ok((items(&plan, &plan.refused), versions));
     }
     let copies = plan.copies.iter().map(|subject| (subject.clone(), String::new())).collect_tree();
-    readiness::rewrite(task, NoteKind::CopiedSubjects, &noted, &copies).await?;
+    readiness::commit_note_changes(task, NoteKind::CopiedSubjects, &noted, &copies).await?;
     if !task.mirror(&task.node.image())?.holds_registry {
         task.commit(Step::HoldRegistry(true)).await?;
     }
@@ -181,7 +181,7 @@ pub(crate) async fn release(task: &Task) -> Result<()> {
                     "subjects".to_owned(),
                     format!("the source's ids could not be reserved: {error}"),
                 )];
-                readiness::rewrite(
+                readiness::commit_note_changes(
                     task,
                     NoteKind::FailoverGaps,
                     &Default::default(),

@@ -88,7 +88,7 @@ impl SourceTopics {
                 .and_then(|topic| image.state().mirrors().link(topic.id))
                 .filter(|link| link.mirror.as_ref() == Some(&task.name))
             {
-                return link.phase.copies() && link.is_copy_of(source_topic.id);
+                return link.phase.copies() && link.may_be_copy_of(source_topic.id);
             }
             if !source.settings.selects(name)
                 || task.mirror(&image).is_ok_and(|mirror| mirror.has_retired(name, source_topic.id))
@@ -114,7 +114,7 @@ impl SourceTopics {
     }
 
     /// The gaps for the selected topics that have no copy yet.
-    pub(crate) fn uncreated(&self, image: &Image) -> Vec<Item> {
+    pub(crate) fn gaps_for_missing_copies(&self, image: &Image) -> Vec<Item> {
         let missing = self.selected.keys().filter(|name| image.topic_by_name(name).is_none());
         missing.map(|name| gap(name, "it has no copy yet; see purlin mirror describe")).collect()
     }
@@ -436,7 +436,7 @@ fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
         link.phase == Phase::Open
             && listed
                 .get(topic.name.as_str())
-                .is_some_and(|source_topic| !link.is_copy_of(source_topic.id))
+                .is_some_and(|source_topic| !link.may_be_copy_of(source_topic.id))
     });
     recreated_topics.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
 }

@@ -22,7 +22,7 @@ pub use scales::Scales;
 pub(super) use sequence::{Sequence, sequence_of};
 pub use stand_in::{REMEDY, StandIns};
 pub use tombstones::Tombstones;
-pub use truncations::{SequencedRecord, Truncations, advance_truncations};
+pub use truncations::{SequencedRecord, Truncations, move_truncations_before_later_events};
 pub(super) use truncations::{
     is_raw_truncation_copy, is_transformed, is_truncation_copy, keep_source_position,
     truncation_key,

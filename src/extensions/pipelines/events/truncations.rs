@@ -265,7 +265,7 @@ pub(crate) fn is_transformed(record: &Record) -> bool {
 
 /// Moves each of Debezium's truncations before the later events of its table in one write. `key`
 /// gives an item's table and record.
-pub fn advance_truncations<'a, T>(
+pub fn move_truncations_before_later_events<'a, T>(
     items: &mut [T],
     key: impl Fn(&T) -> (usize, &SequencedRecord<'a>),
 ) {
@@ -627,7 +627,7 @@ mod tests {
                 .map(|text| Record { has_other_partitions, ..record(&text.replace('-', kind)) });
             let mut arrivals = records.each_ref().map(sequenced);
             let mut state = Truncations::default();
-            advance_truncations(&mut arrivals, |sequenced| (0, sequenced));
+            move_truncations_before_later_events(&mut arrivals, |sequenced| (0, sequenced));
             assert!(arrivals.iter().all(|sequenced| state.admit(sequenced) == Ok(true)));
             assert_eq!(arrivals.map(|sequenced| sequenced.record.timestamp_ms), expected.map(Some));
         }
@@ -642,7 +642,7 @@ mod tests {
         }
         let mut arrivals = records.each_ref().map(sequenced);
         let mut state = Truncations::default();
-        advance_truncations(&mut arrivals, |sequenced| (0, sequenced));
+        move_truncations_before_later_events(&mut arrivals, |sequenced| (0, sequenced));
         let applied =
             arrivals.iter().filter(|sequenced| state.admit(sequenced).expect("no bad record"));
         assert!(applied.map(|sequenced| sequenced.origin().1).eq([2, 0, 3]));

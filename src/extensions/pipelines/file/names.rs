@@ -50,8 +50,13 @@ impl Glob {
         if text.contains('{') && text.contains(',') {
             return Err("does not expand {a,b}; list each pattern".to_owned());
         }
-        let with_rotation_wildcard = if text.ends_with('*') { text.to_owned() } else { format!("{text}*") };
-        Ok(Self { text: text.to_owned(), with_rotation_wildcard, name: Pattern::new(name).map_err(explain)? })
+        let with_rotation_wildcard =
+            if text.ends_with('*') { text.to_owned() } else { format!("{text}*") };
+        Ok(Self {
+            text: text.to_owned(),
+            with_rotation_wildcard,
+            name: Pattern::new(name).map_err(explain)?,
+        })
     }
 
     fn matches(&self, path: &Path) -> bool {
@@ -194,7 +199,8 @@ fn sorted_names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 pub(super) fn is_compressed(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| COMPRESSED_EXTENSIONS.iter().any(|known| extension == *known))
+    path.extension()
+        .is_some_and(|extension| COMPRESSED_EXTENSIONS.iter().any(|known| extension == *known))
 }
 
 /// Whether rotation may have appended `suffix`: a number, date or time after `.`, `-` or `_`.
@@ -231,7 +237,7 @@ pub(super) fn is_rotated_name(path: &Path, live: &Path) -> bool {
 /// Whether the earlier Purlin release at commit 1691147 would have read `path` as a rotated file,
 /// which matters in the first scan after an upgrade. That release tried only the longest rotation
 /// suffix, and only if it had no letters.
-pub(super) fn was_followed(globs: &[Glob], path: &Path) -> bool {
+pub(super) fn was_followed_before_upgrade(globs: &[Glob], path: &Path) -> bool {
     base_of(path).is_some_and(|base| {
         let [name, kept] = [path, &base].map(|path| path.file_name().unwrap_or_default());
         let suffix = &name.as_encoded_bytes()[kept.len()..];
@@ -240,7 +246,7 @@ pub(super) fn was_followed(globs: &[Glob], path: &Path) -> bool {
 }
 
 /// Returns the path before any rotation: `app.log` for both `app.log` and `app.log.1`.
-pub(super) fn log_of(path: &Path) -> PathBuf {
+pub(super) fn path_before_rotation(path: &Path) -> PathBuf {
     base_of(path).unwrap_or_else(|| path.to_owned())
 }
 

@@ -71,9 +71,10 @@ impl FileSource {
     /// Returns the CSV options, set to leave cells as text if the pipeline's encoder converts them
     /// to their types later.
     fn csv_for(&self, context: &Context) -> Option<csv::Options> {
-        self.csv
-            .clone()
-            .map(|options| csv::Options { is_typed_later: context.types_cells, ..options })
+        self.csv.clone().map(|options| csv::Options {
+            is_typed_later: context.encoder_types_csv_cells,
+            ..options
+        })
     }
 }
 

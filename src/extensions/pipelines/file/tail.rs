@@ -140,7 +140,7 @@ impl Tail {
 
     /// Updates the position's `has_unread`, and returns the key and the value for the caller to
     /// store.
-    pub(super) fn store(&mut self) -> (String, Option<serde_json::Value>) {
+    pub(super) fn position_to_store(&mut self) -> (String, Option<serde_json::Value>) {
         self.position.has_unread = self.unread_bytes() > 0;
         (self.id.key(), Some(self.position.to_json()))
     }
@@ -327,7 +327,7 @@ impl Tail {
             };
             return Ok(Read::Batch(Batch {
                 records,
-                positions: PositionChanges::of([self.store()]),
+                positions: PositionChanges::of([self.position_to_store()]),
                 positions_before: Some(Box::new(positions_before)),
                 ..Batch::default()
             }));
@@ -337,7 +337,12 @@ impl Tail {
     }
 
     /// Returns the records of `new`, and how many bytes they take.
-    fn split_lines(&mut self, new: &Bytes, framing: &Framing, is_last: bool) -> (Vec<Record>, usize) {
+    fn split_lines(
+        &mut self,
+        new: &Bytes,
+        framing: &Framing,
+        is_last: bool,
+    ) -> (Vec<Record>, usize) {
         let Framing { bytes_max, multiline, .. } = framing;
         let path = Arc::<str>::from(&*self.position.path);
         let offset = self.position.mark.offset;

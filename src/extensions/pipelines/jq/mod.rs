@@ -137,8 +137,11 @@ impl Transform {
             None => self.start()?,
         };
         let is_isolating = self.records_to_isolate > 0;
-        let (request, sent) =
-            encode_request(input, if is_isolating { 1 } else { limits::BATCH_RECORDS_MAX }, &self.program);
+        let (request, sent) = encode_request(
+            input,
+            if is_isolating { 1 } else { limits::BATCH_RECORDS_MAX },
+            &self.program,
+        );
         self.program.columns.check(input.range(..sent))?;
         let response = match process.exchange(&request).await {
             Ok((process, response)) => {
@@ -166,7 +169,11 @@ impl Transform {
 
 /// Builds a request for the child process from the first records of `input`. Returns it, and how
 /// many records it has.
-fn encode_request(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec<u8>, usize) {
+fn encode_request(
+    input: &VecDeque<Record>,
+    count_max: usize,
+    program: &Program,
+) -> (Vec<u8>, usize) {
     let mut request = Vec::new();
     let mut count = 0;
     for record in input.iter().take(count_max) {

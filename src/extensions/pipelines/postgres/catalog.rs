@@ -2,7 +2,7 @@
 //! source and sink of pipelines.
 
 use super::database::OrCannot;
-use super::values::{Format, Kind, numeric_size};
+use super::values::{Format, Kind, numeric_precision_and_scale};
 use crate::error::Error;
 use crate::limits::postgres as limits;
 use crate::settings::Settings;
@@ -77,7 +77,7 @@ impl Column {
     /// and floats.
     pub(super) fn fixed_scale(&self) -> Option<i32> {
         match self.format.kind {
-            Kind::Decimal => self.modifier.map(|modifier| numeric_size(modifier).1),
+            Kind::Decimal => self.modifier.map(|modifier| numeric_precision_and_scale(modifier).1),
             Kind::Number => Some(0),
             _ => None,
         }
@@ -193,7 +193,7 @@ impl Table {
 
     /// Returns the quoted name for a statement that is to cover the table's partitions, but not the
     /// tables that inherit from it.
-    pub(super) fn only_sql(&self) -> String {
+    pub(super) fn sql_without_inheritors(&self) -> String {
         if self.is_partitioned { self.sql() } else { format!("ONLY {}", self.sql()) }
     }
 

@@ -43,7 +43,8 @@ impl Database {
         let password = settings.secret("password")?;
         let url =
             url.ok_or_else(|| settings.missing("url", &format!("url = \"{URL_EXAMPLE}\"")))?;
-        let mut database = Self::from_url(url.expose()).map_err(|why| settings.invalid("url", &why))?;
+        let mut database =
+            Self::from_url(url.expose()).map_err(|why| settings.invalid("url", &why))?;
         if let Some(password) = password {
             database.config.password(password.expose());
         } else if database.config.get_password().is_none()

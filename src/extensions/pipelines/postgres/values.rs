@@ -81,7 +81,7 @@ impl Format {
             kind @ (Type::DATE | Type::TIME | Type::TIMESTAMP | Type::TIMESTAMPTZ) => {
                 kind.name().to_owned()
             }
-            Type::NUMERIC => match modifier.map(numeric_size) {
+            Type::NUMERIC => match modifier.map(numeric_precision_and_scale) {
                 Some((precision @ 1..=38, scale)) if (0..=precision).contains(&scale) => {
                     format!("decimal({precision},{scale})")
                 }
@@ -114,9 +114,7 @@ impl Format {
         json_form: JsonColumnForm,
     ) -> Result<Option<Cow<'_, str>>, String> {
         let json_form = match json_form {
-            JsonColumnForm::Either
-                if self.kind == Kind::Json && self.is_quoted_json(json) =>
-            {
+            JsonColumnForm::Either if self.kind == Kind::Json && self.is_quoted_json(json) => {
                 JsonColumnForm::Quoted
             }
             JsonColumnForm::Either => JsonColumnForm::Inline,
@@ -284,7 +282,7 @@ impl Kind {
 
 /// The precision and scale in the modifier of a `numeric`. The scale is in the low 11 bits, with a
 /// sign.
-pub(super) fn numeric_size(modifier: i32) -> (i32, i32) {
+pub(super) fn numeric_precision_and_scale(modifier: i32) -> (i32, i32) {
     ((modifier - 4) >> 16, (modifier - 4) << 21 >> 21)
 }
 

@@ -28,8 +28,8 @@ impl Runner {
             let index = output.iter().position(|record| record.fault.is_some())?;
             (index, output[index].to_error())
         } else {
-            let max = self.pipeline.bad_run_max?;
-            let index = self.context.report.with_runs(|runs| runs.first_excess(output, max))?;
+            let max = self.pipeline.consecutive_dead_letters_max?;
+            let index = self.context.report.with_bad_runs(|runs| runs.first_excess(output, max))?;
             (index, too_many(&output[index], max))
         };
         stop_at(index, output, input);
@@ -38,15 +38,16 @@ impl Runner {
 
     /// Returns `max_consecutive` if the run would exceed it with this record as a dead letter.
     pub(super) fn exceeded_limit(&self, record: &Record) -> Option<u64> {
-        let exceeds = |max| self.context.report.with_runs(|runs| runs.would_exceed(record, max));
-        self.pipeline.bad_run_max.filter(|max| exceeds(*max))
+        let exceeds =
+            |max| self.context.report.with_bad_runs(|runs| runs.would_exceed(record, max));
+        self.pipeline.consecutive_dead_letters_max.filter(|max| exceeds(*max))
     }
 
     /// Updates the runs with records that the sink has accepted or that became dead letters, in
     /// their order, and warns about a long run.
     pub(super) fn count_runs<'a>(&self, records: impl IntoIterator<Item = &'a Record>) {
         let report = &self.context.report;
-        let longest = report.with_runs(|runs| {
+        let longest = report.with_bad_runs(|runs| {
             let lengths = records.into_iter().map(|record| (runs.add(record), record));
             lengths.max_by_key(|(length, _)| *length)
         });
@@ -62,7 +63,7 @@ impl Runner {
         report.set_last_error(&format!("{summary}; their header purlin.error has the cause"));
         if Instant::now() >= self.run_warning_due.get() {
             self.run_warning_due.set(Instant::now() + WARNING_INTERVAL);
-            let advice = match self.pipeline.bad_run_max {
+            let advice = match self.pipeline.consecutive_dead_letters_max {
                 Some(_) => "",
                 None => "; to limit such runs, set max_consecutive in [dead_letter]",
             };

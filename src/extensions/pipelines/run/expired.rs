@@ -104,7 +104,7 @@ pub(super) async fn find_reload(
         return Ok(Some(stored));
     }
     // Each capture names a table that is sent to this topic, and the pipeline that sends it.
-    let mut captures = captures::in_topic(cluster, topic).await?;
+    let mut captures = captures::current_captures_in_topic(cluster, topic).await?;
     let mut ahead = open(cluster, topic, starts).await?;
     let mut scan = TruncationScan::default();
     while let Some(batch) = ahead.next(None).await? {
@@ -194,7 +194,7 @@ fn refuse_other_connectors_events(
 /// Returns advice for the user of a sink that has missed records of `topic`. Returns `None` if the
 /// topic holds no captured tables.
 pub(super) async fn remedy(cluster: &Arc<Cluster>, topic: &str) -> Result<Option<String>, Error> {
-    let captures = captures::in_topic(cluster, topic).await?;
+    let captures = captures::current_captures_in_topic(cluster, topic).await?;
     if captures.is_empty() {
         let starts = reader::find_starts(cluster, topic).await?;
         let first = open(cluster, topic, &starts).await?.next(None).await?;

@@ -158,7 +158,8 @@ impl Claim {
     /// Whether the position was checked under the current leader epoch. Records of a new leader
     /// must wait for that, since they may follow a fork.
     fn is_checked(&self, cluster: &Cluster) -> bool {
-        self.checked_in_epoch.is_some() && self.checked_in_epoch == forks::current_epoch(cluster, &self.partition)
+        self.checked_in_epoch.is_some()
+            && self.checked_in_epoch == forks::current_epoch(cluster, &self.partition)
     }
 
     /// Returns the facts about the log that the sink stores with the offset, or `None` if the
@@ -457,7 +458,7 @@ impl Export<'_> {
                 let claim =
                     self.claims.get_mut(&topic_partition).expect("invariant: it was listed above");
                 if let Some(&(position, epoch)) = validated.get(&index) {
-                    claim.must_store_position |= position.supersedes(old);
+                    claim.must_store_position |= position.is_worth_storing_over(old);
                     (claim.next, claim.evidence, claim.checked_in_epoch) =
                         (position.offset, position.evidence, Some(epoch));
                     claim.committed = claim.committed.min(claim.next);
@@ -603,7 +604,8 @@ impl Export<'_> {
         });
         for Advance { partition, to, .. } in &advances {
             if let Some(claim) = self.claim_of(partition) {
-                (claim.stored, claim.committed, claim.must_store_position) = (Some(*to), *to, false);
+                (claim.stored, claim.committed, claim.must_store_position) =
+                    (Some(*to), *to, false);
                 claim
                     .ancestor_partitions
                     .iter_mut()
@@ -619,7 +621,7 @@ impl Export<'_> {
             dead_letters.committed(&offsets, &self.reader);
         }
         self.reader.committed(offsets);
-        self.report.exported(work);
+        self.report.note_sink_commit(work);
         (self.idle_since, self.is_taking_over) = (Instant::now(), false);
         self.upkeep_due = self.idle_since;
         Ok(())

@@ -122,7 +122,7 @@ impl SinkPosition {
     /// partition is worth one, because only a stored offset shows later that records were deleted
     /// unread. So is an epoch from after a failover or failback, because a mirror remembers only
     /// its latest failover or failback.
-    pub(super) fn supersedes(self, old: Self) -> bool {
+    pub(super) fn is_worth_storing_over(self, old: Self) -> bool {
         match (self.evidence, old.evidence) {
             _ if self.offset != old.offset => true,
             (OffsetEvidence::Epoch(new), OffsetEvidence::Epoch(old)) => {
@@ -185,7 +185,8 @@ pub(super) async fn validate_positions(
             ResumeAction::Unverified(fork) => {
                 if group_offsets.is_none() {
                     let group = store::client_name(&attempt.runner.pipeline.name);
-                    group_offsets = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
+                    group_offsets =
+                        Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
                 }
                 // A mirror copies the group's offsets only up to the fork. So a group offset past
                 // the fork proves that the sink has committed since the failover.
@@ -242,9 +243,9 @@ async fn describe_logs(
     let lookup =
         Lookup { cluster, topic, isolation: Isolation::ReadUncommitted, accepts_read_only: true };
     let led_partitions = lookup.by_leader(positions.keys().copied());
-    let requests = led_partitions
-        .iter()
-        .map(|(node, led_partitions)| best_effort(query_leader(lookup, *node, led_partitions, positions)));
+    let requests = led_partitions.iter().map(|(node, led_partitions)| {
+        best_effort(query_leader(lookup, *node, led_partitions, positions))
+    });
     let mut logs = BTreeMap::new();
     for results in join_all(requests).await.into_iter().flatten() {
         logs.extend(unless_transient(results)?.into_iter().flatten());
@@ -365,9 +366,13 @@ mod tests {
             [9, EPOCH_GAP].map(|current| requested(at(1, None), current)),
             [None, Some(EPOCH_JUMP)]
         );
-        let kept = [2, 5, EPOCH_GAP].map(|epoch| at(1, Some(epoch)).epoch_to_store(LeaderEpoch(4)).0);
+        let kept =
+            [2, 5, EPOCH_GAP].map(|epoch| at(1, Some(epoch)).epoch_to_store(LeaderEpoch(4)).0);
         assert_eq!(kept, [4, 5, 4]);
         let old = [at(1, Some(3)), at(2, Some(3)), at(1, Some(EPOCH_GAP)), at(1, None)];
-        assert_eq!(old.map(|old| at(1, Some(4)).supersedes(old)), [false, true, true, true]);
+        assert_eq!(
+            old.map(|old| at(1, Some(4)).is_worth_storing_over(old)),
+            [false, true, true, true]
+        );
     }
 }

@@ -51,7 +51,11 @@ pub(super) struct Ownership {
 
 impl Ownership {
     pub(super) fn new() -> Self {
-        Self { token: TopicId(rng::id_bytes()).to_string(), has_stored_token: false, previous_producer: None }
+        Self {
+            token: TopicId(rng::id_bytes()).to_string(),
+            has_stored_token: false,
+            previous_producer: None,
+        }
     }
 
     /// Fails if the pipeline has another owner, or was deleted.

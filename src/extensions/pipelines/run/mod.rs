@@ -149,7 +149,7 @@ impl Runner {
             // The result is not needed. The call reads the stored statuses, which restores an
             // earlier process's count of consecutive bad records.
             reporter.competing_writers().await;
-            self.context.report.rewind_runs();
+            self.context.report.rewind_bad_runs();
         }
         let steps = Steps::open(&self.pipeline, cluster).await?;
         let attempt = Attempt { runner: self, cluster, steps, log_starts: RefCell::default() };

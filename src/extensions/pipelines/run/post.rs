@@ -299,7 +299,11 @@ impl WebhookSender<'_> {
                     self.spawn_request(number);
                     continue;
                 }
-                match self.prepare_rejection(number, "it is too large, or fails in [decode] or jq", true) {
+                match self.prepare_rejection(
+                    number,
+                    "it is too large, or fails in [decode] or jq",
+                    true,
+                ) {
                     Ok(is_rejected) => bad.extend(is_rejected.then_some(number)),
                     Err(error) => stop = Err(error),
                 }
@@ -379,7 +383,12 @@ impl WebhookSender<'_> {
     /// `max_consecutive` is reached, it returns false instead, and the record waits for a retry.
     /// `cause` must not quote the record's data. `is_in_flight` is false if the schedule has
     /// already planned the record's retry.
-    fn prepare_rejection(&mut self, number: u64, cause: &str, is_in_flight: bool) -> Result<bool, Error> {
+    fn prepare_rejection(
+        &mut self,
+        number: u64,
+        cause: &str,
+        is_in_flight: bool,
+    ) -> Result<bool, Error> {
         let runner = self.attempt.runner;
         let UncommittedRecords { schedule, window, paused, .. } = &mut self.uncommitted;
         let record = &*window.record(number);
@@ -452,7 +461,8 @@ impl WebhookSender<'_> {
             let UncommittedRecords { schedule, window, requests, .. } = &mut self.uncommitted;
             let wake = schedule.next_wake().map(|at| self.began + at).filter(|at| *at < deadline);
             let may_retry = wake.is_some() || !requests.is_empty();
-            if !(schedule.has_first_requests() || (may_retry && window.has_overtaken())) {
+            if !(schedule.has_first_requests() || (may_retry && window.has_finished_out_of_order()))
+            {
                 break;
             }
             tokio::select! {
@@ -506,7 +516,7 @@ impl WebhookSender<'_> {
         self.reader.done_except(&unfinished);
         if work != CommitStats::default() {
             self.reader.commit().await?;
-            report.exported(work);
+            report.note_sink_commit(work);
             let mut offsets = self.reader.positions();
             for ((topic, partition), offset) in unfinished {
                 offsets.insert((topic.to_string(), partition), offset);
@@ -518,7 +528,7 @@ impl WebhookSender<'_> {
                 store::write_with(producer, copy.update(&self.reader, offsets)).await?;
             }
         }
-        report.commit_runs();
+        report.commit_bad_runs();
         let UncommittedRecords { suspended, window, .. } = &mut self.uncommitted;
         suspended.retain(|topic_partition| {
             let is_wanted = window.should_resume(topic_partition);

@@ -60,7 +60,7 @@ pub(crate) fn context(pipeline: &Pipeline) -> Context {
         sink_topic: pipeline.route.topic_sink().map(|sink| sink.topic.clone()),
         captures: None,
         has_dead_letters: pipeline.dead_letter.is_some(),
-        types_cells: pipeline.schemas.types_cells(),
+        encoder_types_csv_cells: pipeline.schemas.encoder_types_csv_cells(),
         preview: None,
         report: Arc::default(),
         topics: pipeline.route.topics().to_vec(),

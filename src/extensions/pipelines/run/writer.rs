@@ -67,7 +67,7 @@ pub(crate) async fn producer(
 }
 
 /// Rejects a topic that would not keep every dead letter.
-pub(crate) fn verify_dead_letters(topic: &Topic) -> Result<(), Error> {
+pub(crate) fn check_dead_letter_topic(topic: &Topic) -> Result<(), Error> {
     if topic.is_compacted {
         let name = &topic.name;
         let cause = format!("the dead-letter topic {name} is compacted; choose one that is not");
@@ -86,7 +86,7 @@ pub(super) async fn open_dead_letters(attempt: &Attempt<'_>) -> Result<Option<To
             topics::open(attempt.cluster, &new).await?
         }
     };
-    verify_dead_letters(&topic)?;
+    check_dead_letter_topic(&topic)?;
     Ok(Some(topic))
 }
 
@@ -410,7 +410,11 @@ impl<'a> Targets<'a> {
     }
 
     /// Opens the topic for this table's records, and remembers it.
-    async fn open_table_topic(&mut self, cluster: &Arc<Cluster>, table: &str) -> Result<&Topic, Error> {
+    async fn open_table_topic(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        table: &str,
+    ) -> Result<&Topic, Error> {
         if self.by_table.len() >= limits::TOPICS_MAX {
             let cause = format!("more than {} tables; split the pipeline", limits::TOPICS_MAX);
             return Err(Error::Fatal(cause));

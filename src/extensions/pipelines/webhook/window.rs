@@ -121,7 +121,7 @@ impl Window {
 
     /// Whether a finished record lies behind an unfinished one, so that it cannot be committed, and
     /// would be sent again after a stop.
-    pub(crate) fn has_overtaken(&self) -> bool {
+    pub(crate) fn has_finished_out_of_order(&self) -> bool {
         self.partitions.values().any(|PartitionQueue { queue, .. }| {
             let finished = queue.iter().map(|(number, _)| self.finished.contains(number));
             finished.skip_while(|is_finished| *is_finished).any(|is_finished| is_finished)

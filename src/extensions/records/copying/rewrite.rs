@@ -143,7 +143,7 @@ impl Rewriter {
             self.fill(header.base_offset);
             let key = BatchHeader {
                 attributes: header.attributes & BatchHeader::LOG_APPEND_TIME_BIT,
-                base_timestamp: header.key_time().unwrap_or(TimestampMs::NONE),
+                base_timestamp: header.idempotency_key_time().unwrap_or(TimestampMs::NONE),
                 max_timestamp: header.max_timestamp,
                 producer_id: header.producer_id,
                 producer_epoch: header.producer_epoch,

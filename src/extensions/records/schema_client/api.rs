@@ -331,7 +331,8 @@ impl Registry {
         source: &Source,
         normalize: bool,
     ) -> Result<i32, Error> {
-        let path = format!("/subjects/{}/versions{}", encoded(subject), normalization_query(normalize));
+        let path =
+            format!("/subjects/{}/versions{}", encoded(subject), normalization_query(normalize));
         Ok(self.call::<Registered>("POST", path, Some(body_of(source))).await?.id)
     }
 

@@ -426,9 +426,11 @@ impl Plan {
         }
         plan.deletions.reverse();
         for (scope, mut config) in source.configs {
-            let others =
-                config.iter().filter(|(key, value)| !is_copied_setting(key, value) && **value != false);
-            plan.skipped.extend(others.map(|(key, _)| format!("{key} of {}", describe_scope(&scope))));
+            let others = config
+                .iter()
+                .filter(|(key, value)| !is_copied_setting(key, value) && **value != false);
+            plan.skipped
+                .extend(others.map(|(key, _)| format!("{key} of {}", describe_scope(&scope))));
             config.retain(|key, value| is_copied_setting(key, value));
             let in_target = target_side.configs.get(&scope);
             config.retain(|key, value| {
@@ -581,7 +583,11 @@ impl Plan {
         }
         for (scope, config) in &self.configs {
             let set = target.set_config(scope.as_deref(), config).await;
-            record_refusal(scope.as_ref(), format!("the config of {}", describe_scope(scope)), set)?;
+            record_refusal(
+                scope.as_ref(),
+                format!("the config of {}", describe_scope(scope)),
+                set,
+            )?;
         }
         for entry in reservations {
             match target.import_entries(std::slice::from_ref(&entry), false).await {
@@ -597,7 +603,11 @@ impl Plan {
 
 /// Whether two versions have the same schema. Registries print a schema differently, so texts that
 /// differ are compared once parsed.
-async fn has_same_schema(target: &Registry, new: &Version, target_side: &Version) -> Result<bool, Error> {
+async fn has_same_schema(
+    target: &Registry,
+    new: &Version,
+    target_side: &Version,
+) -> Result<bool, Error> {
     if new.source == target_side.source {
         return Ok(true);
     }

@@ -174,7 +174,7 @@ impl Decoder {
             Err(error) => return Err(error),
         };
         let json = framed.body(schema.format()).and_then(|body| match self.standard {
-            Some(dialect) => schema.decode_standard(&body, dialect, self.bytes_max),
+            Some(dialect) => schema.decode_rest_proxy_json(&body, dialect, self.bytes_max),
             None => schema.decode_within(&body, self.bytes_max),
         });
         let json = json.map_err(|error| {

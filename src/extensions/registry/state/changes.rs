@@ -207,7 +207,10 @@ fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
 }
 
 /// Whether `new` must be stored. Fails if its id means, or meant, another schema.
-fn check_schema_needs_storing(existing: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bool, Error> {
+fn check_schema_needs_storing(
+    existing: Option<&SchemaEntry>,
+    new: &SchemaEntry,
+) -> Result<bool, Error> {
     let Some(existing) = existing else { return Ok(true) };
     match (&existing.content, &new.content) {
         (Some(old), Some(content)) if old == content => Ok(false),
@@ -223,7 +226,10 @@ fn check_schema_needs_storing(existing: Option<&SchemaEntry>, new: &SchemaEntry)
 }
 
 /// Fails if the version exists already with another schema id.
-fn check_version_keeps_id(existing: Option<&VersionEntry>, new: &VersionEntry) -> Result<(), Error> {
+fn check_version_keeps_id(
+    existing: Option<&VersionEntry>,
+    new: &VersionEntry,
+) -> Result<(), Error> {
     match existing.filter(|existing| existing.id != new.id) {
         None => Ok(()),
         Some(existing) => not_permitted(format!(
@@ -304,7 +310,12 @@ fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan
 
 /// Deletes versions of one subject. A permanent deletion also drops the text of each schema that no
 /// version uses any more.
-fn delete_versions(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: bool) -> Plan {
+fn delete_versions(
+    store: &Store,
+    versions: &[&VersionEntry],
+    permanent: bool,
+    has_more: bool,
+) -> Plan {
     let numbers: BTreeSet<i32> = versions.iter().map(|entry| entry.version).collect_tree();
     let mut plan =
         Plan::of(Outcome::Deleted { versions: numbers.iter().copied().collect(), has_more });

@@ -288,7 +288,7 @@ impl Store {
     }
 
     /// The versions of one subject whose schema has this id, in ascending order.
-    pub fn uses_under(
+    pub fn uses_in_subject(
         &self,
         subject: &Name,
         id: i32,

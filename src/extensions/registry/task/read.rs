@@ -99,7 +99,8 @@ fn context_of_id(store: &Store, route: &Route, id: i32) -> Name {
     if let Some(context) = named_context.or(route.context.as_deref()) {
         return context.into();
     }
-    let has_id = |context: &&Name| store.uses_under(&qualify(context, name), id).next().is_some();
+    let has_id =
+        |context: &&Name| store.uses_in_subject(&qualify(context, name), id).next().is_some();
     let first_context = if name.is_empty() { None } else { store.contexts().find(has_id) };
     first_context.cloned().unwrap_or_else(|| "".into())
 }

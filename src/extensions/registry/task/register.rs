@@ -129,7 +129,7 @@ impl ParsedSchema {
             .iter()
             .chain(self.legacy_forms.iter().filter(|_| with_legacy_forms))
             .flat_map(|(guid, form)| store.ids_of(context, *guid, form));
-        ids.flat_map(|id| store.uses_under(subject, id).rev()).collect()
+        ids.flat_map(|id| store.uses_in_subject(subject, id).rev()).collect()
     }
 }
 
@@ -243,7 +243,13 @@ impl RequestHandler<'_> {
                 forms.push(form(bundle.content.source()));
                 forms.extend(equivalent_versions(&view, &subject, &bundle.content, deadline)?);
             }
-            Ok(ParsedSchema { schema, lenient_parse_error: lenient.err(), forms, legacy_forms, checked_state })
+            Ok(ParsedSchema {
+                schema,
+                lenient_parse_error: lenient.err(),
+                forms,
+                legacy_forms,
+                checked_state,
+            })
         };
         self.work.parsing.run(self.user, parse).await
     }
@@ -334,8 +340,10 @@ impl RequestHandler<'_> {
                 .find(is_match);
             // A schema that is stored in one of its `legacy_forms` needs no new compatibility
             // check.
-            let is_stored =
-                candidate.existing_versions(store, subject, true).iter().any(|version| !version.deleted);
+            let is_stored = candidate
+                .existing_versions(store, subject, true)
+                .iter()
+                .any(|version| !version.deleted);
             let level = config.level.filter(|_| {
                 id.is_none()
                     && existing.is_none()
@@ -411,7 +419,9 @@ impl RequestHandler<'_> {
                 .min_by_key(|version| version.deleted);
             Item::of_version(
                 store,
-                best_match.ok_or_else(|| candidate.lenient_parse_error.clone().unwrap_or_else(no_schema))?,
+                best_match.ok_or_else(|| {
+                    candidate.lenient_parse_error.clone().unwrap_or_else(no_schema)
+                })?,
             )
         })?;
         self.render(&item, context_of(subject), false).await
@@ -439,7 +449,10 @@ impl RequestHandler<'_> {
         })?;
         let candidate = self.resolve_and_parse(subject, &submitted, false).await?;
         let is_stored = |store: &Store| {
-            Ok(candidate.existing_versions(store, subject, true).iter().any(|version| !version.deleted))
+            Ok(candidate
+                .existing_versions(store, subject, true)
+                .iter()
+                .any(|version| !version.deleted))
         };
         let messages = match &candidate.schema {
             Ok(schema) => self.conflicts(schema, versions, config).await?,

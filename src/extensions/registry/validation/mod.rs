@@ -147,7 +147,7 @@ impl Validator {
         // `is_full` means that payloads are decoded too, besides the check of their schema ids.
         let is_heavy = rules.is_full
             || BatchHeader::parse(batch)
-                .is_ok_and(|header| IncomingBatch::is_slow_to_read(&header));
+                .is_ok_and(|header| IncomingBatch::is_slow_to_decompress(&header));
         let mut scan = Scan::new(partition.topic.as_str(), rules, &self.cache);
         let mut deadline = None;
         loop {

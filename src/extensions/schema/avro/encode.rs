@@ -29,7 +29,7 @@ pub(super) enum Notation {
     Default,
     /// As `Default`, but checked as loosely as Java does: any string passes as bytes, a fixed or a
     /// symbol.
-    DefaultShape,
+    LenientDefault,
     /// The specification's JSON encoding: as for defaults, but a union names its branch.
     Standard,
 }
@@ -53,7 +53,14 @@ impl<'a> Encoder<'a> {
     /// An encoder with the budget for a JSON text of this length.
     pub(super) fn new(avro: &'a Avro, json_bytes: usize) -> Encoder<'a> {
         let steps_left = ENCODE_STEPS_BASE + json_bytes * VALUES_PER_BYTE;
-        Encoder { avro, out: Vec::new(), steps_left, depth: 0, omitted_field_count: 0, warning: None }
+        Encoder {
+            avro,
+            out: Vec::new(),
+            steps_left,
+            depth: 0,
+            omitted_field_count: 0,
+            warning: None,
+        }
     }
 
     /// The bytes that were written.
@@ -313,7 +320,7 @@ impl<'a> Encoder<'a> {
                 out.extend(float::<f64>(text, notation)?.to_le_bytes())
             }
             (Type::Bytes(_) | Type::Fixed { .. } | Type::Enum { .. }, Value::String(_))
-                if notation == Notation::DefaultShape => {}
+                if notation == Notation::LenientDefault => {}
             (Type::String { uuid: true }, Value::String(text))
                 if notation == Notation::Natural && Guid::parse(text).is_none() =>
             {
@@ -329,7 +336,9 @@ impl<'a> Encoder<'a> {
                     })?;
                 write_zigzag(out, *position as i64);
             }
-            (Type::Bytes(meaning), _) => write_bytes(out, &parse_binary(node, *meaning, None, notation)?),
+            (Type::Bytes(meaning), _) => {
+                write_bytes(out, &parse_binary(node, *meaning, None, notation)?)
+            }
             (Type::Fixed { size, meaning, .. }, _) => {
                 let bytes = parse_binary(node, *meaning, Some(*size), notation)?;
                 if bytes.len() != *size {
@@ -400,7 +409,7 @@ fn float<F: std::str::FromStr + Into<f64> + std::fmt::Debug + Copy>(
     text: &str,
     notation: Notation,
 ) -> Result<F, String> {
-    let is_default = matches!(notation, Notation::Default | Notation::DefaultShape);
+    let is_default = matches!(notation, Notation::Default | Notation::LenientDefault);
     parse_float(text).or_else(|expected| text.parse().ok().filter(|_| is_default).ok_or(expected))
 }
 

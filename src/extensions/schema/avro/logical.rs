@@ -103,7 +103,7 @@ fn is_logical(kind: &Type) -> bool {
 }
 
 /// Why the logical type of `node`, which was read as `kind`, is ignored.
-pub(super) fn ignored_in_type(node: &Node, kind: &Type) -> Option<String> {
+pub(super) fn why_ignored_in_type(node: &Node, kind: &Type) -> Option<String> {
     let (key, name) = declaration(node).filter(|_| !is_logical(kind))?;
     let is_quoted = |key| node.get(key).is_some_and(|number| number.as_str().is_some());
     let cause = match kind {
@@ -123,7 +123,7 @@ pub(super) fn ignored_in_type(node: &Node, kind: &Type) -> Option<String> {
 
 /// Explains why a logical type or a scale that is declared on a field is ignored. `branches` are
 /// the types that the field can have, which are several for a union.
-pub(super) fn ignored_in_field<'a>(
+pub(super) fn why_ignored_in_field<'a>(
     node: &Node,
     mut branches: impl Iterator<Item = &'a Type>,
 ) -> Option<String> {

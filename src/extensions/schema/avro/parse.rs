@@ -73,7 +73,7 @@ impl Parser {
     fn schema(&mut self, node: &Node, namespace: &str) -> Result<TypeId, ErrorAt> {
         let id = self.kind(node, namespace)?;
         self.warnings.extend(
-            logical::ignored_in_type(node, &self.avro.types[id]).map(|cause| (node.at, cause)),
+            logical::why_ignored_in_type(node, &self.avro.types[id]).map(|cause| (node.at, cause)),
         );
         Ok(id)
     }
@@ -209,7 +209,7 @@ impl Parser {
     fn field(&mut self, node: &Node, namespace: &str) -> Result<Field, ErrorAt> {
         let kind = self.schema(member(node, "type", "a field")?, namespace)?;
         self.warnings.extend(
-            logical::ignored_in_field(node, self.avro.branches(&kind))
+            logical::why_ignored_in_field(node, self.avro.branches(&kind))
                 .map(|cause| (node.at, cause)),
         );
         if let Some(order) = node.get("order") {
@@ -262,11 +262,13 @@ impl Parser {
             let Type::Record { fields, .. } = kind else { continue };
             for field in fields {
                 let Some(default) = &field.default else { continue };
-                encoder.value(field.kind, default, Notation::DefaultShape).map_err(|mismatch| {
-                    let name = quoted(&field.name);
-                    let cause = Error::from(mismatch);
-                    (default.at, format!("invalid default for the field {name}: {cause}"))
-                })?;
+                encoder.value(field.kind, default, Notation::LenientDefault).map_err(
+                    |mismatch| {
+                        let name = quoted(&field.name);
+                        let cause = Error::from(mismatch);
+                        (default.at, format!("invalid default for the field {name}: {cause}"))
+                    },
+                )?;
             }
         }
         Ok(())

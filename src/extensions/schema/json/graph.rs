@@ -1,6 +1,6 @@
 //! A JSON Schema as a table of subschemas, with every `$ref` resolved to an index.
 
-use super::{BASE, unresolved};
+use super::{BASE_URI, unresolved_ref_error};
 use crate::error::Error;
 use crate::shape::Shape;
 use jsonschema::{Draft, Registry};
@@ -129,11 +129,11 @@ impl Node {
 }
 
 impl Graph {
-    /// Builds the graph of the schema at [`BASE`]. The keywords of older drafts become those of
+    /// Builds the graph of the schema at [`BASE_URI`]. The keywords of older drafts become those of
     /// 2020-12.
     pub(super) fn build(registry: &Registry<'_>) -> Result<Graph, Error> {
-        let invalid = |error| unresolved(&error);
-        let base = jsonschema::uri::from_str(BASE).map_err(invalid)?;
+        let invalid = |error| unresolved_ref_error(&error);
+        let base = jsonschema::uri::from_str(BASE_URI).map_err(invalid)?;
         let (root, resolver, draft) =
             registry.resolver(base).lookup("").map_err(invalid)?.into_inner();
         let resolver = resolver.in_subresource(draft.create_resource_ref(root)).map_err(invalid)?;
@@ -232,7 +232,7 @@ impl Graph {
     /// Subtracts from `budget` the most work that the validator could need to explain why `value`
     /// is invalid. That is a step for each subschema that applies, and a copy of the value for each
     /// branch of `anyOf` and `oneOf`. Returns `None` if the budget runs out.
-    pub(super) fn charge_errors(
+    pub(super) fn charge_error_report(
         &self,
         id: NodeId,
         value: &Value,
@@ -243,12 +243,12 @@ impl Graph {
         for _ in node.list("anyOf").iter().chain(node.list("oneOf")) {
             charge_copy(value, budget)?;
         }
-        node.in_place().try_for_each(|child| self.charge_errors(child, value, budget))?;
+        node.in_place().try_for_each(|child| self.charge_error_report(child, value, budget))?;
         let mut charge = |part, listed: Option<&NodeId>, keywords: [&str; 3]| {
             let general = keywords.into_iter().flat_map(|keyword| node.list(keyword));
             let mut all = general.chain(listed).chain(node.map("patternProperties").values());
             *budget = budget.checked_sub(1)?;
-            all.try_for_each(|&child| self.charge_errors(child, part, budget))
+            all.try_for_each(|&child| self.charge_error_report(child, part, budget))
         };
         for (index, item) in value.as_array().into_iter().flatten().enumerate() {
             let listed = node.list("prefixItems").get(index);

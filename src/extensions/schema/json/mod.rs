@@ -36,7 +36,7 @@ const PATTERN_BYTES_MAX: usize = 2 * 1024 * 1024;
 const PATTERN_BACKTRACKS_MAX: usize = 10_000;
 
 /// The address of a schema without `$id`. Nothing is ever fetched from it.
-const BASE: &str = "registry:///";
+const BASE_URI: &str = "registry:///";
 
 /// A JSON Schema with its references resolved.
 pub(super) struct JsonSchema {
@@ -123,11 +123,11 @@ pub(super) fn imports(text: &str) -> Vec<String> {
 }
 
 /// The error for a `$ref` that cannot be resolved.
-fn unresolved(error: &jsonschema::ReferencingError) -> Error {
+fn unresolved_ref_error(error: &jsonschema::ReferencingError) -> Error {
     Error::Invalid(match error {
         jsonschema::ReferencingError::Unretrievable { uri, .. } => format!(
             "the $ref {} is not declared; add a reference with this name",
-            quoted(uri.trim_start_matches(BASE))
+            quoted(uri.trim_start_matches(BASE_URI))
         ),
         other => format!("invalid $ref: {}", cause(other)),
     })
@@ -173,9 +173,9 @@ impl JsonSchema {
         let registry = Registry::new()
             .retriever(declared.clone())
             .draft(draft)
-            .add(BASE, &value)
+            .add(BASE_URI, &value)
             .and_then(|builder| builder.prepare())
-            .map_err(|error| unresolved(&error))?;
+            .map_err(|error| unresolved_ref_error(&error))?;
         let graph = Graph::build(&registry)?;
         let depth_max = DEPTH_MAX.min(SUBSCHEMA_STACK_MAX / graph.longest_chain()?);
         let patterns = PatternOptions::fancy_regex()
@@ -183,7 +183,7 @@ impl JsonSchema {
             .size_limit(PATTERN_BYTES_MAX);
         let validator = jsonschema::options_for()
             .with_draft(draft)
-            .with_base_uri(BASE)
+            .with_base_uri(BASE_URI)
             .with_retriever(declared)
             .with_pattern_options(patterns)
             .build(&value)
@@ -225,7 +225,7 @@ impl JsonSchema {
         // The cost of explaining the failure is estimated first. `is_valid` memoises its results,
         // but collecting errors multiplies the work for nested `anyOf` and `oneOf`.
         let mut budget = EXPLAIN_STEPS_MAX;
-        if self.graph.charge_errors(self.graph.root, &value, &mut budget).is_none() {
+        if self.graph.charge_error_report(self.graph.root, &value, &mut budget).is_none() {
             let cause = "the JSON does not match the schema, and is too complex to say where";
             return Err(Error::Payload(cause.to_owned()));
         }

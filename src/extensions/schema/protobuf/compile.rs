@@ -62,7 +62,8 @@ pub(super) fn compile(
     let mut linker =
         Linker { pool: DescriptorPool::new(), dependencies, checks, import_chain: Vec::new() };
     linker.link(&unlinked)?;
-    let file = linker.pool.get_file_by_name(ROOT_FILE_NAME).expect("invariant: the file was just linked");
+    let file =
+        linker.pool.get_file_by_name(ROOT_FILE_NAME).expect("invariant: the file was just linked");
     if checks == Checks::Strict {
         checks::check(&file).map_err(|(path, cause)| unlinked.error_at(&path, cause))?;
     }
@@ -85,9 +86,10 @@ fn keep_only_payload_options(descriptor: &mut DynamicMessage) {
             Value::List(options) if field.name() == "uninterpreted_option" => {
                 options.retain(affects_payloads)
             }
-            Value::List(items) => {
-                items.iter_mut().filter_map(Value::as_message_mut).for_each(keep_only_payload_options)
-            }
+            Value::List(items) => items
+                .iter_mut()
+                .filter_map(Value::as_message_mut)
+                .for_each(keep_only_payload_options),
             Value::Message(inner) => keep_only_payload_options(inner),
             _ => {}
         }
@@ -96,7 +98,9 @@ fn keep_only_payload_options(descriptor: &mut DynamicMessage) {
 
 /// The import paths of a text; none if it does not parse.
 pub(super) fn imports(text: &str) -> Vec<String> {
-    UnlinkedFile::parse(ROOT_FILE_NAME, text).map(|unlinked| unlinked.descriptor.dependency).unwrap_or_default()
+    UnlinkedFile::parse(ROOT_FILE_NAME, text)
+        .map(|unlinked| unlinked.descriptor.dependency)
+        .unwrap_or_default()
 }
 
 /// A file that is not linked yet.
@@ -190,7 +194,8 @@ impl Linker<'_> {
         let mut seen = BTreeSet::new();
         for (name, index) in unlinked.descriptor.dependency.iter().zip(0..) {
             let refuse = |why| {
-                Err(unlinked.error_at(&[IMPORT_TAG, index], &format!("the import {} {why}", quoted(name))))
+                Err(unlinked
+                    .error_at(&[IMPORT_TAG, index], &format!("the import {} {why}", quoted(name))))
             };
             if !seen.insert(name) {
                 return refuse("is listed twice");
@@ -208,7 +213,9 @@ impl Linker<'_> {
                     None => return refuse("is not built in; add a reference with this name"),
                 },
             };
-            import.and_then(|unlinked| self.link(&unlinked)).map_err(|error| error.in_reference(name))?;
+            import
+                .and_then(|unlinked| self.link(&unlinked))
+                .map_err(|error| error.in_reference(name))?;
         }
         self.import_chain.pop();
         match &unlinked.encoded {
@@ -228,7 +235,8 @@ impl Linker<'_> {
 }
 
 /// The error message for a file that uses Protobuf editions.
-const EDITIONS_UNSUPPORTED: &str = "Protobuf editions are not supported; use the syntax proto2 or proto3";
+const EDITIONS_UNSUPPORTED: &str =
+    "Protobuf editions are not supported; use the syntax proto2 or proto3";
 
 /// The uninterpreted options of a descriptor.
 macro_rules! options {
@@ -289,7 +297,11 @@ fn check_scope(
 
 /// Checks an element's name and options. `prefix_bytes` is the length of the enclosing full name
 /// with its dot, and the result is that length for the element.
-fn check_element(prefix_bytes: usize, name: &str, options: &[UninterpretedOption]) -> Result<usize, String> {
+fn check_element(
+    prefix_bytes: usize,
+    name: &str,
+    options: &[UninterpretedOption],
+) -> Result<usize, String> {
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(format!("{} is not a valid name", quoted(name)));
     }

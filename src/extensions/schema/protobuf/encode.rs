@@ -302,7 +302,8 @@ impl Encoder<'_> {
                 .filter(|_| keys.kind == Kind::Bool)
                 .map_or_else(|| name.as_str().into(), |flag| Value::Bool(flag).into());
             let mut bytes = Vec::new();
-            self.write_tagged_value(&mut bytes, &keys, &key).map_err(|mismatch| mismatch.in_field(name))?;
+            self.write_tagged_value(&mut bytes, &keys, &key)
+                .map_err(|mismatch| mismatch.in_field(name))?;
             if let Some((other, _)) = entries.insert(bytes, (name, value)) {
                 return Err(
                     Mismatch::new(format!("it is also given as {}", cause(other))).in_field(name)
@@ -315,14 +316,20 @@ impl Encoder<'_> {
             entries.sort_unstable_by_key(|(_, (_, value))| value.at);
         }
         for (mut bytes, (name, value)) in entries {
-            self.write_tagged_value(&mut bytes, &values, value).map_err(|mismatch| mismatch.in_field(name))?;
+            self.write_tagged_value(&mut bytes, &values, value)
+                .map_err(|mismatch| mismatch.in_field(name))?;
             write_field_unless_empty(out, number, &bytes);
         }
         Ok(())
     }
 
     /// Appends one value of `field` with its tag. For a repeated field, that is one item.
-    fn write_tagged_value(self, out: &mut Vec<u8>, field: &Field, node: &Node) -> Result<(), Mismatch> {
+    fn write_tagged_value(
+        self,
+        out: &mut Vec<u8>,
+        field: &Field,
+        node: &Node,
+    ) -> Result<(), Mismatch> {
         let start = out.len();
         encode_key(
             field.number,
@@ -386,7 +393,10 @@ fn write_scalar(out: &mut Vec<u8>, kind: &Kind, node: &Node) -> Result<(), Misma
         (Kind::String, Value::String(text), _) => write_length_prefixed(out, text.as_bytes()),
         (Kind::Bytes, Value::String(text), _) => {
             let standard = text.trim_end_matches('=').replace('-', "+").replace('_', "/");
-            write_length_prefixed(out, &BASE64.decode(standard).map_err(|_| expected("bytes in base64", node))?);
+            write_length_prefixed(
+                out,
+                &BASE64.decode(standard).map_err(|_| expected("bytes in base64", node))?,
+            );
         }
         (_, Value::Null, _) if is_null_value_enum(kind) => out.push(0),
         (Kind::Enum(values), Value::String(name), _) => {

@@ -46,7 +46,8 @@ pub(super) fn can_read(
             return false;
         }
         comparer.comparison.enter(reader.full_name());
-        compatible &= comparer.can_read_fields(&reader, &writer) & comparer.can_read_oneofs(&reader, &writer);
+        compatible &=
+            comparer.can_read_fields(&reader, &writer) & comparer.can_read_oneofs(&reader, &writer);
         comparer.comparison.leave();
     }
     compatible
@@ -255,7 +256,9 @@ impl FileComparer<'_> {
             let mut written = choice.fields().filter_map(|field| writer.get_field(field.number()));
             let Some(first) = written.next() else { continue };
             let group = declared_oneof(&first);
-            if let Some(other) = written.find(|other| group.is_none() || declared_oneof(other) != group) {
+            if let Some(other) =
+                written.find(|other| group.is_none() || declared_oneof(other) != group)
+            {
                 compatible = self.comparison.record_incompatible(format_args!(
                     "the fields {} and {} share the oneof {} in {reader_name}, but {writer_name} can set both",
                     first.name(),
@@ -269,7 +272,9 @@ impl FileComparer<'_> {
         for choice in writer.oneofs().filter(|choice| !choice.is_synthetic()) {
             let kept = |field: &FieldDescriptor| reader.get_field(field.number());
             let remains = names.contains(choice.name())
-                || choice.fields().any(|field| kept(&field).as_ref().and_then(declared_oneof).is_some());
+                || choice
+                    .fields()
+                    .any(|field| kept(&field).as_ref().and_then(declared_oneof).is_some());
             for missing in choice.fields().filter(|field| remains && kept(field).is_none()) {
                 compatible = self.comparison.record_incompatible(format_args!(
                     "the oneof {} in {reader_name} lacks field {} ({})",

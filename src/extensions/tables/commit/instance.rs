@@ -139,7 +139,7 @@ impl WriterInstance {
 
     /// The first position of a new epoch that keeps nothing of `stored`.
     pub(super) fn restart(&self, stored: &Position) -> Position {
-        stored.restarted(self.owner, self.new_id())
+        stored.empty_in_next_epoch(self.owner, self.new_id())
     }
 
     /// Proposes to drop the stored offsets, and to fence running instances. The sink's own state,

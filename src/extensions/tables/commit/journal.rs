@@ -39,7 +39,12 @@ const CREATE_ATTEMPTS_MAX: usize = 5;
 
 impl Journal {
     /// Returns a handle to the journal in `directory`, without reading or writing anything.
-    fn unloaded_at(store: &Store, directory: &str, pipeline: &str, instance: &WriterInstance) -> Self {
+    fn unloaded_at(
+        store: &Store,
+        directory: &str,
+        pipeline: &str,
+        instance: &WriterInstance,
+    ) -> Self {
         Self {
             versions: Versions::new(store, directory.to_owned(), ".json"),
             store: store.clone(),

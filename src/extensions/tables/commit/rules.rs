@@ -87,7 +87,7 @@ impl Position {
     }
 
     /// Returns an empty position in the next epoch, without offsets or state.
-    pub(super) fn restarted(&self, owner: u64, commit: i64) -> Self {
+    pub(super) fn empty_in_next_epoch(&self, owner: u64, commit: i64) -> Self {
         Self { epoch: self.epoch + 1, owner, commit, ..Self::default() }
     }
 
@@ -109,7 +109,7 @@ impl Position {
     }
 
     /// Fails if the offsets in `later`, a position of a newer epoch, differ from those in this one.
-    pub(crate) fn check_progress(&self, later: &Self) -> Result<(), StopReason> {
+    pub(crate) fn check_same_offsets(&self, later: &Self) -> Result<(), StopReason> {
         if later.topics == self.topics { Ok(()) } else { Err(StopReason::Moved) }
     }
 
@@ -138,7 +138,9 @@ impl Position {
     /// Parses a stored position. Returns `None` if `json` is malformed, or has a newer format.
     pub(crate) fn from_json(json: &Value) -> Option<Self> {
         let mut topics = BTreeMap::new();
-        for (id, topic) in json["topics"].as_object().filter(|_| json["format"] == FORMAT_VERSION)? {
+        for (id, topic) in
+            json["topics"].as_object().filter(|_| json["format"] == FORMAT_VERSION)?
+        {
             let mut offsets = BTreeMap::new();
             for (index, offset) in topic["offsets"].as_object()? {
                 offsets.insert(index.parse().ok()?, Offset(offset.as_i64()?));

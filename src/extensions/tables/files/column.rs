@@ -306,8 +306,12 @@ impl Column {
         loop {
             let definitions = &mut self.definitions;
             let repetitions = &mut self.repetitions;
-            let (_, _, cells) =
-                reader.read_records(CONVERSION_BATCH_SIZE, Some(definitions), Some(repetitions), &mut values)?;
+            let (_, _, cells) = reader.read_records(
+                CONVERSION_BATCH_SIZE,
+                Some(definitions),
+                Some(repetitions),
+                &mut values,
+            )?;
             if cells == 0 {
                 // A file omits levels that are always 0.
                 self.definitions.resize(count, 0);

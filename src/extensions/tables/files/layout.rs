@@ -147,9 +147,9 @@ fn to_parquet_nodes(
             Type::Struct(inner) if inner.is_empty() => {
                 return Err(ParquetError::General(format!("column {name:?} is an empty struct")));
             }
-            Type::Struct(inner) => {
-                group.with_fields(to_parquet_nodes(inner, max_definition, is_repeated, leaves)?).build()?
-            }
+            Type::Struct(inner) => group
+                .with_fields(to_parquet_nodes(inner, max_definition, is_repeated, leaves)?)
+                .build()?,
             Type::List(_) | Type::Map(_) => {
                 let (logical, name) = match kind {
                     Type::List(_) => (LogicalType::List, "list"),
@@ -157,7 +157,12 @@ fn to_parquet_nodes(
                 };
                 let entry = Node::group_type_builder(name)
                     .with_repetition(Repetition::REPEATED)
-                    .with_fields(to_parquet_nodes(kind.children(), max_definition + 1, true, leaves)?)
+                    .with_fields(to_parquet_nodes(
+                        kind.children(),
+                        max_definition + 1,
+                        true,
+                        leaves,
+                    )?)
                     .build()?;
                 group.with_logical_type(Some(logical)).with_fields(vec![Arc::new(entry)]).build()?
             }

@@ -100,7 +100,10 @@ impl Encoding {
 
     /// Parses one type. `fixed_sizes` collects the `fixed` types by name, since Iceberg refers to
     /// no other type by name.
-    fn parse_type<'a>(schema: &'a Value, fixed_sizes: &mut BTreeMap<&'a str, usize>) -> Option<Self> {
+    fn parse_type<'a>(
+        schema: &'a Value,
+        fixed_sizes: &mut BTreeMap<&'a str, usize>,
+    ) -> Option<Self> {
         if let Some(members) = schema.as_array() {
             return members
                 .iter()

@@ -130,7 +130,7 @@ impl Catalog for Directory {
                 self.probe().await?;
             }
             let mut next = base.clone();
-            next.log_file(
+            next.add_to_metadata_log(
                 &self.versions.url(self.versions.number()),
                 versions_kept(base) as usize - 1,
             );

@@ -95,7 +95,7 @@ impl Location {
         table.set_expires_history(policy.expires_history);
         table.claim().await?;
         if self.catalog_kind(policy) == CatalogKind::S3Tables {
-            table.remove_default_history().await?;
+            table.remove_default_history_limits().await?;
         }
         for line in self.describe_ineffective(table, policy) {
             purlin_base::warn!("{line}");

@@ -159,7 +159,8 @@ impl Metadata {
         UncheckedMetadata { mut members, snapshots }: UncheckedMetadata<'_>,
     ) -> Result<Self, String> {
         let version = members.get("format-version").and_then(|text| parse_or_null(text).as_u64());
-        if let Some(version) = Some(version.ok_or(CORRUPT_SUFFIX)?).filter(|version| *version != 2) {
+        if let Some(version) = Some(version.ok_or(CORRUPT_SUFFIX)?).filter(|version| *version != 2)
+        {
             return Err(format!(
                 "has format version {version}, but Purlin writes only version 2; use a table of that version"
             ));
@@ -303,7 +304,7 @@ impl Metadata {
 
     /// Adds `url`, the file that holds this metadata, to `metadata-log`, which keeps `count`
     /// entries.
-    pub(super) fn log_file(&mut self, url: &str, count: usize) {
+    pub(super) fn add_to_metadata_log(&mut self, url: &str, count: usize) {
         self.push_to_array(
             "metadata-log",
             &json!({ "timestamp-ms": self.updated_ms(), "metadata-file": url }),
@@ -349,8 +350,9 @@ impl Metadata {
     }
 
     fn remove_snapshots(&mut self, ids: &BTreeSet<i64>) {
-        let is_removed =
-            |item: &&str| parse_or_null(item)["snapshot-id"].as_i64().is_some_and(|id| ids.contains(&id));
+        let is_removed = |item: &&str| {
+            parse_or_null(item)["snapshot-id"].as_i64().is_some_and(|id| ids.contains(&id))
+        };
         self.snapshots.retain(|snapshot| !ids.contains(&snapshot.id));
         // The log is dropped up to the last removed snapshot, because a gap in it would make time
         // travel return a snapshot that was not current then.
@@ -517,7 +519,11 @@ pub(super) mod tests {
             let Ok(read) = read else { continue };
             assert!(raw_members(&text).is_some(), "{text}");
             if let Ok(json) = serde_json::from_str::<Value>(&text) {
-                assert_eq!(items(&parse_or_null(&read)["snapshots"]), items(&json["snapshots"]), "{text}");
+                assert_eq!(
+                    items(&parse_or_null(&read)["snapshots"]),
+                    items(&json["snapshots"]),
+                    "{text}"
+                );
                 accepted += 1;
             }
         }

@@ -148,7 +148,7 @@ impl Table {
 
     /// Removes the limits on the age and number of snapshots that release 0.1.3 gave to every new
     /// table. After a failure, the next start tries again.
-    pub(super) async fn remove_default_history(&mut self) -> Result<(), Error> {
+    pub(super) async fn remove_default_history_limits(&mut self) -> Result<(), Error> {
         if !properties::has_default_history(self.metadata()) {
             return Ok(());
         }
@@ -227,14 +227,14 @@ impl Table {
 
     /// Ends an epoch in which a failure may have left files, so that upkeep can delete them. No
     /// file may be waiting for its commit.
-    pub(crate) async fn abandon_orphans(&mut self) -> Result<(), Error> {
+    pub(crate) async fn end_epoch_if_orphans_possible(&mut self) -> Result<(), Error> {
         if std::mem::take(&mut self.may_have_orphans) {
             let expected_position = self.position.clone();
             self.take_next_epoch().await?;
             // This fails if a delayed commit has moved the offsets, because the sink has not seen
             // what that commit added.
-            expected_position.check_progress(&self.position).map_err(stop_error)?;
-            self.upkeep.sweep_again();
+            expected_position.check_same_offsets(&self.position).map_err(stop_error)?;
+            self.upkeep.schedule_sweep();
         }
         Ok(())
     }

@@ -169,12 +169,14 @@ impl CommitTarget for Transaction<'_> {
             } else {
                 self.added_manifests
                     .iter()
-                    .map(|manifest| Arc::new(manifest.at_sequence(builder.sequence)))
+                    .map(|manifest| Arc::new(manifest.with_sequence(builder.sequence)))
                     .collect()
             };
             let (snapshot, contents) = builder.finish(self.change, &self.added_manifests).await?;
-            let shared = self.added_manifests.iter().map(|manifest| manifest.list_entry.url().to_owned());
-            self.urls_by_attempt.push(self.written_urls[first_file..].iter().cloned().chain(shared).collect());
+            let shared =
+                self.added_manifests.iter().map(|manifest| manifest.list_entry.url().to_owned());
+            self.urls_by_attempt
+                .push(self.written_urls[first_file..].iter().cloned().chain(shared).collect());
             let sequence = snapshot.sequence;
             updates.extend([
                 Update::Snapshot(snapshot),
@@ -243,7 +245,10 @@ impl SnapshotBuilder<'_> {
     }
 
     /// Writes the manifests that list the new `files`.
-    async fn write_new_manifests(&mut self, files: &[DataFile]) -> Result<Vec<Arc<Manifest>>, Error> {
+    async fn write_new_manifests(
+        &mut self,
+        files: &[DataFile],
+    ) -> Result<Vec<Arc<Manifest>>, Error> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         let mut manifests = Vec::new();
         for file in files {

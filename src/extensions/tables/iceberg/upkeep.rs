@@ -83,7 +83,7 @@ impl Upkeep {
     }
 
     /// Schedules another search for orphaned files, because a new epoch has begun.
-    pub(super) fn sweep_again(&mut self) {
+    pub(super) fn schedule_sweep(&mut self) {
         (self.has_deleted_orphans, self.last_sweep, self.last_round) = (false, None, None);
     }
 
@@ -193,7 +193,11 @@ impl Upkeep {
     }
 
     /// Deletes the dead files. Returns `false` if more snapshots must be read first.
-    async fn delete_dead_files(&mut self, view: &TableView, names: &FileNames) -> Result<bool, Error> {
+    async fn delete_dead_files(
+        &mut self,
+        view: &TableView,
+        names: &FileNames,
+    ) -> Result<bool, Error> {
         let store = &view.access.store;
         if !self.references.read_new_snapshots(store, view.metadata()).await? {
             return Ok(false);
@@ -207,7 +211,8 @@ impl Upkeep {
             // snapshot. Another engine that expires a snapshot may mean to keep its files.
             files.retain(|url| {
                 names.label(url).is_some()
-                    || (expired_manifest_lists.contains(&list) && ownership.may_delete(url, &location))
+                    || (expired_manifest_lists.contains(&list)
+                        && ownership.may_delete(url, &location))
             });
             unreferenced.append(&mut files);
         }

@@ -215,7 +215,10 @@ impl Converter {
 }
 
 /// The index of the leaf that a partition field is computed from, or `None` for a `void` transform.
-fn source_leaf_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, IncompatibleSchema> {
+fn source_leaf_of(
+    field: &PartitionField,
+    layout: &Layout,
+) -> Result<Option<usize>, IncompatibleSchema> {
     let PartitionField { name, transform, source_id, .. } = field;
     if *transform == Transform::Void {
         return Ok(None);

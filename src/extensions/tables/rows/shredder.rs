@@ -133,7 +133,8 @@ impl<'a> Shredder<'a> {
         self.bytes_max += value.json().len() * ROW_BYTES_PER_JSON_BYTE;
         match (plan.root, value.kind()) {
             (Root::Object | Root::ValueOrObject, Kind::Object) => {
-                let value = plan.label.as_ref().map_or(value, |label| unwrap_union_label(value, label));
+                let value =
+                    plan.label.as_ref().map_or(value, |label| unwrap_union_label(value, label));
                 self.write_object(&plan.members, value, Levels::default(), &Path::Root)?;
             }
             // The value must be an object. Null is allowed only if the plan has a label, which
@@ -196,7 +197,9 @@ impl<'a> Shredder<'a> {
         path: &Path<'_>,
     ) -> Result<(), String> {
         match (&node.node_kind, value.kind()) {
-            (NodeKind::Struct(members), Kind::Object) => self.write_object(members, value, levels, path),
+            (NodeKind::Struct(members), Kind::Object) => {
+                self.write_object(members, value, levels, path)
+            }
             (NodeKind::List(_), Kind::Array) | (NodeKind::Map(_), Kind::Object)
                 if value.items().next().is_none() =>
             {

@@ -2,7 +2,7 @@
 //! The *sample* is the records that the check has read, and a *proposal* is a setting that it
 //! suggests.
 
-use super::mapper::{Format, Mapper, RowValidator, has_own_schemas, into_pipeline_error};
+use super::mapper::{Format, Mapper, RowValidator, into_pipeline_error, values_have_schemas};
 use super::{fatal, upsert};
 use crate::rows::propose_columns;
 use crate::types::{PartitionSpec, ReservedColumn, Transform};
@@ -54,7 +54,7 @@ pub(super) async fn columns(
 /// Works out the table's schema and partitions from the sample and the topics' latest schemas,
 /// without writing.
 async fn dry_run(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
-    if !has_own_schemas(context) {
+    if !values_have_schemas(context) {
         return mapper.prepare_source(&None).await;
     }
     mapper.prepare(&context.sample).await.map_err(into_pipeline_error)?;

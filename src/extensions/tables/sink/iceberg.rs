@@ -5,7 +5,7 @@
 //! snapshots. A *bookmark* is the sink's position in one partition, and an *advance* moves it.
 
 use super::alterations::TruncationStatus;
-use super::mapper::{Mapper, has_own_schemas};
+use super::mapper::{Mapper, values_have_schemas};
 use super::merge::Merger;
 use super::open_files::{Destination, OpenFiles};
 use super::options::{Options, parse_properties};
@@ -129,7 +129,7 @@ impl SinkConnector for Connector {
             if let Some(table) = &table {
                 adopt_table_schema(&mut writer.mapper, table)?;
             }
-            if !has_own_schemas(context) {
+            if !values_have_schemas(context) {
                 writer.mapper.prepare_source(&None).await?;
             }
             match table {
@@ -249,7 +249,10 @@ impl Writer {
         let is_shared =
             self.table.as_ref().is_some_and(|table| table.has_other_sources(&self.topics));
         self.mapper
-            .prepare_for(records, TruncationStatus { is_obsolete: &is_obsolete, is_shared })
+            .prepare_with_truncations(
+                records,
+                TruncationStatus { is_obsolete: &is_obsolete, is_shared },
+            )
             .await?;
         let (Some(table), Some(format)) = (&self.table, self.mapper.format().cloned()) else {
             return Ok(());
@@ -383,7 +386,7 @@ impl Sink for Writer {
                 // new epoch therefore waits until a commit shows that the outage is over, or until
                 // the last upkeep.
                 if has_committed || is_last {
-                    table.abandon_orphans().await?;
+                    table.end_epoch_if_orphans_possible().await?;
                 }
                 has_more = self.merger.step(table, self.upserts.as_ref()).await?;
                 has_more |= table.upkeep(is_last && !has_more).await?;

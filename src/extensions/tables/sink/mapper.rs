@@ -189,12 +189,12 @@ impl Mapper {
 
     /// Drafts a format that has the columns that `records` need.
     pub(super) async fn prepare(&mut self, records: &[Record]) -> Result<(), WriteError> {
-        self.prepare_for(records, TruncationStatus::NEW).await
+        self.prepare_with_truncations(records, TruncationStatus::NEW).await
     }
 
     /// As `prepare`, for a table that has had truncations. An event that a truncation covers does
     /// not affect the columns.
-    pub(super) async fn prepare_for(
+    pub(super) async fn prepare_with_truncations(
         &mut self,
         records: &[Record],
         status: TruncationStatus<'_>,
@@ -393,7 +393,7 @@ impl Mapper {
             && parsed.format() == purlin_schema::Format::Json
             && let Some(table) = Description::in_schema(&parsed.stored(false).text)
         {
-            return Ok(WantedColumns::described(&self.options.columns, &table));
+            return Ok(WantedColumns::from_table_description(&self.options.columns, &table));
         }
         let shape = parsed.shape(&source.message);
         Ok(shape.map_err(|error| IncompatibleSchema(error.to_string())).and_then(|shape| {
@@ -533,7 +533,7 @@ fn distinct_value_schemas(records: &[Record]) -> Vec<(usize, &Source)> {
 pub(super) type RowValidator = fn(&Format, &Row) -> Result<(), String>;
 
 /// Whether values come with schemas, so that the settings alone do not tell the columns.
-pub(super) fn has_own_schemas(context: &Context) -> bool {
+pub(super) fn values_have_schemas(context: &Context) -> bool {
     context.decodes && !context.transforms
 }
 

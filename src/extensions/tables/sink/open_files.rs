@@ -84,7 +84,14 @@ pub(super) struct OpenFile {
 impl OpenFile {
     pub(super) fn new(to: &dyn Destination, writer: FileWriter, label: &str, spec_id: i32) -> Self {
         let url = to.new_url(label);
-        Self { writer, encoding: None, upload: to.store().upload(&url), url, spec_id, pushed_bytes_at_last_row: 0 }
+        Self {
+            writer,
+            encoding: None,
+            upload: to.store().upload(&url),
+            url,
+            spec_id,
+            pushed_bytes_at_last_row: 0,
+        }
     }
 
     fn encoding_bytes(&self) -> usize {
@@ -186,7 +193,8 @@ impl OpenFiles {
     /// it.
     async fn free_memory(&mut self) -> Result<(), Error> {
         let largest = self.open.iter_mut().max_by_key(|(_, file)| {
-            file.memory_bytes() as u64 * (1 + (self.pushed_bytes - file.pushed_bytes_at_last_row) / IDLE_WEIGHT_STEP_BYTES)
+            file.memory_bytes() as u64
+                * (1 + (self.pushed_bytes - file.pushed_bytes_at_last_row) / IDLE_WEIGHT_STEP_BYTES)
         });
         let (partition, file) = largest.expect("invariant: only open files take memory");
         let before = file.memory_bytes();
@@ -195,7 +203,8 @@ impl OpenFiles {
         }
         file.upload_encoded_row_group().await?;
         self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
-        if file.memory_bytes() < before && self.pushed_bytes - file.pushed_bytes_at_last_row < CLOSE_AFTER_IDLE_BYTES
+        if file.memory_bytes() < before
+            && self.pushed_bytes - file.pushed_bytes_at_last_row < CLOSE_AFTER_IDLE_BYTES
         {
             return Ok(());
         }

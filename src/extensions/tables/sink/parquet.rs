@@ -9,7 +9,7 @@
 //! that only the folder or only the journal was restored from a backup. An *instance* is one
 //! process that runs the sink. It *claims* the journal, which fences earlier instances.
 
-use super::mapper::{Format, Mapper, has_own_schemas};
+use super::mapper::{Format, Mapper, values_have_schemas};
 use super::open_files::{Destination, OpenFiles};
 use super::options::Options;
 use super::{REQUESTS_MAX, check, fatal, rewrite};
@@ -98,7 +98,11 @@ enum ClaimPurpose {
 }
 
 /// Continues from the stored schema, so that no column has two incompatible types.
-async fn resume_schema(mapper: &mut Mapper, position: &Position, context: &Context) -> Result<(), Error> {
+async fn resume_schema(
+    mapper: &mut Mapper,
+    position: &Position,
+    context: &Context,
+) -> Result<(), Error> {
     let mut schema = match &position.state()["schema"] {
         serde_json::Value::Null => return Ok(()),
         json => Schema::from_json(json).map_err(fatal)?,
@@ -107,7 +111,7 @@ async fn resume_schema(mapper: &mut Mapper, position: &Position, context: &Conte
     // with the topics' latest schemas, and with the setting `columns`, until it has all such
     // columns.
     let items = mapper.options().partitions();
-    let subjects = context.topics.iter().filter(|_| has_own_schemas(context));
+    let subjects = context.topics.iter().filter(|_| values_have_schemas(context));
     for subject in subjects.map(|topic| Some(format!("{topic}-value"))).chain([None]) {
         if items.iter().all(|item| schema.named(&item.column).is_some()) {
             break;
@@ -172,7 +176,7 @@ impl SinkConnector for Connector {
             if let Some(position) = self.inspect(context).await? {
                 resume_schema(&mut mapper, &position, context).await?;
             }
-            if !has_own_schemas(context) {
+            if !values_have_schemas(context) {
                 mapper.prepare_source(&None).await?;
             }
             let directory = self.claim(context, ClaimPurpose::Write).await?;

@@ -120,7 +120,7 @@ impl WantedColumns {
 
     /// Builds the columns for change events from `table`. Such events have a schema that describes
     /// the database table that they come from.
-    pub(crate) fn described(
+    pub(crate) fn from_table_description(
         declared: &[Field],
         table: &Description,
     ) -> Result<Self, IncompatibleSchema> {

@@ -225,12 +225,13 @@ async fn search(
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: offsets.leader_epoch,
         };
-        let read_result = match timeout_at(until, partition.tiered().read_loaded(request)).await {
-            Ok(read_result) => read_result?,
-            // The download continues in the background, so the next call can use it.
-            Err(_) if bytes_read > 0 => break,
-            Err(_) => return Err(Error::Downloading.into()),
-        };
+        let read_result =
+            match timeout_at(until, partition.tiered().read_awaiting_downloads(request)).await {
+                Ok(read_result) => read_result?,
+                // The download continues in the background, so the next call can use it.
+                Err(_) if bytes_read > 0 => break,
+                Err(_) => return Err(Error::Downloading.into()),
+            };
         let bytes = partition.reads().load(read_result.records).await?;
         at = next_offset(&bytes).ok_or(partition::Error::OffsetNotAvailable)?;
         bytes_read += bytes.len();

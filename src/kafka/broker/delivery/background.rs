@@ -105,7 +105,7 @@ impl Delivery {
     /// Loads the share-partitions that this node leads and has not loaded, first those with dead
     /// letters to write. `round` counts the calls.
     async fn discover(self: &Arc<Self>, round: usize) {
-        let mut listed = self.handles.coordinators.shares().led_here().await;
+        let mut listed = self.handles.coordinators.shares().list_led_here().await;
         {
             let queues = self.queues.lock();
             listed.retain(|entry| queues.get(&entry.key).is_none_or(has_ended));
@@ -242,8 +242,10 @@ impl Queue {
         let now_ms = self.clock.monotonic_ms();
         // An idle group's oldest record changes whenever retention deletes a block. Without this
         // pause between downloads, every remote block would be downloaded just before its deletion.
-        let is_recent =
-            self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_INTERVAL_MS);
+        let is_recent = self
+            .lock()
+            .oldest_downloaded_at_ms
+            .is_some_and(|at| now_ms - at < AGE_DOWNLOAD_INTERVAL_MS);
         if is_remote && is_recent {
             return Ok(());
         }

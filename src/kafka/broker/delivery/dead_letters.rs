@@ -69,12 +69,12 @@ impl Queue {
         loop {
             match Box::pin(self.dead_letter_step(delivery)).await {
                 Ok(Progress::Made) => (failing_since, pause_ms) = (None, RETRY_MS),
-                Ok(Progress::WaitsForStore) => self.letters_wakeup.notified().await,
+                Ok(Progress::WaitsForStore) => self.dead_letters_wakeup.notified().await,
                 Ok(Progress::Done) => {
                     (failing_since, pause_ms) = (None, RETRY_MS);
 
                     self.lock().problem = None;
-                    self.letters_wakeup.notified().await;
+                    self.dead_letters_wakeup.notified().await;
                 }
                 Err(failure) => {
                     let now_ms = self.clock.monotonic_ms();
@@ -203,7 +203,7 @@ impl Queue {
                 Isolation::ReadUncommitted
             };
             let request = self.request(next, READ_BYTES_MAX, true, isolation);
-            let read_result = self.partition.tiered().read_loaded(request).await?;
+            let read_result = self.partition.tiered().read_awaiting_downloads(request).await?;
             let batches = self.partition.reads().load(read_result.records).await?;
             next_offset(&batches).ok_or(Error::Unavailable)?;
             let read = Read::new(batches, read_result.aborted);
@@ -223,8 +223,12 @@ impl Queue {
     ) -> Result<AppendLettersResponse, Failure> {
         let from = Some(mark.offset);
         let is_last = mark.is_sealed;
-        let request =
-            AppendLettersRequest { from, is_last, batch, ..self.empty_request(mark.topic, mark.partition) };
+        let request = AppendLettersRequest {
+            from,
+            is_last,
+            batch,
+            ..self.empty_request(mark.topic, mark.partition)
+        };
         let result = Box::pin(delivery.append_letters(request)).await?;
         let mut inner = self.lock();
         inner.state.archive(&result.finished);

@@ -28,13 +28,13 @@ impl DelayWatch {
     }
 
     /// Whether each record's delivery time is read.
-    pub(super) fn reads_times(&self, settings: &ShareSettings) -> bool {
+    pub(super) fn reads_delivery_times(&self, settings: &ShareSettings) -> bool {
         settings.delays && (settings.has_delay_config || self.has_seen_delay)
     }
 
     /// The offsets that are known to have no delay header, or `None` if no batch needs a search.
     pub(super) fn searched(&self, settings: &ShareSettings) -> Option<Range<Offset>> {
-        (settings.delays && !self.reads_times(settings)).then(|| self.delay_free.clone())
+        (settings.delays && !self.reads_delivery_times(settings)).then(|| self.delay_free.clone())
     }
 
     /// Notes that a batch has the delay header.

@@ -122,7 +122,11 @@ impl<'a> Inspection<'a> {
 
     /// Checks that a few waiting jobs are still in a compacted log. A job that compaction removed
     /// is counted as expired, and no longer blocks its key.
-    async fn verify_waiting_jobs(&mut self, queue: &Queue, scope: VerificationScope) -> Result<(), Error> {
+    async fn verify_waiting_jobs(
+        &mut self,
+        queue: &Queue,
+        scope: VerificationScope,
+    ) -> Result<(), Error> {
         let compactions = queue.partition.compaction().runs();
         let Some(offset) = queue.lock().state.next_to_verify(scope, compactions) else {
             return Ok(());
@@ -155,7 +159,9 @@ impl Queue {
         let log = self.partition.tiered();
         let (offset, isolation, _) =
             self.next_read().ok()?.filter(|(at, ..)| log.is_remote(*at))?;
-        match Error::from(log.read_loaded(self.request(offset, 0, true, isolation)).await.err()?) {
+        match Error::from(
+            log.read_awaiting_downloads(self.request(offset, 0, true, isolation)).await.err()?,
+        ) {
             Error::Storage(cause) => Some(format!("offset {offset}: {cause}")),
             _ => None,
         }

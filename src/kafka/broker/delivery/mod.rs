@@ -97,7 +97,7 @@ pub struct Delivery {
     handles: Arc<Handles>,
     /// Limits the dead-letter calls in flight to other nodes, because heartbeats share those
     /// connections.
-    peer_slots: Semaphore,
+    peer_call_permits: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
     /// A node has at most `SHARE_PARTITIONS_MAX` queues. This shares the last quarter of them among
     /// users, and each user gets at most a fifth of that quarter. It is `None` without ACLs.
@@ -145,7 +145,7 @@ impl Delivery {
         let has_tenants = handles.config.access_policy().is_enabled();
         Arc::new(Self {
             handles,
-            peer_slots: Semaphore::new(PEER_CALLS_MAX),
+            peer_call_permits: Semaphore::new(PEER_CALLS_MAX),
             per_user_queue_permits: has_tenants
                 .then(|| FairSemaphore::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
@@ -261,7 +261,7 @@ impl Delivery {
     }
 
     /// Sets the signal at which the node closes its clients' connections.
-    pub(crate) fn serve_until(&self, stop: Shutdown) {
+    pub(crate) fn set_client_shutdown(&self, stop: Shutdown) {
         self.client_shutdown.get_or_init(|| stop);
     }
 

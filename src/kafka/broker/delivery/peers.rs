@@ -100,7 +100,7 @@ impl Delivery {
         request: AppendLettersRequest,
     ) -> Result<AppendLettersResponse, Failure> {
         let failed = |why: &str| Failure::Transient(format!("node {node} did not respond: {why}"));
-        let slot = timeout(APPEND_LETTERS_TIMEOUT, self.peer_slots.acquire()).await;
+        let slot = timeout(APPEND_LETTERS_TIMEOUT, self.peer_call_permits.acquire()).await;
         let _slot = slot.map_err(|_| failed("too many calls are in flight"))?;
         let response = self
             .handles

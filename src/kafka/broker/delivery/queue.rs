@@ -67,7 +67,7 @@ pub(crate) struct Queue {
     /// Wakes the task that talks to the store.
     pub(super) store_wakeup: Notify,
     /// Wakes the task that writes dead letters.
-    pub(super) letters_wakeup: Notify,
+    pub(super) dead_letters_wakeup: Notify,
     /// Wakes the task that watches downloads.
     pub(super) downloads_wakeup: Notify,
 }
@@ -84,7 +84,7 @@ pub(super) struct Inner {
     /// The requests that wait for the next call to the store, at most one per client connection.
     pub(super) tickets: Vec<Ticket>,
     /// When the latest successful call to the store began.
-    pub(super) confirmed_at: Instant,
+    pub(super) last_store_call_began_at: Instant,
     /// When a reader without a session last fetched.
     pub(super) sessionless_fetch_at: Option<Instant>,
     /// Why the queue was closed, if it was.
@@ -106,8 +106,8 @@ pub(super) struct Inner {
 
 impl Inner {
     /// Whether each record's delivery time is read before it is delivered.
-    pub(super) fn reads_times(&self) -> bool {
-        self.delay_watch.reads_times(&self.settings)
+    pub(super) fn reads_delivery_times(&self) -> bool {
+        self.delay_watch.reads_delivery_times(&self.settings)
     }
 
     pub(super) fn isolation(&self) -> Isolation {
@@ -259,7 +259,7 @@ impl Queue {
         let index = handles.coordinators.shares().read_index(&key, token).await?;
         let mut memory = delivery.waiting_memory.account();
         let delay_watch = DelayWatch::new(start, index.iter().any(pages::has_times));
-        let policy = policy(&settings, delay_watch.reads_times(&settings), &memory);
+        let policy = policy(&settings, delay_watch.reads_delivery_times(&settings), &memory);
         // Loads that run side by side must not count on the same free memory.
         memory.set(policy.tracked_max.min(index.iter().map(pages::jobs_max).sum()));
         let all_page_metadata = || index.iter().filter_map(pages::metadata_of);
@@ -288,7 +288,7 @@ impl Queue {
             applied_count: None,
             offsets,
             tickets: Vec::new(),
-            confirmed_at: began,
+            last_store_call_began_at: began,
             sessionless_fetch_at: None,
             closed: None,
             oldest: None,
@@ -316,7 +316,7 @@ impl Queue {
             }),
             waiters: Arc::default(),
             store_wakeup: Notify::new(),
-            letters_wakeup: Notify::new(),
+            dead_letters_wakeup: Notify::new(),
             downloads_wakeup: Notify::new(),
         }))
     }
@@ -400,13 +400,13 @@ impl Queue {
 
             (inner.settings, inner.applied_count) = (settings, applied_count);
         }
-        let has_delays = inner.reads_times();
+        let has_delays = inner.reads_delivery_times();
         let Inner { state, settings, memory, .. } = &mut *inner;
         memory.set(state.waiting_records());
         state.set_policy(policy(settings, has_delays, memory));
         // The time is the earliest of the cluster's clocks if this node's clock is suspect.
         if has_delays && let Some(time) = self.clock.expiry_time(self.clock.now()) {
-            state.set_time(time);
+            state.set_wall_time(time);
         }
         if inner.state.advance(self.clock.monotonic_ms(), offsets.log_start) || has_changed {
             self.store_wakeup.notify_one();
@@ -470,7 +470,7 @@ impl Queue {
             let mut inner = self.lock();
             match &inner.closed {
                 Some(error) => return Err(error.clone()),
-                None if inner.confirmed_at >= since => return Ok(()),
+                None if inner.last_store_call_began_at >= since => return Ok(()),
                 None => inner.ticket(),
             }
         };

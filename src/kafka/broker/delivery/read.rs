@@ -211,11 +211,11 @@ impl Queue {
         let read_times = {
             let mut inner = self.lock_refreshed()?;
             inner.state.begin(&mut acquisition);
-            inner.reads_times()
+            inner.reads_delivery_times()
         };
         let mut fetch = Fetch { acquisition, limits, reader: &mut reader, chunks: Vec::new() };
         let mut has_more = self.acquire_one_turn(&mut fetch).await;
-        if fetch.chunks.is_empty() && !read_times && self.lock().reads_times() {
+        if fetch.chunks.is_empty() && !read_times && self.lock().reads_delivery_times() {
             // The first delayed job was found, and the records around it have to be scanned.
             has_more = self.acquire_one_turn(&mut fetch).await;
         }
@@ -272,7 +272,7 @@ impl Queue {
         let mut has_more = true;
         for _ in 0..READS_PER_TURN_MAX {
             has_more = match self.read_and_acquire(fetch).await {
-                Ok(has_more) => has_more || fetch.acquisition.try_again(),
+                Ok(has_more) => has_more || fetch.acquisition.restart_if_all_skipped(),
                 Err(error) if fetch.chunks.is_empty() => return Err(error),
                 // The error is dropped, because the records that are locked already must reach
                 // their owner.
@@ -294,7 +294,7 @@ impl Queue {
     async fn local_start_to_skip_to(&self, acquisition: &Acquisition) -> Option<Offset> {
         let (next, fresh) = {
             let inner = self.lock();
-            (next_read_range(&inner, acquisition)?.start, inner.state.first_unknown())
+            (next_read_range(&inner, acquisition)?.start, inner.state.next_offset_to_read())
         };
         let spec = OffsetSpec::EarliestLocal;
         let isolation = Isolation::ReadUncommitted;
@@ -358,7 +358,7 @@ impl Queue {
                 if inner.settings.key_order == with_keys {
                     inner.state.apply_scan(acquisition, &scan);
                 }
-                if inner.reads_times() {
+                if inner.reads_delivery_times() {
                     inner.risks.record_anomalies(&anomalies, self.clock.monotonic_ms());
                 }
             }

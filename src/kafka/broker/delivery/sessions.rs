@@ -55,7 +55,11 @@ pub(crate) struct Member {
 impl Member {
     /// The member that a node runs on behalf of an HTTP caller. It has no session: the caller gets
     /// a *receipt* for each locked record, with which it acknowledges the record later.
-    pub(crate) fn with_receipts(group: &str, mode: FetchMode, partitions: &[PartitionId]) -> Self {
+    pub(crate) fn for_http_caller(
+        group: &str,
+        mode: FetchMode,
+        partitions: &[PartitionId],
+    ) -> Self {
         let (holder, is_take) = match mode {
             // `Take` locks records for `holder`. `Watch` only asks which partitions may have
             // records.
@@ -168,7 +172,8 @@ impl Sessions {
             None => Owner { member: fnv1a(name.1.bytes()), session: id },
         };
         let partitions = BTreeSet::new();
-        let session = Session { id, owner, connection, next_epoch: OPENING_EPOCH, partitions, fetches: 0 };
+        let session =
+            Session { id, owner, connection, next_epoch: OPENING_EPOCH, partitions, fetches: 0 };
         self.by_name.insert(name.clone(), session);
         Ok(())
     }
@@ -207,8 +212,8 @@ impl Delivery {
         request: &SessionRequest<'_>,
     ) -> Result<Member, SessionError> {
         let name: SessionKey = (request.group.into(), request.member.into());
-        let limit =
-            (request.epoch == OPENING_EPOCH).then(|| self.handles.coordinators.shares().sessions_max());
+        let limit = (request.epoch == OPENING_EPOCH)
+            .then(|| self.handles.coordinators.shares().sessions_max());
         let mut sessions = self.sessions.lock();
         if let Some(limit) = limit {
             request.fetch.as_ref().ok_or(SessionError::Epoch)?;

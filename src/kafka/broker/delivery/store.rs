@@ -64,7 +64,7 @@ impl Queue {
                     );
                     let had_space = self.shares.write(write, changes.expired, pages).await;
                     if had_space == Ok(false) {
-                        self.lock().state.index.postpone();
+                        self.lock().state.index.note_store_full();
                         *delivery.index_full_at_ms.lock() = Some(self.clock.monotonic_ms());
                     }
                     had_space.map(drop)
@@ -124,13 +124,13 @@ impl Queue {
         }
         let mut inner = self.lock();
         if result.is_ok() {
-            inner.confirmed_at = began;
+            inner.last_store_call_began_at = began;
         }
         if is_write {
             inner.state.end_write(result.is_ok());
             self.waiters.wake_one();
             if inner.problem.is_some() || inner.state.dead_letters().next().is_some() {
-                self.letters_wakeup.notify_one();
+                self.dead_letters_wakeup.notify_one();
             }
         }
     }

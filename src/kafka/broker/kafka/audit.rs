@@ -104,7 +104,10 @@ fn describe_config_change<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &
 
 impl Audited for CreateTopicsRequest {
     fn subjects(&self) -> Vec<String> {
-        limited_subjects(!self.validate_only, self.topics.iter().map(|topic| format!("topic {}", topic.name)))
+        limited_subjects(
+            !self.validate_only,
+            self.topics.iter().map(|topic| format!("topic {}", topic.name)),
+        )
     }
 }
 
@@ -213,9 +216,10 @@ impl Audited for ElectLeadersRequest {
         let kind = if self.election_type == 0 { "preferred" } else { "unclean" };
         match &self.topic_partitions {
             None => vec![format!("{kind} election in all topics")],
-            Some(all) => {
-                limited_subjects(true, all.iter().map(|topic| format!("{kind} election in {}", topic.topic)))
-            }
+            Some(all) => limited_subjects(
+                true,
+                all.iter().map(|topic| format!("{kind} election in {}", topic.topic)),
+            ),
         }
     }
 }

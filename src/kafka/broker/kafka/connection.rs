@@ -225,10 +225,12 @@ pub(super) async fn run(
         responses: Budget::new(CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
         has_oversize: AtomicBool::new(false),
     };
-    let writer = write_responses(write_half, Queue { receiver, waiting }, options, &connection_memory);
+    let writer =
+        write_responses(write_half, Queue { receiver, waiting }, options, &connection_memory);
     tokio::pin!(writer);
-    let reader = read_requests(&mut frames, service, sender, &connection_memory, &options.pools, shutdown)
-        .map(|why| why.unwrap_or_else(|| options.pools.evict(peer)));
+    let reader =
+        read_requests(&mut frames, service, sender, &connection_memory, &options.pools, shutdown)
+            .map(|why| why.unwrap_or_else(|| options.pools.evict(peer)));
 
     let why = tokio::select! {
         // The writer only ends first when the socket failed.
@@ -300,7 +302,7 @@ async fn read_requests(
             }
         };
         let may_abandon = !service.outlives_peer(&frame.bytes);
-        let may_evict = may_abandon && frame.leases.1.bytes() > limits::FRAME_BYTES_FREE;
+        let may_evict = may_abandon && frame.leases.1.bytes() > limits::UNBUDGETED_FRAME_BYTES_MAX;
         if may_abandon && !may_evict {
             // A small request, such as a long poll, may wait for minutes, so it gives its memory
             // back. The memory that is then not counted is bounded, because a connection handles
@@ -335,7 +337,8 @@ async fn read_requests(
             }
             QueuedOutcome::Later(_) => None,
         };
-        let queued = QueuedResponse { outcome, request_leases: frame.leases, _response_lease: response };
+        let queued =
+            QueuedResponse { outcome, request_leases: frame.leases, _response_lease: response };
         if sender.send(queued).await.is_err() {
             return Some("the writer ended".to_owned());
         }
@@ -374,7 +377,14 @@ async fn write_responses(
         let holds_request_memory = !watch.has_large_batch()
             || write_buffer.in_flight.iter().any(|(queued, _)| queued.request_leases.1.bytes() > 0);
         let eviction = async {
-            Box::pin(wait_for_eviction(&options.pools, &left, watch, holds_request_memory, connection_memory)).await
+            Box::pin(wait_for_eviction(
+                &options.pools,
+                &left,
+                watch,
+                holds_request_memory,
+                connection_memory,
+            ))
+            .await
         };
         tokio::select! {
             biased;
@@ -438,9 +448,12 @@ async fn wait_for_eviction(
         // The wait restarts periodically to read `has_oversize` again, because an oversized request
         // may arrive while this write is stalled.
         let period = Duration::from_millis(2 * FRAME_STEP_MS_MAX);
-        while timeout(period, pools.wait_for_request_stall(connection_memory.has_oversize.load(Relaxed)))
-            .await
-            .is_err()
+        while timeout(
+            period,
+            pools.wait_for_request_stall(connection_memory.has_oversize.load(Relaxed)),
+        )
+        .await
+        .is_err()
         {}
     };
     tokio::select! {

@@ -92,7 +92,7 @@ impl Requests {
     }
 
     /// Attaches the node's fault injector to this connection, if the node has one.
-    pub(super) fn tapped(mut self, shutdown: &Shutdown) -> Self {
+    pub(super) fn with_fault_injector(mut self, shutdown: &Shutdown) -> Self {
         self.tap = self.broker.hooks.tap.clone().map(|tap| tap.connect(shutdown.clone()));
         self
     }

@@ -180,8 +180,10 @@ mod tests {
         assert_eq!(watch.take_due(None), DuePartitions::All, "read-only mode began");
         assert_eq!(watch.take_due(inputs(2)), DuePartitions::All, "read-only mode ended");
         assert_eq!(watch.take_due(inputs(2)), nothing);
-        tokio::time::advance(Duration::from_millis(crate::kafka::fetch_watch::FULL_READ_INTERVAL_MS))
-            .await;
+        tokio::time::advance(Duration::from_millis(
+            crate::kafka::fetch_watch::FULL_READ_INTERVAL_MS,
+        ))
+        .await;
         assert_eq!(watch.take_due(inputs(2)), DuePartitions::All, "the last full read is too old");
     }
 }

@@ -4,7 +4,7 @@
 //! estimate, before they are handled. Names with `estimated` refer to their requests.
 //!
 //! Invariants:
-//! - A peer costs no more than [`limits::FRAME_BYTES_FREE`] outside the budgets. A larger frame is
+//! - A peer costs no more than [`limits::UNBUDGETED_FRAME_BYTES_MAX`] outside the budgets. A larger frame is
 //!   budgeted as it arrives (`request_admission`).
 //! - A large frame has its own buffer, so that its batches can be given their offsets and be cached
 //!   without a copy.
@@ -119,7 +119,7 @@ impl FrameBudgets {
             // Otherwise the new response would hold its memory while it queues behind them.
             drop(self.connection.take(self.connection.bytes()).await);
         }
-        if bytes <= limits::FRAME_BYTES_FREE {
+        if bytes <= limits::UNBUDGETED_FRAME_BYTES_MAX {
             return None;
         }
         Some(self.request_admission.admit_estimated(bytes).await)
@@ -174,7 +174,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             let deadline = Instant::now().checked_add(idle_max);
             tokio::select! {
                 biased;
-                read = read(&mut self.socket, &mut self.buffer, limits::FRAME_BYTES_FREE) => match read {
+                read = read(&mut self.socket, &mut self.buffer, limits::UNBUDGETED_FRAME_BYTES_MAX) => match read {
                     Err(FrameError::Truncated) => return Err(FrameError::Closed),
                     read => read?,
                 },
@@ -194,11 +194,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let (length, weight) = self.check_length_for_api(api)?;
         // The length itself is not part of the frame.
         self.buffer.advance(LENGTH_BYTES);
-        let is_small = length <= limits::FRAME_BYTES_FREE;
+        let is_small = length <= limits::UNBUDGETED_FRAME_BYTES_MAX;
         let first = if is_small {
             length
         } else {
-            (length / UNRESERVED_FRACTION_DIVISOR).min(limits::FRAME_BYTES_FREE)
+            (length / UNRESERVED_FRACTION_DIVISOR).min(limits::UNBUDGETED_FRAME_BYTES_MAX)
         };
         self.fill_buffer(first, stalled_at).await?;
 
@@ -322,7 +322,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Waits until the peer is gone, reading ahead a little meanwhile.
     pub(super) async fn wait_for_disconnect(&mut self) {
-        while self.buffer.len() < limits::FRAME_BYTES_FREE {
+        while self.buffer.len() < limits::UNBUDGETED_FRAME_BYTES_MAX {
             if self.read(READ_BYTES_MIN).await.is_err() {
                 return;
             }
@@ -387,8 +387,9 @@ async fn read(
     let read = poll_fn(|context| {
         if buffer.is_empty() {
             // Reading into the stack allocates nothing for a wait, and then only what has arrived.
-            let mut space = [MaybeUninit::uninit(); limits::FRAME_BYTES_FREE];
-            let mut space = ReadBuf::uninit(&mut space[..count.min(limits::FRAME_BYTES_FREE)]);
+            let mut space = [MaybeUninit::uninit(); limits::UNBUDGETED_FRAME_BYTES_MAX];
+            let mut space =
+                ReadBuf::uninit(&mut space[..count.min(limits::UNBUDGETED_FRAME_BYTES_MAX)]);
             let read = Pin::new(&mut *socket).poll_read(context, &mut space);
             *buffer = BytesMut::from(space.filled());
             return read.map_ok(|()| buffer.len());

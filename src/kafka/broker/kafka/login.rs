@@ -131,9 +131,9 @@ impl PortState {
                 }
             }
         };
-        // `tapped` connects the fault injector of `purlin dev --chaos`, if the node has one.
+        // `with_fault_injector` connects the fault injector of `purlin dev --chaos`, if the node has one.
         let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name))
-            .tapped(&self.shutdown);
+            .with_fault_injector(&self.shutdown);
         if listener.sasl.is_none() {
             requests.authenticate(principal, TokenGroups::default());
         }

@@ -146,7 +146,7 @@ async fn serve_unboxed(
     };
     let metrics = Arc::clone(&context.metrics);
     if let Some(delivery) = &hooks.delivery {
-        delivery.serve_until(shutdown.clone());
+        delivery.set_client_shutdown(shutdown.clone());
     }
     let broker = Arc::new(Broker::new(context, hooks));
     let delegated = delegated_server::serve(&broker, options.clone(), shutdown.clone());

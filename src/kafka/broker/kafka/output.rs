@@ -108,7 +108,12 @@ impl Output {
         if std::mem::take(&mut self.shares_tail_cache) {
             // The future is boxed, because every connection's task would otherwise grow by its
             // size.
-            match Box::pin(timeout(TAIL_CACHE_SHARING_MAX, self.write_parts(socket, left, stall_max))).await {
+            match Box::pin(timeout(
+                TAIL_CACHE_SHARING_MAX,
+                self.write_parts(socket, left, stall_max),
+            ))
+            .await
+            {
                 Ok(written) => return written,
                 Err(_) => self.unshare(),
             }

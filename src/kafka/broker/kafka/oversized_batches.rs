@@ -38,11 +38,14 @@ pub(super) fn truncate_oversized(
     if frame.len() + missing <= sizes.replicated {
         return None;
     }
-    let mut fields = FieldCursor { rest: frame, is_flexible: false, skips_left: SKIPPED_FIELDS_MAX };
-    let PartialBatch { received_from_length_field, bytes, earlier_large_batch_bytes, can_retry } = fields.find_partial_batch()?;
+    let mut fields =
+        FieldCursor { rest: frame, is_flexible: false, skips_left: SKIPPED_FIELDS_MAX };
+    let PartialBatch { received_from_length_field, bytes, earlier_large_batch_bytes, can_retry } =
+        fields.find_partial_batch()?;
     let FieldCursor { rest, is_flexible, .. } = fields;
-    let exceeds_request_total =
-        can_retry && earlier_large_batch_bytes > 0 && earlier_large_batch_bytes + bytes > sizes.replicated;
+    let exceeds_request_total = can_retry
+        && earlier_large_batch_bytes > 0
+        && earlier_large_batch_bytes + bytes > sizes.replicated;
     let header = *rest.first_chunk::<{ BatchHeader::SIZE }>()?;
     let unread = bytes - rest.len();
     let is_consistent = original_bytes(&header) == Some(bytes) && unread <= missing;
@@ -100,7 +103,12 @@ impl FieldCursor<'_> {
                 let received_from_length_field = self.rest.len();
                 let bytes = self.length(4)?;
                 if bytes > self.rest.len() {
-                    return Some(PartialBatch { received_from_length_field, bytes, earlier_large_batch_bytes, can_retry });
+                    return Some(PartialBatch {
+                        received_from_length_field,
+                        bytes,
+                        earlier_large_batch_bytes,
+                        can_retry,
+                    });
                 }
                 earlier_large_batch_bytes += if bytes >= DROPPED_BYTES_MIN { bytes } else { 0 };
                 self.skip(bytes)?;

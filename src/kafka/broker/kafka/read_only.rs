@@ -214,7 +214,7 @@ impl<'a> ReadOnlyMode<'a> {
     pub(super) fn brokers(&self, view: View<'_>) -> Option<Vec<NodeAddress>> {
         let Outage::NoQuorum { endpoints, .. } = &*self.outage else { return None };
         let address = |broker: &'_ Arc<state::Broker>| {
-            if broker.id != view.local_node || view.is_by_id() {
+            if broker.id != view.local_node || view.addresses_brokers_by_id() {
                 return view.address(broker);
             }
             let local_endpoint =

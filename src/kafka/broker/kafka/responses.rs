@@ -19,7 +19,7 @@ use purlin_base::env::budget::{Budget, Lease};
 
 /// A reader may count as slow if, at its current rate, the rest of the write needs more than this
 /// many steps of [`FRAME_STEP_MS_MAX`].
-const WRITE_STEPS_MAX: usize = 4;
+const REMAINING_STEPS_MAX: usize = 4;
 
 /// The most bytes of extra progress that a reader may carry over to later steps, since a socket's
 /// buffer empties in bursts.
@@ -179,12 +179,12 @@ impl Watch<'_> {
             // therefore evict each other for ever, and neither would get its batch.
             let credit = (self.credit + sent).min(CREDIT_BYTES_MAX);
             self.credit = credit.saturating_sub(FRAME_STEP_BYTES);
-            let is_slow = credit < FRAME_STEP_BYTES && left > sent * WRITE_STEPS_MAX;
+            let is_slow = credit < FRAME_STEP_BYTES && left > sent * REMAINING_STEPS_MAX;
             let blocks_small = self.responses.is_small(self.leased) && small.budget().has_waiters();
             return is_slow && (is_memory_needed || large.has_waiters() || blocks_small);
         }
         let is_large = left.max(self.leased) > LARGE_RESPONSE_BYTES;
-        is_memory_needed && (sent == 0 || (is_large && left > sent * WRITE_STEPS_MAX))
+        is_memory_needed && (sent == 0 || (is_large && left > sent * REMAINING_STEPS_MAX))
     }
 }
 

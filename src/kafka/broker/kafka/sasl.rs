@@ -253,14 +253,18 @@ impl<'a> LoginGate<'a> {
         }
         if !is_sasl(&frame) {
             return match (has_session, is_api(&frame, ApiKey::ApiVersions)) {
-                (true, _) => self.report_and_close("session_expired", "the client did not re-authenticate"),
+                (true, _) => {
+                    self.report_and_close("session_expired", "the client did not re-authenticate")
+                }
                 (false, true) => self.requests.call(frame).await,
                 (false, false) => self.report_and_close("no_login", "the client did not use SASL"),
             };
         }
         Metrics::add(&self.context.metrics.requests, 1);
         let outcome = self.handle_sasl_request(frame).await;
-        outcome.unwrap_or_else(|_| self.report_and_close("malformed", "a SASL request does not decode"))
+        outcome.unwrap_or_else(|_| {
+            self.report_and_close("malformed", "a SASL request does not decode")
+        })
     }
 
     async fn handle_sasl_request(&self, frame: Bytes) -> Result<Outcome, DecodeError> {
@@ -347,7 +351,9 @@ impl<'a> LoginGate<'a> {
             );
         }
         let limit = Duration::from_millis(LOGIN_THROTTLE_MS_MAX);
-        let Ok(Some(step)) = timeout(limit, self.check_exchange_step(sasl, exchange, message)).await else {
+        let Ok(Some(step)) =
+            timeout(limit, self.check_exchange_step(sasl, exchange, message)).await
+        else {
             let why = "too many logins from this address failed, or the node is overloaded";
             self.report_failure(Some(mechanism), &Rejection::new("throttled", why));
             return Reply::Close(why);
@@ -381,7 +387,12 @@ impl<'a> LoginGate<'a> {
 
     /// Takes one step of the SASL exchange. A password check first waits until the throttle on
     /// failed logins admits this address and user. Slow checks run on a blocking thread.
-    async fn check_exchange_step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
+    async fn check_exchange_step(
+        &self,
+        sasl: &Sasl,
+        exchange: Exchange,
+        message: &[u8],
+    ) -> Option<Step> {
         let port = Arc::clone(self.port);
         let peer = self.peer;
         let image = self.context.metadata.image();
@@ -451,7 +462,12 @@ impl<'a> LoginGate<'a> {
     }
 
     /// Begins a session, and returns its lifetime; 0 if it does not end.
-    fn begin_session(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
+    fn begin_session(
+        &self,
+        sasl: &Sasl,
+        mechanism: Mechanism,
+        login: Login,
+    ) -> Result<u64, Rejection> {
         let image = self.context.metadata.image();
         let mut state = self.state.lock();
         let rules =
@@ -465,7 +481,7 @@ impl<'a> LoginGate<'a> {
         let renewable_at = match &state.session {
             Some(session) if session.user != login.user => {
                 let message = "re-authentication must not change the user";
-                return Err(Rejection::new("impersonation", message).of(&login.user));
+                return Err(Rejection::new("impersonation", message).with_user(&login.user));
             }
             Some(_) => now + REAUTHENTICATION_INTERVAL_MIN,
             None => now,

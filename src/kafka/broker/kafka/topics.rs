@@ -92,7 +92,7 @@ pub(crate) fn topic_partition(name: &str, index: PartitionIndex) -> Option<Topic
 }
 
 /// The local replica of a partition, or the error that makes the client look elsewhere.
-pub(crate) fn hosted(
+pub(crate) fn local_replica(
     context: &Context,
     image: &Image,
     partition: &TopicPartition,
@@ -101,7 +101,7 @@ pub(crate) fn hosted(
     local_replica_in(context, topic.ok_or(ErrorCode::UnknownTopicOrPartition)?, partition.partition)
 }
 
-/// As [`hosted`], for a topic that is resolved already.
+/// As [`local_replica`], for a topic that is resolved already.
 pub(crate) fn local_replica_in(
     context: &Context,
     topic: &Topic,
@@ -123,7 +123,7 @@ pub(crate) fn local_replica_by_id(
     context.partitions.by_id(id, index).ok_or(ErrorCode::NotLeaderOrFollower)
 }
 
-/// As [`hosted`], for a name from a request.
+/// As [`local_replica`], for a name from a request.
 pub(crate) fn local_replica_by_name(
     context: &Context,
     image: &Image,
@@ -131,7 +131,7 @@ pub(crate) fn local_replica_by_name(
     index: PartitionIndex,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let partition = topic_partition(name, index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    hosted(context, image, &partition)
+    local_replica(context, image, &partition)
 }
 
 /// The deadline of an administrative request that waits for its effect: the client's timeout,

@@ -128,18 +128,22 @@ impl<'a> View<'a> {
 
     /// Whether the client reaches brokers by their ids, and not at an advertised address. That
     /// holds for the connections that a node opens on behalf of its HTTP callers.
-    pub(super) fn is_by_id(&self) -> bool {
+    pub(super) fn addresses_brokers_by_id(&self) -> bool {
         self.listener == Delegated::LISTENER
     }
 
     /// The endpoint of a broker on this listener.
     pub(super) fn endpoint(&self, broker: &'a Broker) -> Option<&'a Endpoint> {
-        if self.is_by_id() { broker.endpoints.first() } else { broker.endpoint(self.listener) }
+        if self.addresses_brokers_by_id() {
+            broker.endpoints.first()
+        } else {
+            broker.endpoint(self.listener)
+        }
     }
 
     /// The address of a broker on this listener.
     pub(super) fn address(&self, broker: &'a Broker) -> Option<NodeAddress> {
-        if self.is_by_id() {
+        if self.addresses_brokers_by_id() {
             let host = Delegated::host_of(broker.id).into();
             return Some(NodeAddress {
                 host,

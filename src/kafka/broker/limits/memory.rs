@@ -8,7 +8,7 @@ pub(crate) const FRAME_STEP_BYTES: usize = 256 * 1024;
 pub(crate) const FRAME_STEP_MS_MAX: u64 = 1_000;
 
 /// A response or batch above this size counts as large. Under memory pressure, a client with more
-/// than this left to read must be on course to finish within `WRITE_STEPS_MAX` intervals of
+/// than this left to read must be on course to finish within `REMAINING_STEPS_MAX` intervals of
 /// `FRAME_STEP_MS_MAX`.
 pub(crate) const LARGE_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 

@@ -6,7 +6,7 @@
 
 use super::controller::{self, is_not_controller};
 use super::errors::{check, omitted_error};
-use crate::error::is_missing;
+use crate::error::is_feature_missing;
 use crate::{Cluster, Error};
 use bytes::Bytes;
 use purlin_admin_api::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG, SUBJECT_ACLS_TAG};
@@ -253,7 +253,11 @@ impl<'a> Users<'a> {
             item
         };
         for credentials in credentials.chunks(ITEMS_PER_REQUEST) {
-            self.alter_credentials_with_fallback(credentials.iter().map(upsertion).collect(), Vec::new()).await?;
+            self.alter_credentials_with_fallback(
+                credentials.iter().map(upsertion).collect(),
+                Vec::new(),
+            )
+            .await?;
         }
         Ok(())
     }
@@ -320,8 +324,8 @@ impl<'a> Users<'a> {
                 Ok(response)
             });
         let response = match checked {
-            // `is_missing` means that the cluster lacks the feature.
-            Err(error) if is_missing(&error) => return Ok(None),
+            // `is_feature_missing` means that the cluster lacks the feature.
+            Err(error) if is_feature_missing(&error) => return Ok(None),
             response => response?,
         };
         let json = response.unknown_tagged_fields.get(MEMBERSHIP_TAG);

@@ -170,9 +170,9 @@ impl<'a> Assessor<'a> {
             if self.shortens_grace(changes).await {
                 assessment.effects.push(risks::SHORTEN_GRACE.text.to_owned());
             }
-            assessment
-                .effects
-                .extend(changes.iter().filter_map(acl_groups_risk).map(|risk| risk.text.to_owned()));
+            assessment.effects.extend(
+                changes.iter().filter_map(acl_groups_risk).map(|risk| risk.text.to_owned()),
+            );
             Ok(assessment)
         })
     }

@@ -132,7 +132,7 @@ pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<Gro
 }
 
 /// Why a streams group is not ready, if its broker says so.
-pub async fn problem(admin: &Admin, group: &GroupInfo) -> Option<String> {
+pub async fn not_ready_reason(admin: &Admin, group: &GroupInfo) -> Option<String> {
     if group.kind != STREAMS || group.state != "NotReady" {
         return None;
     }

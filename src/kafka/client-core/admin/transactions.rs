@@ -357,7 +357,10 @@ impl Admin {
         let topic_partitions =
             [TopicIdPartition { topic: Arc::from(topic), topic_id: TopicId::ZERO, partition }];
         let what = || format!("reading the offset of {topic}-{partition}");
-        match offsets::fetch_as(&coordinator, None, Some(&topic_partitions), stable).await?.pop() {
+        match offsets::fetch_optionally_stable(&coordinator, None, Some(&topic_partitions), stable)
+            .await?
+            .pop()
+        {
             Some((_, Ok(committed))) => Ok(committed.map(|commit| commit.offset)),
             Some((_, Err(code))) => Err(Error::refused(what(), code, None)),
             None => Err(omitted_error(what())),

@@ -116,7 +116,10 @@ impl Bulk {
         let allows_several_groups =
             connection.version_of::<OffsetFetchRequest>(TOPIC_NAMES_UNTIL) >= Some(BATCHED_SINCE);
         let listed = listed.iter().filter(|listing| !is_share_group(listing));
-        self.read_each(listed, allows_several_groups, send_request, async |name| self.read_group(name).await).await
+        self.read_each(listed, allows_several_groups, send_request, async |name| {
+            self.read_group(name).await
+        })
+        .await
     }
 
     /// Reads the groups by sending concurrent requests to the brokers that listed them.

@@ -6,7 +6,7 @@ mod configs;
 mod groups;
 mod shares;
 
-pub use super::error::{check, is_missing};
+pub use super::error::{check, is_feature_missing};
 pub use configs::{Change, Configs, Described, Resource, ResourceConfigs, described};
 pub use groups::{Group, GroupOffset};
 pub use shares::{ShareGroup, SharePartition, is_share_group};
@@ -83,7 +83,7 @@ pub async fn concurrently<T, E>(
 /// release.
 pub fn or_empty<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
     match listed {
-        Err(error) if is_missing(&error) => Ok(Vec::new()),
+        Err(error) if is_feature_missing(&error) => Ok(Vec::new()),
         listed => listed,
     }
 }
@@ -210,7 +210,8 @@ impl Bulk {
             let (node, epoch) = self.leader(topic, partition)?;
             by_leader.entry(node).or_default().push((topic, partition, epoch));
         }
-        let requests = by_leader.iter().map(|(node, rows)| self.offsets_from_leader(*node, rows, bound));
+        let requests =
+            by_leader.iter().map(|(node, rows)| self.offsets_from_leader(*node, rows, bound));
         Ok(futures::future::try_join_all(requests).await?.into_iter().flatten().collect_tree())
     }
 

@@ -134,7 +134,8 @@ impl Bulk {
     }
 
     async fn try_read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
-        let rows = requests::or_no_group(self.admin.share_state().partitions(name, true).await)?;
+        let rows =
+            requests::default_if_no_group(self.admin.share_state().partitions(name, true).await)?;
         Ok(assemble(name, rows.into_iter().map(|((topic, _), row)| (topic, row))))
     }
 

@@ -293,7 +293,7 @@ impl Cluster {
     }
 
     /// Returns the pooled connection to a broker if it is open already. Never connects.
-    pub(crate) fn open_connection(&self, node: NodeId, purpose: Purpose) -> Option<Connection> {
+    pub(crate) fn existing_connection(&self, node: NodeId, purpose: Purpose) -> Option<Connection> {
         let state = self.lock();
         let connection = state.slots.get(&(node, purpose))?.get()?;
         (!connection.is_closed()).then(|| connection.clone())

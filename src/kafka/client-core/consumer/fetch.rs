@@ -255,7 +255,8 @@ impl FetchedBatches {
         if header.is_control() && is_abort_marker(bytes)? {
             self.producers_in_aborted_transaction.remove(&header.producer_id);
         }
-        Ok(header.is_transactional() && self.producers_in_aborted_transaction.contains(&header.producer_id))
+        Ok(header.is_transactional()
+            && self.producers_in_aborted_transaction.contains(&header.producer_id))
     }
 }
 

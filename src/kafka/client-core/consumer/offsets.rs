@@ -163,7 +163,8 @@ impl Lookup<'_> {
         let mut ends = BTreeMap::new();
         for (partition, offset) in self.find(partitions, OffsetQuery::Latest).await? {
             let is_provisional = self.accepts_read_only && offset == Offset::NONE;
-            let offset = if is_provisional { self.find_end_by_fetch(partition).await? } else { offset };
+            let offset =
+                if is_provisional { self.find_end_by_fetch(partition).await? } else { offset };
             ends.insert(partition, End { offset, is_provisional });
         }
         Ok(ends)

@@ -47,7 +47,7 @@ struct ReadProgress {
 
 impl EndTracker {
     /// Records the current end of every partition of the subscribed topics.
-    pub(super) async fn at_ends_of(
+    pub(super) async fn from_current_ends(
         cluster: &Arc<Cluster>,
         options: &GroupOptions,
     ) -> Result<Self, Error> {

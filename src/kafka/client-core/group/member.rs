@@ -273,7 +273,7 @@ impl Member {
             (Stage::Left | Stage::Refused(_), _) => {}
             // The response to a heartbeat from before the leave is ignored.
             (Stage::Leaving { .. }, _) if !in_flight.is_leave => {}
-            (_, code) if code.is_retriable() => self.failed(now_ms, error),
+            (_, code) if code.is_retriable() => self.on_heartbeat_failed(now_ms, error),
             (Stage::Leaving { is_permanent: true }, _) => self.stage = Stage::Left,
             (Stage::Leaving { is_permanent: false }, _) => self.join_again(),
             // A join creates a missing group, so this error means that the name belongs to a group
@@ -289,7 +289,7 @@ impl Member {
                 | ErrorCode::GroupIdNotFound
                 | ErrorCode::StaleMemberEpoch,
             ) => {
-                self.failed(now_ms, error);
+                self.on_heartbeat_failed(now_ms, error);
                 self.must_drop_all = !self.held.is_empty();
                 self.join_again();
             }
@@ -299,7 +299,7 @@ impl Member {
 
     /// Notes that the heartbeat in flight failed, and schedules a retry. The member stops for good
     /// once heartbeats have failed for `retry_timeout_ms`.
-    pub(super) fn failed(&mut self, now_ms: u64, error: Error) {
+    pub(super) fn on_heartbeat_failed(&mut self, now_ms: u64, error: Error) {
         self.in_flight = None;
         // The coordinator may not have received this heartbeat, so the next one sends all fields.
         self.reported = None;
@@ -449,7 +449,7 @@ mod tests {
         let mut member = joined(&[0]);
         member.set_held(some(&[0]));
         assert!(member.heartbeat(20).is_some());
-        member.failed(30, Error::Closed);
+        member.on_heartbeat_failed(30, Error::Closed);
         assert_eq!(member.heartbeat(30), None, "not at once");
         let again = member.heartbeat(30 + RETRY_MS).expect("soon");
         assert_eq!((again.member_epoch, again.topic_partitions), (1, Some(to_wire(&some(&[0])))));
@@ -458,7 +458,7 @@ mod tests {
         assert_eq!(member.status(), MemberStatus::Wanted(some(&[0])), "it reads on meanwhile");
         for at in 1..=70 {
             if member.heartbeat(at * 1_000).is_some() {
-                member.failed(at * 1_000, Error::Closed);
+                member.on_heartbeat_failed(at * 1_000, Error::Closed);
             }
         }
         assert_eq!(member.status(), MemberStatus::Refused(Error::Closed), "patience has an end");

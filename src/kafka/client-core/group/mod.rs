@@ -574,7 +574,7 @@ impl GroupConsumer {
             partition_counts.insert(info.id, info.partitions.len());
         }
         let end_tracker = match options.exit_at_end {
-            true => Some(EndTracker::at_ends_of(&cluster, &options).await?),
+            true => Some(EndTracker::from_current_ends(&cluster, &options).await?),
             false => None,
         };
         let config = MemberConfig {

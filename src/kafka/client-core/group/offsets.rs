@@ -62,11 +62,11 @@ pub(crate) async fn fetch(
     // A member waits for offsets that an open transaction is about to commit, because it would
     // process records twice if it started at the older offset. Other callers need not wait.
     let require_stable = member.is_some();
-    fetch_as(coordinator, member, topic_partitions, require_stable).await
+    fetch_optionally_stable(coordinator, member, topic_partitions, require_stable).await
 }
 
 /// As [`fetch`]. With `require_stable`, waits while a transaction has offsets pending (KIP-447).
-pub(crate) async fn fetch_as(
+pub(crate) async fn fetch_optionally_stable(
     coordinator: &Coordinator,
     member: Option<Identity>,
     topic_partitions: Option<&[TopicIdPartition]>,
@@ -125,7 +125,8 @@ pub(crate) async fn fetch_details(
 ) -> Result<Vec<requests::CommittedPosition>, Error> {
     let request = requests::positions(&[&coordinator.group]);
     let what = "reading the offsets";
-    let response = coordinator.call(what, &request, FETCH_BY_NAME_VERSIONS, fetch_error_code).await?;
+    let response =
+        coordinator.call(what, &request, FETCH_BY_NAME_VERSIONS, fetch_error_code).await?;
     coordinator.check(what, fetch_error_code(&response))?;
     Ok(response.groups.iter().flat_map(requests::committed_positions).collect())
 }

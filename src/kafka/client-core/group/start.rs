@@ -64,7 +64,8 @@ pub(super) async fn find(
     policy: StartPolicy,
 ) -> Result<Vec<StartOffset>, Error> {
     let cluster = &coordinator.cluster;
-    let topic_partitions = resolve_topic_names(cluster, &partitions, policy.topics.as_deref()).await?;
+    let topic_partitions =
+        resolve_topic_names(cluster, &partitions, policy.topics.as_deref()).await?;
     if topic_partitions.is_empty() {
         return Ok(Vec::new());
     }

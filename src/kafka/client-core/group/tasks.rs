@@ -114,7 +114,7 @@ pub(super) async fn heartbeats(
         let mut state = shared.lock();
         match response {
             Ok(response) => state.member.on_response(now_ms, &response),
-            Err(error) if error.is_retriable() => state.member.failed(now_ms, error),
+            Err(error) if error.is_retriable() => state.member.on_heartbeat_failed(now_ms, error),
             Err(error) => state.member.refused(error),
         }
         drop(state);

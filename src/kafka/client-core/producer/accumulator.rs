@@ -199,7 +199,7 @@ impl Accumulator {
     }
 
     /// Whether batches are sent without waiting for `linger_ms`.
-    pub(super) fn skips_linger(&self, state: &State) -> bool {
+    pub(super) fn is_skipping_linger(&self, state: &State) -> bool {
         state.closed || self.linger_skippers.load(Ordering::Relaxed) > 0
     }
 

@@ -177,7 +177,13 @@ impl Batch {
     }
 
     /// Builds one half of a split. `skip` is how many of this batch's records precede `records`.
-    fn build_half(&self, header: &BatchHeader, records: &[Record], skip: u32, memory: usize) -> Self {
+    fn build_half(
+        &self,
+        header: &BatchHeader,
+        records: &[Record],
+        skip: u32,
+        memory: usize,
+    ) -> Self {
         let mut builder = BatchBuilder::new(self.compression);
         for record in records {
             let timestamp = header.record_timestamp(record.timestamp_delta);

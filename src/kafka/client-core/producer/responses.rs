@@ -68,7 +68,11 @@ impl Sender {
 
     /// Decides what to do with one batch. If the metadata is stale, this also records the new
     /// leader or asks for a refresh.
-    fn decide_and_update_metadata(&mut self, sent: &InFlightBatch, response: &ProduceResponse) -> BatchOutcome {
+    fn decide_and_update_metadata(
+        &mut self,
+        sent: &InFlightBatch,
+        response: &ProduceResponse,
+    ) -> BatchOutcome {
         if self.accumulator.options.acks == Acks::None {
             return BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None };
         }

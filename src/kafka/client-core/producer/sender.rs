@@ -235,7 +235,7 @@ impl Sender {
     ) {
         let options = &self.accumulator.options;
         let shared_identity = state.identity;
-        let skip_linger = self.accumulator.skips_linger(state);
+        let skip_linger = self.accumulator.is_skipping_linger(state);
         let Some(queue) = partition_queue(state, topic, partition) else { return };
         let Some(front) = queue.waiting.front() else { return };
         if self.must_wait(queue, front, skip_linger, plan, now) {
@@ -335,7 +335,7 @@ impl Sender {
             plan.wake_at(*moment);
             return false;
         }
-        if self.cluster.open_connection(node, Purpose::Produce).is_none() {
+        if self.cluster.existing_connection(node, Purpose::Produce).is_none() {
             plan.nodes_to_connect.insert(node);
             return false;
         }
@@ -361,7 +361,8 @@ impl Sender {
                 }));
             }
         }
-        let wanted = self.refresh_wanted || plan.has_leaderless_partition || self.cluster.is_stale();
+        let wanted =
+            self.refresh_wanted || plan.has_leaderless_partition || self.cluster.is_stale();
         if wanted && !self.refreshing && self.refresh_not_before <= now {
             self.refreshing = true;
             self.refresh_wanted = false;
@@ -403,7 +404,7 @@ impl Sender {
             sent.batch.attempts += 1;
         }
         let request = self.build_request(&mut sent);
-        let Some(connection) = self.cluster.open_connection(node, Purpose::Produce) else {
+        let Some(connection) = self.cluster.existing_connection(node, Purpose::Produce) else {
             let error = Error::Closed;
             let event = Event::Responded { node, sent, response: Err(error) };
             self.events.push(Box::pin(async move { event }));

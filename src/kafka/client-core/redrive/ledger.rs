@@ -8,10 +8,10 @@
 
 use super::RUNNING_PREFIX;
 use crate::coordinator::Coordinator;
-use crate::group::offsets::{Committed, fetch_as};
+use crate::group::offsets::{Committed, fetch_optionally_stable};
 use crate::partition::TopicPartition;
 use crate::producer::TransactionVersion;
-use crate::requests::or_no_group;
+use crate::requests::default_if_no_group;
 use crate::{
     Admin, Cluster, Error, GroupOffsets, TransactionError, TransactionOptions,
     TransactionalProducer,
@@ -87,9 +87,9 @@ impl Ledger {
         is_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
         let mut all = BTreeMap::new();
-        for (topic_partition, fetched) in
-            or_no_group(fetch_as(&self.intent_group, None, None, is_stable).await)?
-        {
+        for (topic_partition, fetched) in default_if_no_group(
+            fetch_optionally_stable(&self.intent_group, None, None, is_stable).await,
+        )? {
             let fetched = fetched.map_err(|code| Error::refused("the last redrive", code, None))?;
             all.extend(fetched.map(|committed| {
                 ((topic_partition.topic.to_string(), topic_partition.partition), committed)
@@ -102,7 +102,8 @@ impl Ledger {
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, PartitionProgress>, Error> {
         // Intents are read first, because a run saves its progress before it clears its intent.
         let intents = self.read_intent_offsets(self.producer.is_some()).await?;
-        let share_state = or_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
+        let share_state =
+            default_if_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, PartitionProgress>::new();
         for ((_, partition), committed) in
             intents.into_iter().filter(|entry| entry.0.0 == self.topic)
@@ -153,14 +154,14 @@ impl Ledger {
     }
 
     /// Commits a new intent. The outcome of the previous one must already be saved.
-    pub(super) async fn announce(
+    pub(super) async fn commit_intent(
         &mut self,
         partition: i32,
         done: &Done,
         intent: &Intent,
     ) -> Result<(), TransactionError> {
         let mut position = GroupOffsets::new(self.intent_group.group.as_str());
-        position.set(&self.topic, partition, done.next_open(Offset::ZERO));
+        position.set(&self.topic, partition, done.next_not_done(Offset::ZERO));
         position.metadata = intent.to_text();
         self.commit(&position).await
     }
@@ -179,7 +180,7 @@ impl Ledger {
             return Ok(());
         }
         let topic_partition = (self.topic.as_str(), partition);
-        let start = done.next_open(Offset::ZERO);
+        let start = done.next_not_done(Offset::ZERO);
         self.admin
             .share_state()
             .set_progress(&self.name, topic_partition, start, &done.later(), true)

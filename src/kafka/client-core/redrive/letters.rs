@@ -73,7 +73,7 @@ pub(super) struct Pending {
 
 impl Pending {
     pub(super) async fn new(log: &Log, done: &Done, from: Offset) -> Result<Self, Error> {
-        let consumer = log.consumer(done.next_open(from.max(log.offsets().start))).await?;
+        let consumer = log.consumer(done.next_not_done(from.max(log.offsets().start))).await?;
         Ok(Self { consumer, read: VecDeque::new(), offsets: from..log.offsets().end })
     }
 
@@ -92,11 +92,11 @@ impl Pending {
             let compression = batch.header.compression().unwrap_or(Compression::None);
             for record in batch {
                 let record = record?;
-                if done.next_open(record.offset) == record.offset {
+                if done.next_not_done(record.offset) == record.offset {
                     self.read.extend(Letter::of(group, (record, compression)));
                 }
             }
-            let next = done.next_open(reached).min(self.offsets.end);
+            let next = done.next_not_done(reached).min(self.offsets.end);
             if next.since(reached) > READ_THROUGH_MAX {
                 self.consumer.seek(&topic, partition, next);
             }

@@ -165,7 +165,11 @@ impl Run<'_> {
 
     /// Finds the last batch of an interrupted run, or sends it again under the same producer epoch,
     /// because the original may still be on its way.
-    async fn complete_interrupted_batch(&mut self, log: &Log, mut attempt: Attempt) -> Result<(), Stopped> {
+    async fn complete_interrupted_batch(
+        &mut self,
+        log: &Log,
+        mut attempt: Attempt,
+    ) -> Result<(), Stopped> {
         self.advance(&mut attempt, &[]).await?;
         if attempt.step() != Step::Validate {
             return Ok(());
@@ -191,7 +195,7 @@ impl Run<'_> {
             log.records(intent.letters().iter().copied().collect_tree(), true).await?.into_values()
         {
             if let Some(letter) = Letter::of(&self.dead_letters.group, stored)
-                && self.done.next_open(letter.record.offset) == letter.record.offset
+                && self.done.next_not_done(letter.record.offset) == letter.record.offset
                 && self.target(&letter).await?.as_ref() == Some(&intent.target)
             {
                 letters.push(letter);
@@ -216,7 +220,7 @@ impl Run<'_> {
                     attempt.searched(record_count, &mut self.done);
                 }
                 Step::Announce => {
-                    self.ledger.announce(self.partition, &self.done, attempt.intent()).await?;
+                    self.ledger.commit_intent(self.partition, &self.done, attempt.intent()).await?;
                     attempt.announced();
                 }
                 Step::Write => {

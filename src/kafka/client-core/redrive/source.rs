@@ -124,7 +124,8 @@ impl Sources {
         // supersedes the result's record.
         let resolve = |letter: &Letter| {
             let offset = letter.source_offset;
-            let is_same_topic = has_id(letter) || is_restored_from_letter_source(&ancestors, letter);
+            let is_same_topic =
+                has_id(letter) || is_restored_from_letter_source(&ancestors, letter);
             let is_source_record = |(original, _): &&StoredRecord| {
                 let is_copy =
                     (&original.key, &original.value) == (&letter.record.key, &letter.record.value);
@@ -163,7 +164,8 @@ impl Sources {
             keys.iter().min().filter(|_| !self.is_forced && is_compacted != Some(false))
         {
             let wanted = keys.iter().map(|key| key.1).collect_tree();
-            let latest = self.read_latest_by_key(target, [&log, &uncommitted_log], from, &wanted).await?;
+            let latest =
+                self.read_latest_by_key(target, [&log, &uncommitted_log], from, &wanted).await?;
             for resolved in &mut all {
                 if let Ok(((record, _), from)) = resolved
                     && let Some(&(offset, is_tombstone)) =

@@ -1,6 +1,6 @@
 //! Writes security settings as a Java client's properties.
 
-use super::{Inner, checks_name, jaas, pem};
+use super::{Inner, jaas, pem, verifies_host_name};
 use purlin_security::login::{Credentials, Mechanism, TokenSource};
 use std::fmt::Write as _;
 
@@ -64,7 +64,7 @@ fn tls(security: &Inner, lines: &mut Lines) -> Result<(), String> {
         lines.push(("ssl.keystore.certificate.chain", blocks(&chain, "CERTIFICATE")));
         lines.push(("ssl.keystore.key", key));
     }
-    if !checks_name(settings)? {
+    if !verifies_host_name(settings)? {
         lines.push(("ssl.endpoint.identification.algorithm", String::new()));
     }
     Ok(())

@@ -82,7 +82,7 @@ impl Security {
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
         properties: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, Error> {
-        Self::build(Settings::expanding(), properties)
+        Self::build(Settings::with_expansion(), properties)
     }
 
     fn build<K: AsRef<str>, V: AsRef<str>>(
@@ -182,7 +182,7 @@ fn pem(settings: &Settings, kind: &str) -> Result<Option<Pem>, String> {
 }
 
 /// Whether the broker's certificate must match its host name.
-fn checks_name(settings: &Settings) -> Result<bool, String> {
+fn verifies_host_name(settings: &Settings) -> Result<bool, String> {
     match settings.get("ssl.endpoint.identification.algorithm") {
         Some(name) if name.eq_ignore_ascii_case("none") => Ok(false),
         Some(name) if !name.eq_ignore_ascii_case("https") => {
@@ -206,7 +206,7 @@ fn tls_config(settings: &Settings) -> Result<Arc<ClientConfig>, String> {
         (None, Some(_)) => return Err("a private key needs ssl.certificate.location".to_owned()),
         (None, None) => None,
     };
-    tls::client_config(roots, identity, checks_name(settings)?).map_err(text)
+    tls::client_config(roots, identity, verifies_host_name(settings)?).map_err(text)
 }
 
 fn credentials(settings: &Settings) -> Result<Credentials, String> {

@@ -75,7 +75,7 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Settings whose values may refer to variables and files.
-    pub(super) fn expanding() -> Self {
+    pub(super) fn with_expansion() -> Self {
         Self { expands: true, ..Self::default() }
     }
 
@@ -86,7 +86,9 @@ impl Settings {
 
     /// Sets a key, or removes it if the value is empty. No error quotes the value.
     pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let value = self.expand_if_enabled(value).map_err(|why| format!("{}: {why}", key.escape_debug()))?;
+        let value = self
+            .expand_if_enabled(value)
+            .map_err(|why| format!("{}: {why}", key.escape_debug()))?;
         let value = value.expose();
         match key {
             "sasl.jaas.config" => self.set_jaas(value)?,

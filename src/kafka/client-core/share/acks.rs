@@ -100,14 +100,19 @@ impl Pending {
     }
 
     /// Renews the lock of a record that was fetched but not yet handed to the application.
-    pub(super) fn add_prefetched(&mut self, partition: Partition, offset: Offset) {
+    pub(super) fn renew_prefetched(&mut self, partition: Partition, offset: Offset) {
         let range = AckRange { last: offset.0, wire_type: AckKind::Renew.to_i8(), kind: None };
         self.0.entry(partition).or_default().entry(offset.0).or_insert(range);
     }
 
     /// Acknowledges the inclusive range `span`. With `is_gap`, its offsets have no records.
     /// Otherwise they could not be read, and are released.
-    pub(super) fn add_missing(&mut self, partition: &Partition, span: (i64, i64), is_gap: bool) {
+    pub(super) fn add_gap_or_release(
+        &mut self,
+        partition: &Partition,
+        span: (i64, i64),
+        is_gap: bool,
+    ) {
         let wire_type = if is_gap { GAP } else { AckKind::Release.to_i8() };
         let range = AckRange { last: span.1, wire_type, kind: None };
         self.0.entry(partition.clone()).or_default().insert(span.0, range);
@@ -212,8 +217,8 @@ mod tests {
             pending.add(partition(0), Offset(offset), AckKind::Accept);
         }
         pending.add(partition(0), Offset(2), AckKind::Reject);
-        pending.add_missing(&partition(0), (5, 8), true);
-        pending.add_prefetched(partition(0), Offset(9));
+        pending.add_gap_or_release(&partition(0), (5, 8), true);
+        pending.renew_prefetched(partition(0), Offset(9));
         assert!(!pending.has_renewals());
         let expected = [(0, 1, 1), (2, 2, 3), (4, 4, 1), (5, 8, 0), (9, 9, 1)];
         assert_eq!(pending.batches()[&partition(0)], expected);
@@ -226,7 +231,7 @@ mod tests {
             pending.add(partition(0), Offset(offset), AckKind::Accept);
         }
         pending.add(partition(1), Offset(7), AckKind::Release);
-        pending.add_missing(&partition(1), (8, 9), true);
+        pending.add_gap_or_release(&partition(1), (8, 9), true);
         let mut outcomes = Outcomes::default();
         outcomes.record_results(pending, |partition| {
             if partition.index == 0 { Ok(()) } else { Err(Error::Closed) }

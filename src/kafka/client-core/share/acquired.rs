@@ -53,14 +53,14 @@ impl Acquired {
             for record in records {
                 let offset = record.offset.0;
                 while let Some(span) = spans.front().filter(|span| span.last < offset) {
-                    pending.add_missing(partition, (span.first, span.last), true);
+                    pending.add_gap_or_release(partition, (span.first, span.last), true);
                     spans.pop_front();
                 }
                 let Some(span) = spans.front_mut().filter(|span| span.first <= offset) else {
                     continue;
                 };
                 if span.first < offset {
-                    pending.add_missing(partition, (span.first, offset - 1), true);
+                    pending.add_gap_or_release(partition, (span.first, offset - 1), true);
                 }
                 ready.push_back(ShareRecord { record, delivery_count: span.delivery_count, lock });
                 if offset < span.last {
@@ -71,7 +71,7 @@ impl Acquired {
             }
         }
         for span in spans {
-            pending.add_missing(partition, (span.first, span.last), result.is_ok());
+            pending.add_gap_or_release(partition, (span.first, span.last), result.is_ok());
         }
         result
     }

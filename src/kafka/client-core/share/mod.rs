@@ -409,7 +409,7 @@ impl ShareConsumer {
             self.ready.retain(|record| record.lock.expires > now);
             for record in &self.ready {
                 if let Some(session) = self.sessions.get_mut(&record.lock.node) {
-                    session.pending.add_prefetched(record.topic_partition(), record.offset);
+                    session.pending.renew_prefetched(record.topic_partition(), record.offset);
                 }
             }
         }

@@ -162,10 +162,8 @@ impl Request {
         connection: &Connection,
         limits: FetchLimits,
     ) -> Result<Response, Error> {
-        let topics = self.listed_by_topic(|partition_index, acknowledgement_batches| ShareFetchPartition {
-            partition_index,
-            acknowledgement_batches,
-            ..Default::default()
+        let topics = self.listed_by_topic(|partition_index, acknowledgement_batches| {
+            ShareFetchPartition { partition_index, acknowledgement_batches, ..Default::default() }
         });
         let topic =
             |(topic_id, partitions)| ShareFetchTopic { topic_id, partitions, ..Default::default() };
@@ -196,7 +194,11 @@ impl Request {
         let timeout = duration(limits.wait_ms) + Duration::from_millis(slack_ms);
         let response = connection.call_within(&request, timeout, i16::MAX).await?;
         let received = Instant::now();
-        self.check_session_error(requester, response.error_code, response.error_message.as_deref())?;
+        self.check_session_error(
+            requester,
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         let requested = self.partitions_by_id();
         let mut partitions = BTreeMap::new();
         for topic in response.responses {
@@ -241,12 +243,13 @@ impl Request {
             let address = connection.address().clone();
             return Err(Error::Unsupported { address, what: "ShareAcknowledge with renewals" });
         }
-        let topics =
-            self.listed_by_topic(|partition_index, acknowledgement_batches| ShareAcknowledgePartition {
+        let topics = self.listed_by_topic(|partition_index, acknowledgement_batches| {
+            ShareAcknowledgePartition {
                 partition_index,
                 acknowledgement_batches,
                 ..Default::default()
-            });
+            }
+        });
         let topic = |(topic_id, partitions)| ShareAcknowledgeTopic {
             topic_id,
             partitions,
@@ -262,7 +265,11 @@ impl Request {
         };
         let response = connection.call(&request).await?;
         let received = Instant::now();
-        self.check_session_error(requester, response.error_code, response.error_message.as_deref())?;
+        self.check_session_error(
+            requester,
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         let requested = self.partitions_by_id();
         let mut partitions = BTreeMap::new();
         for topic in &response.responses {

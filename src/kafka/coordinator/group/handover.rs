@@ -32,7 +32,7 @@ const IDLE_TIMEOUT_MS: i64 = 5_000;
 /// Requests of the source's members prolong a handover up to this age.
 const PROLONGED_AGE_MS_MAX: i64 = 30_000;
 /// A new coordinator resumes a handover whose last commit is younger than this.
-pub(super) const RECENT_MS: i64 = 60_000;
+pub(super) const RESUMABLE_AGE_MS_MAX: i64 = 60_000;
 /// How long after its start a handover is remembered. The group gets no second handover in that
 /// time, so that a stuck member of the source cannot keep new members from joining.
 const REMEMBERED_MS: i64 = 300_000;
@@ -75,7 +75,8 @@ impl Handover {
         let has_pending_members = || {
             !self.unclaimed.is_empty() || self.has_revoked.values().any(|has_revoked| !has_revoked)
         };
-        now_ms < self.open_until_at_least_ms || (now_ms < self.expires_at_ms && has_pending_members())
+        now_ms < self.open_until_at_least_ms
+            || (now_ms < self.expires_at_ms && has_pending_members())
     }
 
     fn record_member(&mut self, id: &str, has_revoked: bool) {
@@ -127,7 +128,8 @@ pub(super) struct Handovers(BTreeMap<Str, Handover>);
 /// The partitions that a cooperative member still owns as it rejoins. It revokes them only when it
 /// gets an empty assignment.
 fn still_owned_partitions(request: &JoinGroupRequest) -> Vec<Partitions> {
-    let protocol = request.protocols.iter().find(|protocol| protocol.name.as_str() == COOPERATIVE_ASSIGNOR);
+    let protocol =
+        request.protocols.iter().find(|protocol| protocol.name.as_str() == COOPERATIVE_ASSIGNOR);
     protocol
         .and_then(|protocol| Subscription::parse(&protocol.metadata))
         .map_or_else(Vec::new, |(_, subscription)| subscription.owned)
@@ -142,7 +144,7 @@ fn owns_nothing(request: &ConsumerGroupHeartbeatRequest) -> bool {
 impl Groups {
     /// Whether the group has an open handover and no members of its own, so that members of the
     /// source may commit.
-    pub(super) fn is_handed_over(&self, step: &Step<'_>, group: &Str) -> bool {
+    pub(super) fn is_in_handover(&self, step: &Step<'_>, group: &Str) -> bool {
         self.handovers.0.get(group).is_some_and(|handover| handover.is_open(step.now.monotonic_ms))
             && self.table.groups.get(group).is_some_and(Group::is_empty_and_convertible)
     }
@@ -266,7 +268,10 @@ impl Handovers {
                 })
             }
             Request::SyncGroup(sync)
-                if sync.protocol_name.as_deref().is_none_or(|name| name == COOPERATIVE_ASSIGNOR) =>
+                if sync
+                    .protocol_name
+                    .as_deref()
+                    .is_none_or(|name| name == COOPERATIVE_ASSIGNOR) =>
             {
                 Response::SyncGroup(SyncGroupResponse {
                     protocol_type: sync.protocol_type.clone(),

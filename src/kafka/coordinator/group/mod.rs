@@ -112,7 +112,7 @@ impl Groups {
     }
 
     /// Estimates the size of the group's description, or returns `None` if there is no such group.
-    pub(super) fn members_size(&self, group: &str) -> Option<Size> {
+    pub(super) fn description_size(&self, group: &str) -> Option<Size> {
         Some(match self.table.groups.get(group)? {
             Group::Classic(group) => Size { rows: 0, bytes: group.counted_bytes },
             Group::Consumer(group) => group.described_size(),
@@ -122,7 +122,7 @@ impl Groups {
     }
 
     /// The number of groups and the bytes of their names, which estimate the size of a listing.
-    pub(super) fn names_size(&self) -> Size {
+    pub(super) fn listing_size(&self) -> Size {
         self.table
             .groups
             .keys()
@@ -196,11 +196,11 @@ impl Groups {
     /// Decides what one request does. Its response is among the effects, now or in those of a later
     /// step.
     pub fn handle(&mut self, now: Now, topics: &dyn Topics, call: Call) -> Effects {
-        self.handle_as(now, topics, call, None)
+        self.handle_for_viewer(now, topics, call, None)
     }
 
     /// As [`Self::handle`], for a caller that may see only some topics.
-    pub(super) fn handle_as(
+    pub(super) fn handle_for_viewer(
         &mut self,
         now: Now,
         topics: &dyn Topics,

@@ -130,13 +130,14 @@ impl Network {
         });
         match self {
             Self::Rpc(rpc) => {
-                let slot = timeout(LIMIT, rpc.call_permits(node, is_enlistment).acquire_owned()).await;
+                let slot =
+                    timeout(LIMIT, rpc.call_permits(node, is_enlistment).acquire_owned()).await;
                 let response = rpc.peers.call(node, request.holding(slot.ok()?.ok()?));
                 let log = |error: &purlin_rpc::Error| purlin_base::debug!(%node, %error, "transaction call failed");
                 response.await.inspect_err(log).ok()
             }
             Self::Simulated(environment) => {
-                request.serve_by(|request| environment.call(node, request)).await
+                request.call_local_handler(|request| environment.call(node, request)).await
             }
         }
     }

@@ -306,7 +306,7 @@ impl<M: Machine> Shard<M> {
         match self
             .partition
             .in_epoch(self.epoch)
-            .check_coordinator()
+            .check_coordinator_append()
             .map_err(|error| to_coordinator_error(&error))
         {
             Ok(()) => {

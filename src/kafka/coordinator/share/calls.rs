@@ -146,7 +146,11 @@ impl Shares {
     }
 
     /// Makes one call to the shard's leader. Returns `None` if the call as a whole failed.
-    async fn send_to_shard_leader(&self, shard: PartitionIndex, operations: Vec<Operation>) -> Option<Outcomes> {
+    async fn send_to_shard_leader(
+        &self,
+        shard: PartitionIndex,
+        operations: Vec<Operation>,
+    ) -> Option<Outcomes> {
         let local = &self.runtime.local;
         let leader = || {
             let image = local.metadata.image();
@@ -182,7 +186,11 @@ impl Shares {
         self.network.as_ref()?.call(node, |reply| PeerRequest::Share(call(reply))).await
     }
 
-    async fn run_on_local_shard(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {
+    async fn run_on_local_shard(
+        &self,
+        shard: PartitionIndex,
+        batch: Vec<Operation>,
+    ) -> Option<Outcomes> {
         self.runtime.loaded_shard(shard).await.ok()?.call(batch).await.ok()
     }
 

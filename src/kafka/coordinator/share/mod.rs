@@ -202,7 +202,7 @@ impl Shares {
     }
 
     /// The share-partitions whose partitions this node leads, from the shards that respond.
-    pub async fn led_here(self: &Arc<Self>) -> Vec<ListedPartition> {
+    pub async fn list_led_here(self: &Arc<Self>) -> Vec<ListedPartition> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Vec::new() };
         let nodes: BTreeSet<NodeId> =

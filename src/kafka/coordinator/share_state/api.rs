@@ -78,7 +78,7 @@ impl RecordState {
         })
     }
 
-    pub(crate) fn needs_letter(self) -> bool {
+    pub(crate) fn needs_dead_letter(self) -> bool {
         matches!(self, Self::Archiving | Self::Removed)
     }
 

@@ -115,7 +115,7 @@ impl Block {
             last: ranges.last().map_or(Offset::NONE, |range| range.last),
             len: ranges.len(),
             finished: ranges.iter().filter(|range| range.state.is_finished()).map(Range::len).sum(),
-            has_archiving: ranges.iter().any(|range| range.state.needs_letter()),
+            has_archiving: ranges.iter().any(|range| range.state.needs_dead_letter()),
             bytes: bytes.into(),
         }
     }
@@ -151,7 +151,7 @@ impl Ranges {
             self.blocks[self.block_index(from)..].iter().filter(|block| block.has_archiving);
         blocks
             .flat_map(Block::iter)
-            .filter(move |range| range.state.needs_letter() && range.last >= from)
+            .filter(move |range| range.state.needs_dead_letter() && range.last >= from)
     }
 
     /// The index of the first block that ends at or above `offset`.

@@ -135,7 +135,10 @@ impl TopicState {
     }
 
     fn get(&self, partition: PartitionIndex) -> SharePartitionState {
-        self.partitions.get(&partition).cloned().unwrap_or_else(|| self.initial_partition_state(partition))
+        self.partitions
+            .get(&partition)
+            .cloned()
+            .unwrap_or_else(|| self.initial_partition_state(partition))
     }
 }
 
@@ -283,7 +286,9 @@ impl Store {
                 let topic = self.topics.get(&key.group_and_topic()).ok_or(StateError::Gone)?;
                 Outcome::InitialEpoch(topic.initial_epochs.get(key.partition.0 as usize).copied())
             }
-            Operation::Check { key, token } => self.state_for_owner(&key, token).map(|_| Outcome::Done)?,
+            Operation::Check { key, token } => {
+                self.state_for_owner(&key, token).map(|_| Outcome::Done)?
+            }
             Operation::Reset { key, start, finished } => {
                 self.initialize(topics, &key.group, key.topic, batch)?;
                 self.reset(&key, start, Ranges::default(), &finished, batch)?
@@ -354,7 +359,8 @@ impl Store {
         leader_epoch: LeaderEpoch,
         batch: &mut Batch,
     ) -> Result<ClaimedState, StateError> {
-        let old = self.topics.get(&key.group_and_topic()).ok_or(StateError::Gone)?.get(key.partition);
+        let old =
+            self.topics.get(&key.group_and_topic()).ok_or(StateError::Gone)?.get(key.partition);
         if leader_epoch < old.leader_epoch {
             return Err(StateError::Fenced);
         }
@@ -595,7 +601,9 @@ impl Store {
     ) -> Outcome {
         let mut rows = Vec::new();
         let mut bytes = 0;
-        for (topic, state) in self.topics_of_group(group, after.map_or(TopicId::ZERO, |id| id.topic_id)) {
+        for (topic, state) in
+            self.topics_of_group(group, after.map_or(TopicId::ZERO, |id| id.topic_id))
+        {
             let count = topics.by_id(topic).map_or(0, |known| known.partition_count);
             let partitions = (0..count).map(PartitionIndex);
             for partition in

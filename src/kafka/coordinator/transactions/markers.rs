@@ -85,8 +85,9 @@ impl Markers {
                     None => {}
                 }
             }
-            let sends =
-                by_leader.into_iter().map(|(node, names)| self.send_to_leader(&image, node, marker, names));
+            let sends = by_leader
+                .into_iter()
+                .map(|(node, names)| self.send_to_leader(&image, node, marker, names));
             partitions.extend(join_all(sends).await.into_iter().flatten());
             if partitions.is_empty() {
                 return;

@@ -316,15 +316,15 @@ impl Transactions {
         if version >= COMMIT_RETRIABLE_FROM_VERSION {
             guard.trust_opening();
         }
-        writer.screen(shard.partition(), &mut guard, &|stored| replaces_all_offsets(&request, stored)).map_err(
-            |why| match why {
+        writer
+            .screen(shard.partition(), &mut guard, &|stored| replaces_all_offsets(&request, stored))
+            .map_err(|why| match why {
                 // Clients abort after this code, where INVALID_TXN_STATE would be fatal.
                 LateRequest::Contradicted => ErrorCode::IllegalGeneration,
                 LateRequest::Superseded | LateRequest::Unproven => {
                     ErrorCode::CoordinatorLoadInProgress
                 }
-            },
-        )?;
+            })?;
         let producer_id = writer.producer.id;
         let group = request.group_id.clone();
         let request = GroupRequest::TxnOffsetCommit { version, producer_id, request };

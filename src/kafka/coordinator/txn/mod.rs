@@ -208,7 +208,7 @@ impl TxnShard {
                 id,
                 producer: Producer { id: stored.producer_id, epoch: stored.epoch },
                 commit: stored.state == State::PrepareCommit,
-                bumps_epoch: stored.version >= transitions::VERSION_2,
+                bumps_epoch: stored.version >= transitions::TRANSACTION_VERSION_2,
                 partitions: stored.partitions.iter().cloned().collect(),
             });
         }
@@ -365,7 +365,7 @@ impl Machine for TxnShard {
     }
 
     fn limit_expiry(&mut self, cluster: &state::State, is_clock_trusted: bool) {
-        let longest = || defaults::largest(cluster, TRANSACTIONAL_ID_EXPIRATION_MS);
+        let longest = || defaults::largest_published(cluster, TRANSACTIONAL_ID_EXPIRATION_MS);
         self.expiration_ms_min = is_clock_trusted.then(longest);
     }
 

@@ -118,7 +118,8 @@ impl Record {
     #[must_use]
     pub fn encode(&self) -> EncodedRecord {
         let key = Key { transactional_id: self.id.clone(), ..Default::default() };
-        let value = self.value.as_ref().map(|value| versioned(VALUE_VERSION, &value.to_stored_value()));
+        let value =
+            self.value.as_ref().map(|value| versioned(VALUE_VERSION, &value.to_stored_value()));
         EncodedRecord { key: versioned(RECORD_TYPE, &key), value }
     }
 

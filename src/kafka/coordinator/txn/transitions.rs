@@ -17,7 +17,7 @@ use purlin_base::types::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition}
 use std::collections::BTreeSet;
 
 /// The transaction version in which every transaction ends with an epoch bump.
-pub(super) const VERSION_2: i16 = 2;
+pub(super) const TRANSACTION_VERSION_2: i16 = 2;
 
 /// The highest epoch that a producer is given.
 const EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
@@ -120,7 +120,8 @@ impl TxnShard {
         let Some(mut next) = self.get(id).cloned() else {
             return self.create(step, id, timeout_ms, fresh);
         };
-        let is_retry = held.is_some_and(|held| next.is_one_bump_after(held) && held.epoch == next.last_epoch);
+        let is_retry =
+            held.is_some_and(|held| next.is_one_bump_after(held) && held.epoch == next.last_epoch);
         if held.is_some_and(|held| held != next.producer() && !is_retry) {
             return Err(ErrorCode::ProducerFenced);
         }
@@ -190,7 +191,8 @@ impl TxnShard {
         open: Transaction,
         may_recover: bool,
     ) {
-        let mut next = Transaction { state: State::PrepareAbort, version: VERSION_2, ..open };
+        let mut next =
+            Transaction { state: State::PrepareAbort, version: TRANSACTION_VERSION_2, ..open };
         next.bump_epoch();
         if !may_recover {
             next.last_epoch = ProducerEpoch::NONE;
@@ -313,7 +315,11 @@ impl TxnShard {
         self.write(
             step,
             id,
-            Some(Transaction { state: prepared_state(commit), version: VERSION_2, ..next }),
+            Some(Transaction {
+                state: prepared_state(commit),
+                version: TRANSACTION_VERSION_2,
+                ..next
+            }),
         );
         Ok(Response::Done(successor))
     }

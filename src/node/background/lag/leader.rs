@@ -166,7 +166,11 @@ async fn query<T: DeserializeOwned>(
     request: Request<T>,
 ) -> Option<T> {
     if leader == node.node {
-        request.serve_by(|payload| async move { respond(node, payload.decode().ok()?).await }).await
+        request
+            .call_local_handler(
+                |payload| async move { respond(node, payload.decode().ok()?).await },
+            )
+            .await
     } else {
         node.peers.call(leader, request).await.ok()
     }
@@ -187,13 +191,18 @@ async fn respond(node: &Handles, call: Call) -> Option<Payload> {
         Call::Extents(partition_ids, reply) => reply.with(
             &partition_ids.into_iter().map(|partition_id| Extent::of(node, partition_id)).collect(),
         ),
-        Call::NextRecords(offsets, reply) => reply.with(&read_next_records_until_deadline(node, offsets).await),
+        Call::NextRecords(offsets, reply) => {
+            reply.with(&read_next_records_until_deadline(node, offsets).await)
+        }
     })
 }
 
 /// Reads next records until a deadline. Local reads go first and several reads run at once, so that
 /// a slow bucket or object does not hold up the other partitions.
-async fn read_next_records_until_deadline(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<Next>> {
+async fn read_next_records_until_deadline(
+    node: &Handles,
+    offsets: Vec<CommittedAt>,
+) -> Vec<Option<Next>> {
     let deadline = Instant::now() + READ_TIME_MAX;
     let mut records = vec![None; offsets.len()];
     let mut reads = Vec::new();
@@ -232,7 +241,7 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
             isolation,
             current_leader_epoch,
         };
-        let read = partition.tiered().read_loaded(request).await.ok()?;
+        let read = partition.tiered().read_awaiting_downloads(request).await.ok()?;
         if offset >= read.high_watermark {
             return Some(Next::Nothing);
         }

@@ -119,7 +119,8 @@ impl Lags {
             id.inspect(|id| offsets.topic_id = *id).is_some()
         });
         let mut partition_ids = BTreeSet::new();
-        partition_ids.extend(committed_offsets(&group_offsets).map(|(partition_id, _)| partition_id));
+        partition_ids
+            .extend(committed_offsets(&group_offsets).map(|(partition_id, _)| partition_id));
         let extents = leader::extents(node, partition_ids).await;
         self.fetch_uncached_next_records(node, &extents, committed_offsets(&group_offsets)).await;
 

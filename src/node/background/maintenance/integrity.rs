@@ -50,7 +50,7 @@ fn intervals_to_wait(partitions: usize) -> u32 {
 }
 
 /// Runs the scrub, repairs, retries and syncs of `durable-offsets`, until the shutdown.
-pub(super) async fn guard(
+pub(super) async fn run_integrity_tasks(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
     shutdown: Shutdown,
@@ -202,7 +202,7 @@ async fn release_space_and_retry(
             if round.is_multiple_of(UNUSED_SPACE_CHECK_ROUNDS)
                 || reconciler.shared.may_exceed_unused_limit()
             {
-                reconciler.release_unused();
+                reconciler.free_preallocated_space();
             }
             let image = metadata.image();
             for partition in partitions {

@@ -133,7 +133,7 @@ pub(super) fn assemble(
     };
     let sources = create_monitoring(&parts, &control, &auditor, &kafka_metrics, &pools);
     let health = Arc::clone(&probes.sources.get_or_init(|| Arc::new(sources)).health);
-    parts.http.topics().use_registry(&parts.extensions.registry);
+    parts.http.topics().set_registry(&parts.extensions.registry);
     let trust = startup.trust();
     let accepts = parts.quorum.accepts_clients.subscribe();
     parts.http.open(&startup.config, trust.as_deref(), &mut startup.listeners, accepts)?;

@@ -32,7 +32,7 @@ pub(super) fn join_cluster(
     seed_policy: SeedPolicy,
 ) -> Result<Option<(Ownership, Membership)>, Error> {
     let is_joining = startup.dir.joining().is_some();
-    // Seeds are the configured addresses of other nodes. `Candidate::persist` may retry an
+    // Seeds are the configured addresses of other nodes. `Candidate::retry_until_seed_responds` may retry an
     // operation for as long as no seed responds.
     let candidate = Candidate {
         own: Newcomer { incarnation: startup.incarnation, would_create_cluster: false },
@@ -44,7 +44,7 @@ pub(super) fn join_cluster(
         Some(security) => {
             let establishing =
                 async || security.establish(&startup.dir, known_hosts(startup)).await;
-            startup.control.block_on(candidate.persist(establishing))?;
+            startup.control.block_on(candidate.retry_until_seed_responds(establishing))?;
         }
         None => secure::warn_of_open_ports(startup.addresses[1], startup.addresses[2]),
     }
@@ -60,7 +60,7 @@ pub(super) fn join_cluster(
         ))?;
     }
     let ownership = check_ownership(startup, rpc)?;
-    startup.listeners.load_built_in()?;
+    startup.listeners.load_built_in_certificate()?;
     startup.listeners.warn(HostPort::parse(&startup.advertised_rpc));
     let membership = start_metadata(startup)?;
     let cold_start_quorum = broker::METADATA_COLD_START_QUORUM.get(&startup.config.broker);
@@ -101,9 +101,9 @@ fn obtain_admission(startup: &mut Startup, candidate: &Candidate<'_>) -> Result<
         trust: trust.as_deref(),
         guest: &guest,
     };
-    startup.control.block_on(
-        candidate.persist(async || join::request_admission(&mut startup.dir, &joiner).await),
-    )
+    startup.control.block_on(candidate.retry_until_seed_responds(async || {
+        join::request_admission(&mut startup.dir, &joiner).await
+    }))
 }
 
 /// Refuses to start if the data directory is a copy of another node's. This runs before Raft
@@ -126,9 +126,9 @@ fn start_metadata(startup: &Startup) -> Result<Membership, Error> {
     let identity = startup.dir.identity();
     let _runtime_guard = startup.control.enter();
     let pool = Pool::with_trust(startup.own(), startup.trust());
-    let is_old = migration::is_old(&startup.dir);
+    let has_old_metadata_version = migration::has_old_metadata_version(&startup.dir);
     let serving = Protocol::Serving(startup.dir.version_gate());
-    pool.speak(if is_old { Protocol::Migrating } else { serving });
+    pool.set_protocol(if has_old_metadata_version { Protocol::Migrating } else { serving });
     let peers = Arc::new(PoolPeers::new(pool.clone()));
     let start_as = if startup.dir.is_initialising() {
         StartAs::Founder
@@ -162,7 +162,7 @@ fn start_metadata(startup: &Startup) -> Result<Membership, Error> {
         },
         clock: Arc::clone(&startup.clock),
     };
-    let starting = purlin_metadata::start_node(options, is_old);
+    let starting = purlin_metadata::start_node(options, has_old_metadata_version);
     let metadata =
         startup.control.block_on(starting).map_err(|error| Error::Metadata(error.to_string()))?;
     Ok(Membership { metadata, peers, pool })

@@ -35,7 +35,7 @@ pub(super) fn serve_admin(
         data: startup.data.handle().clone(),
         stage: if is_joining {
             "starting: waiting for a seed to admit this node"
-        } else if migration::is_old(&startup.dir) {
+        } else if migration::has_old_metadata_version(&startup.dir) {
             "starting: migrating the metadata, which needs a majority of the voters"
         } else {
             "starting: loading the metadata"
@@ -58,7 +58,11 @@ pub(super) fn serve_nodes(
 ) -> Vec<Task> {
     let Handles { metadata, core, stop, .. } = &*control.handles;
     let budget = startup.config.broker.memory_budget();
-    let server = ReplicaServer::within(Arc::clone(&core.table), Arc::clone(&startup.clock), budget);
+    let server = ReplicaServer::with_memory_budget(
+        Arc::clone(&core.table),
+        Arc::clone(&startup.clock),
+        budget,
+    );
     let handlers = purlin_rpc::Handlers {
         raft: Arc::new(metadata.clone()),
         control: Arc::clone(control),
@@ -66,8 +70,8 @@ pub(super) fn serve_nodes(
     };
     let _runtime_guard = startup.control.enter();
     let server = purlin_rpc::Server::new(membership.pool.clone(), handlers)
-        .bulk_on(startup.data.handle().clone())
-        .within_descriptors(Shares::current().rpc);
+        .with_bulk_runtime(startup.data.handle().clone())
+        .with_descriptor_share(Shares::current().rpc);
     let broker = Arc::clone(broker);
     let seeds = startup.config.seeds.clone();
     // Replenishing raises the replication factor of topics as nodes join.

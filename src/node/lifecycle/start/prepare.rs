@@ -79,7 +79,7 @@ pub(super) fn prepare(
     security.prepare(&mut config)?;
     let recorder = Arc::new(Recorder::new(broker::METRICS_DETAIL_ENABLE.get(&config.broker)));
     metrics::install(Some(Arc::clone(&recorder)));
-    let disk_activity = Arc::new(Activity::observed_by(recorder));
+    let disk_activity = Arc::new(Activity::with_sync_observer(recorder));
     let disk = disk_activity.watch(Arc::new(RealDisk));
     let checked_clock = Arc::new(CheckedClock::new(Arc::new(SystemClock)));
     let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked_clock);
@@ -102,8 +102,8 @@ pub(super) fn prepare(
     // `source` says where a joining node gets its certificate, if that is known yet.
     let mut source = None;
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
-        control.block_on(advertise::refuse_taken_rpc(&config))?;
-        source = control.block_on(security.source_of_joiner(&config))?;
+        control.block_on(advertise::refuse_taken_rpc_address(&config))?;
+        source = control.block_on(security.joiner_certificate_source(&config))?;
         if source.is_some() || !security.requests_security() {
             let guest = Guest::new(&config.data_dir, source.clone(), security.allows_plaintext);
             control.block_on(guest.wait_and_check_seeds(&config.seeds))?;

@@ -50,8 +50,8 @@ pub(super) fn register(
     let is_new = startup.dir.is_initialising() || startup.dir.joining().is_some();
     let mut provisioner =
         Provisioner::new(startup.config.broker.provisions(), startup.dir.root(), is_new);
-    startup.dir.initialised()?;
-    startup.dir.joined()?;
+    startup.dir.mark_initialised()?;
+    startup.dir.mark_joined()?;
     let reconciled = start_broker_tasks(startup, parts)?;
     ownership.registered();
     let preparing = async {
@@ -113,11 +113,12 @@ fn start_broker_tasks(
         startup.spawn_control("heartbeats", Arc::clone(broker).send_heartbeats(interval, stop())),
     );
     let recorder =
-        version::Recorder::new(&startup.dir, Arc::clone(&startup.disk), metadata.clone());
+        version::VersionRecorder::new(&startup.dir, Arc::clone(&startup.disk), metadata.clone());
     recorder.record()?;
 
     let (reconciled, receiver) = watch::channel(None);
-    let following = reconcile_each_image(Arc::clone(reconciler), Arc::clone(broker), reconciled, stop());
+    let following =
+        reconcile_each_image(Arc::clone(reconciler), Arc::clone(broker), reconciled, stop());
     let proposing = controller_requests::send_proposals(
         Arc::clone(&notices.controller_requests),
         Arc::clone(broker),
@@ -150,13 +151,13 @@ async fn await_unfenced(
     reconciled.wait_for(Option::is_some).await.map_err(ended)?;
     // Replicas that have lost records are reported to the controller first, or the node could be
     // elected for records that it has lost.
-    parts.notices.controller_requests.all_reported().await;
+    parts.notices.controller_requests.wait_until_all_reported().await;
     // This node's default topic configs are published in the metadata before it accepts records.
     // Otherwise other nodes might delete those records by their own defaults, such as a shorter
     // retention.
     defaults::publish(&parts.reconciler, &parts.metadata).await;
     // The clock is compared with other nodes' clocks before the node assigns any timestamp.
-    clock.compared().await;
+    clock.wait_until_compared().await;
     parts.broker.set_ready();
     parts.broker.unfenced().await;
     // The heartbeat response can arrive before this node has applied the entry that unfences it.

@@ -48,7 +48,7 @@ const GUEST_NODE_ID: NodeId = NodeId(i32::MAX);
 /// Whether the directory belongs to a member, and has a metadata version that needs a migration. A
 /// joiner's directory never counts as old, because a joiner gets its metadata from a cluster that
 /// needs no migration.
-pub(crate) fn is_old(dir: &DataDir) -> bool {
+pub(crate) fn has_old_metadata_version(dir: &DataDir) -> bool {
     dir.version_gate().version().needs_migration() && dir.joining().is_none()
 }
 
@@ -111,7 +111,8 @@ impl Guest {
     /// controller.
     pub(crate) async fn check_seed_once(&self, seed: &HostPort) -> Result<(), Error> {
         let mut poll = self.poll();
-        let facts = poll.round(&seed_addresses(std::slice::from_ref(seed)), joiner_version_facts()).await;
+        let facts =
+            poll.round(&seed_addresses(std::slice::from_ref(seed)), joiner_version_facts()).await;
         if matches!(facts.decide(), Decision::Refuse) { Err(poll.refusal()) } else { Ok(()) }
     }
 

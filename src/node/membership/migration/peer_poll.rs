@@ -81,19 +81,23 @@ impl PeerPoll {
             self.reported = self.reported.max(Some(MetadataVersion::PREVIOUS));
         }
         if self.reported.is_none_or(MetadataVersion::needs_migration) {
-            let responses = join_all(self.previous_release_members().map(|peer| self.query_version(peer))).await;
+            let responses =
+                join_all(self.previous_release_members().map(|peer| self.query_version(peer)))
+                    .await;
             self.reported = self.reported.max(responses.into_iter().flatten().max());
         }
-        let is_awaiting_response = self.reported.is_none() && self.previous_release_members().next().is_some();
+        let is_awaiting_response =
+            self.reported.is_none() && self.previous_release_members().next().is_some();
         self.awaiting_version_since =
             is_awaiting_response.then(|| self.awaiting_version_since.unwrap_or_else(Instant::now));
-        let older = if self.awaiting_version_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT) {
-            OlderNodes::BeingQueried
-        } else if self.older_members().next().is_some() {
-            OlderNodes::Running
-        } else {
-            OlderNodes::Absent
-        };
+        let older =
+            if self.awaiting_version_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT) {
+                OlderNodes::BeingQueried
+            } else if self.older_members().next().is_some() {
+                OlderNodes::Running
+            } else {
+                OlderNodes::Absent
+            };
         VersionFacts { reported: self.reported, older, ..facts }
     }
 
@@ -135,16 +139,17 @@ impl PeerPoll {
     /// The older members that run at least `PREVIOUS_RELEASE`. Only their cluster can be at the
     /// previous metadata version, so only they are asked for it.
     fn previous_release_members(&self) -> impl Iterator<Item = &Peer> {
-        self.older_members().filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
+        self.older_members()
+            .filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
     }
 
     /// Probes `address` for a node's identity and release. Returns `None` if no node responds.
     async fn probe_peer(&self, address: &str) -> Option<Peer> {
-        let mut sighting = purlin_rpc::probe_stage(address, self.trust.as_deref()).await;
+        let mut sighting = purlin_rpc::probe_upgrade_stage(address, self.trust.as_deref()).await;
         // If the TLS probe fails, a plaintext one follows, so that a running node of an older
         // release does not count as stopped. Such a node names its release to any caller.
         if sighting.is_none() && self.trust.is_some() {
-            sighting = purlin_rpc::probe_stage(address, None)
+            sighting = purlin_rpc::probe_upgrade_stage(address, None)
                 .await
                 .filter(|other| other.stage == Stage::Older);
         }

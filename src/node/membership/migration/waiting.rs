@@ -9,7 +9,7 @@ use crate::Error;
 use crate::data_dir::DataDir;
 use crate::membership::discovery;
 use crate::membership::peers::PoolPeers;
-use crate::membership::version::Recorder;
+use crate::membership::version::VersionRecorder;
 use crate::network::replica_service::ReplicaService;
 use futures::future::join_all;
 use purlin_base::env::clock::Clock;
@@ -40,7 +40,7 @@ pub(crate) struct Migration<'a> {
     /// The certificates with which nodes authenticate each other, in a secure cluster.
     pub(crate) trust: Option<Arc<Trust>>,
     pub(crate) metadata: &'a purlin_metadata::Handle,
-    /// The connections to other nodes. `speak` sets the protocol that they announce.
+    /// The connections to other nodes. `set_protocol` sets the protocol that they announce.
     pub(crate) pool: &'a Pool,
     /// Makes calls to other nodes through `pool`.
     pub(crate) peers: &'a PoolPeers,
@@ -54,7 +54,8 @@ impl Migration<'_> {
         // node.
         let no_partitions = Arc::new(Table::new());
         let budget = self.config.broker.memory_budget();
-        let replicas = ReplicaServer::within(no_partitions, Arc::clone(self.clock), budget);
+        let replicas =
+            ReplicaServer::with_memory_budget(no_partitions, Arc::clone(self.clock), budget);
         let handlers = purlin_rpc::Handlers {
             raft: Arc::new(self.metadata.clone()),
             control: Arc::new(self.metadata.clone()),
@@ -118,14 +119,14 @@ impl Migration<'_> {
             };
             let mut targets = addresses.clone();
             targets.extend(member_addresses(self.metadata.image().state()));
-            targets.extend(self.pool.older_caller());
+            targets.extend(self.pool.last_incompatible_caller());
             match poll.round(&targets, facts).await.decide() {
                 Decision::Serve => return Ok(()),
                 Decision::Refuse => return Err(poll.refusal()),
-                Decision::QueryAgain => self.pool.speak(Protocol::Migrating),
-                Decision::CatchUp => self.pool.speak(Protocol::CatchingUp),
+                Decision::QueryAgain => self.pool.set_protocol(Protocol::Migrating),
+                Decision::CatchUp => self.pool.set_protocol(Protocol::CatchingUp),
                 Decision::Migrate => {
-                    self.pool.speak(Protocol::Migrating);
+                    self.pool.set_protocol(Protocol::Migrating);
                     if has_whole_log {
                         self.propose_migration(applied).await;
                     }
@@ -222,11 +223,11 @@ impl Migration<'_> {
     async fn finish(&self) -> Result<(), Error> {
         let version = self.applied_version();
         purlin_base::info!(%version, "the metadata is up to date; preparing the directory");
-        let recorder = Recorder::new(self.dir, Arc::clone(self.disk), self.metadata.clone());
+        let recorder = VersionRecorder::new(self.dir, Arc::clone(self.disk), self.metadata.clone());
         let recorded = spawn::blocking("metadata version", move || recorder.record()).await;
         let failed = || Error::Metadata("its version could not be recorded".to_owned());
         recorded.ok_or_else(failed)??;
-        self.pool.speak(Protocol::Serving(self.dir.version_gate()));
+        self.pool.set_protocol(Protocol::Serving(self.dir.version_gate()));
         // Without the snapshot, a later start merely replays more.
         if let Err(error) = self.metadata.take_snapshot().await {
             purlin_base::warn!(%error, "no snapshot of the migrated metadata was taken");

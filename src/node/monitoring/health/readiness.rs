@@ -143,7 +143,7 @@ impl Readiness {
 
     /// Why no controller responds, as far as this node can tell.
     fn no_quorum_message(&self) -> String {
-        if let Some(other) = self.metadata.conflicting().first() {
+        if let Some(other) = self.metadata.conflicting_voters().first() {
             return format!(
                 "no controller responds; this node and node {other} hold different histories; start the \
              other voters, or see \"A forked history\" in docs/operating/RECOVERY.md"

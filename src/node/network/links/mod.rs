@@ -57,7 +57,8 @@ impl Monitor {
         pool: Pool,
         mut shutdown: Shutdown,
     ) {
-        let mut task = Pinger { monitor: self, pool, peers: BTreeMap::new(), in_flight: Vec::new() };
+        let mut task =
+            Pinger { monitor: self, pool, peers: BTreeMap::new(), in_flight: Vec::new() };
         let mut pings = FuturesUnordered::new();
         let mut due = Instant::now();
         loop {

@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 
 /// A relay is given up after this many pings through it without a response, even if its peer still
 /// offers it.
-const RELAY_TRIAL_PINGS: u32 = 16;
+const RELAY_SILENT_PINGS_MAX: u32 = 16;
 /// How many direct responses in a row a peer must give before this node offers to relay traffic to
 /// it.
 const STEADY_PINGS: u32 = 4;
 /// Traffic returns to a link that was broken after this many direct responses in a row.
-const RETURN_PINGS: u32 = 20;
+const RETURN_TO_DIRECT_PINGS: u32 = 20;
 
 /// A ping request. The order of fields is the wire format, as for [`Pong`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -135,8 +135,8 @@ impl Routes {
             peer.relay.take_if(|relay| {
                 relay.silent_ticks += 1;
                 let has_failed =
-                    relay.silent_ticks >= RELAY_TRIAL_PINGS || broken.contains(&relay.via);
-                has_failed || peer.consecutive_pongs >= RETURN_PINGS
+                    relay.silent_ticks >= RELAY_SILENT_PINGS_MAX || broken.contains(&relay.via);
+                has_failed || peer.consecutive_pongs >= RETURN_TO_DIRECT_PINGS
             });
             if peer.relay.is_some() || peer.silent_ticks >= BROKEN_PINGS {
                 missed.push(*node);
@@ -164,7 +164,7 @@ impl Routes {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.record_pong(pong);
         (peer.silent_ticks, peer.consecutive_pongs) = (0, peer.consecutive_pongs.saturating_add(1));
-        // A relay that does not work is dropped at once, without waiting for `RETURN_PINGS`.
+        // A relay that does not work is dropped at once, without waiting for `RETURN_TO_DIRECT_PINGS`.
         peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent_ticks >= SUSPECT_PINGS);
         for (node, peer) in self.peers.iter_mut().filter(|(node, _)| **node != from) {
             let offer = pong.offers.iter().find(|(offered, _)| offered == node);

@@ -63,7 +63,8 @@ impl Scope {
         let start = highest(|position| position.log_start);
         let end = highest(|position| position.last_stable).max(start);
         let is_compacted = all.iter().any(|position| position.is_compacted);
-        let compared_by_key_upto = if is_compacted { end } else { highest(|position| position.compacted) };
+        let compared_by_key_upto =
+            if is_compacted { end } else { highest(|position| position.compacted) };
         let committed = highest(|position| position.high_watermark).max(leader.log_end);
         Self { start, compared_by_key_upto: compared_by_key_upto.clamp(start, end), end, committed }
     }
@@ -205,7 +206,11 @@ impl Audit<'_> {
 
     /// Compares the replicas, and returns the offset to continue at. With `by_key` it compares each
     /// key's latest value in the whole range, and otherwise the range's first batches.
-    async fn compare_range(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, RangeFailure> {
+    async fn compare_range(
+        &mut self,
+        by_key: bool,
+        range: &Range<Offset>,
+    ) -> Result<Offset, RangeFailure> {
         let mut views = self.collect_views(by_key, range).await?;
         let furthest = |views: &[(NodeId, View)]| {
             views.iter().map(|(_, view)| view.digest.next).max().unwrap_or(range.end)

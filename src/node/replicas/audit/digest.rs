@@ -54,7 +54,7 @@ fn batches(chunk: &Chunk) -> impl Iterator<Item = (BatchHeader, &[u8], bool)> {
 
 /// Hashes about [`STEP_BYTES`] of batches that compaction has not touched, and returns the digest
 /// and the bytes hashed. Equal logs stop at the same offset, wherever their segments end.
-pub(super) fn of_batches(
+pub(super) fn hash_batches(
     read: Read<'_>,
     range: Range<Offset>,
 ) -> Result<(Digest, u64), AuditReadError> {
@@ -191,7 +191,9 @@ impl KeyScan {
             let offset = header.base_offset.0.saturating_add(i64::from(record.offset_delta));
             let Some(key) = record.key.filter(|_| offset >= self.range.start.0) else { continue };
             let key = first_128_bits(&digest(&SHA256, key));
-            if key < pass_from || self.next_pass_from.is_some_and(|next_pass_from| key >= next_pass_from) {
+            if key < pass_from
+                || self.next_pass_from.is_some_and(|next_pass_from| key >= next_pass_from)
+            {
                 continue;
             }
             if !record.has_value {
@@ -342,7 +344,7 @@ mod tests {
     fn the_batch_digest_ignores_how_the_log_is_read_but_no_change() {
         let log = history(&mut Seeded::new(1));
         let digest = |log: &[Write], count| {
-            of_batches(&|from, _| chunk(log, from, count), Offset(0)..END).expect("readable").0
+            hash_batches(&|from, _| chunk(log, from, count), Offset(0)..END).expect("readable").0
         };
         assert_eq!(digest(&log, 1), digest(&log, 333));
         let changes: [fn(&mut Vec<Write>); 3] = [

@@ -184,7 +184,8 @@ impl Auditor {
         let no_response =
             |cause: String| AuditReadError::Unavailable(format!("does not respond ({cause})"));
         if node == self.reconciler.node {
-            let result = tokio::time::timeout(deadline, self.serve_from_local_replica(id, call)).await;
+            let result =
+                tokio::time::timeout(deadline, self.serve_from_local_replica(id, call)).await;
             return result.map_err(|error| no_response(error.to_string()))?;
         }
         let response =

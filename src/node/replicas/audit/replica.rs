@@ -43,7 +43,7 @@ impl Auditor {
         let read = |from, bytes_max| partition.audit(id.leader_epoch).read(from, upto, bytes_max);
         let (digest, bytes, cost) = match method {
             Method::Batches => {
-                let (digest, bytes) = digest::of_batches(&read, from..upto)?;
+                let (digest, bytes) = digest::hash_batches(&read, from..upto)?;
                 (Some(digest), bytes, bytes)
             }
             Method::Keys { scan: number } => {
@@ -71,7 +71,7 @@ impl Auditor {
         Ok(Response::Stepped {
             view: digest.map(|digest| View { digest, is_stable }),
             bytes,
-            pause_ms: pause_ms.filter(|_| !self.sessions.is_awaited(id)).unwrap_or(0),
+            pause_ms: pause_ms.filter(|_| !self.sessions.is_cleaner_waiting(id)).unwrap_or(0),
         })
     }
 

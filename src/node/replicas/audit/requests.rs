@@ -125,7 +125,8 @@ impl Auditor {
             let runtime = tier.0.runtime().unwrap_or_else(|_| this.host.peers.data().clone());
             let _runtime_guard = runtime.enter();
             spawn::spawn("requested audit", async move {
-                sender.send_replace(Reply::Done(add_tier_check(outcome, key.0, tier, &pacer).await));
+                sender
+                    .send_replace(Reply::Done(add_tier_check(outcome, key.0, tier, &pacer).await));
             });
         });
         Some(reply)

@@ -168,7 +168,7 @@ impl Sessions {
     }
 
     /// Whether the cleaner waits for this audit.
-    pub(super) fn is_awaited(&self, id: AuditId) -> bool {
+    pub(super) fn is_cleaner_waiting(&self, id: AuditId) -> bool {
         self.state()
             .open
             .get(&id.partition_id())

@@ -18,7 +18,7 @@ use std::sync::Arc;
 impl<F: Fetchers> Reconciler<F> {
     /// Applies the config changes of `delta`, the latest change of the metadata, to the open
     /// partitions and the fetchers' throttles.
-    pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
+    pub(super) fn apply_config_changes(&self, image: &Image, delta: &Delta) {
         // Any change to a config that is not a topic's reconfigures all topics. Even another
         // broker's config matters, because its defaults apply on this node too if they retain more
         // data.
@@ -60,7 +60,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Passes the current leader and replicas to each open partition that `delta` affects.
-    pub(super) fn assign_changed(&self, image: &Image, delta: &Delta) {
+    pub(super) fn apply_assignment_changes(&self, image: &Image, delta: &Delta) {
         for (topic_id, change) in &delta.topics {
             let Some(topic) = image.topic_by_id(*topic_id) else { continue };
             let mut configs = None;
@@ -180,7 +180,7 @@ impl<F: Fetchers> Reconciler<F> {
         image: &dyn Fn() -> Arc<Image>,
     ) {
         self.departures.lock().note_stop(node, epoch);
-        let _changes_guard = self.lock_changes();
+        let _changes_guard = self.lock_deferred_work();
         let image = image();
         for partition in self.table.all() {
             let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };

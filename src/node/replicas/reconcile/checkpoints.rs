@@ -32,7 +32,7 @@ impl Checkpoints {
     }
 
     /// Stops or resumes the writing of all checkpoint files.
-    pub(super) fn suspend(&self, suspended: bool) {
+    pub(super) fn set_suspended(&self, suspended: bool) {
         self.suspended.store(suspended, Ordering::Release);
     }
 

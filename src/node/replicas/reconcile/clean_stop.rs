@@ -33,12 +33,12 @@ impl<F: Fetchers> Reconciler<F> {
     pub(crate) fn record_clean_stop(&self) {
         let Some(run) = self.checkpoints.run() else { return };
         let Some(last) = ReplicaCheckpoint::read(&*self.disk, &self.logs_dir) else { return };
-        // `covers_replica` tells whether a clean stop now proves that the replica is complete.
+        // `would_clean_stop_prove_complete` tells whether a clean stop now proves that the replica is complete.
         let ends = last.rows.iter().filter_map(|(name, row)| {
             let partition_id = PartitionId::new(row.topic_id?, name.partition);
             self.controller_requests
                 .evidence
-                .covers_replica(partition_id)
+                .would_clean_stop_prove_complete(partition_id)
                 .then_some((partition_id, row.flushed?))
         });
         let peers = self.departures.lock().not_failed();

@@ -12,7 +12,7 @@ use purlin_base::types::{PartitionId, TopicId, TopicPartition};
 use purlin_metadata::Image;
 use purlin_metadata::state::{LeaderRecoveryState, Topic};
 use purlin_replication::partition::Partition;
-use purlin_storage::checkpoint::{self, PARTITION_METADATA, resembles};
+use purlin_storage::checkpoint::{self, PARTITION_METADATA, is_corrupt_copy_of};
 use purlin_storage::{is_old_log, remove_dir};
 use std::collections::BTreeSet;
 use std::io;
@@ -124,7 +124,9 @@ impl<F: Fetchers> Reconciler<F> {
         };
         let owner = match checkpoint::read_topic_id(&self.disk, dir) {
             Ok(Some(stored_id)) if stored_id == topic.id => return Ok(true),
-            Ok(Some(stored_id)) if !(checks && resembles(stored_id, topic.id)) => stored_id,
+            Ok(Some(stored_id)) if !(checks && is_corrupt_copy_of(stored_id, topic.id)) => {
+                stored_id
+            }
             Ok(None) if !is_old_log(&*self.disk, dir)? && self.has_records(dir)? => {
                 checkpointed.unwrap_or_else(guess_owner)
             }
@@ -268,7 +270,7 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.removal.is_scan_due.load(Ordering::Relaxed) {
             return;
         }
-        let deferred_work = self.lock_changes();
+        let deferred_work = self.lock_deferred_work();
         let image = &*image();
         if !self.is_current(image) || deferred_work.start.is_some() {
             return;
@@ -277,7 +279,7 @@ impl<F: Fetchers> Reconciler<F> {
         let mut to_remove = Vec::new();
         let mut moved = BTreeSet::new();
         let mut strays = Vec::new();
-        let mut is_scan_due = self.failed_count() > 0;
+        let mut is_scan_due = self.not_yet_open_count() > 0;
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let dir = self.logs_dir.join(&entry.name);
             if dir.extension().is_some_and(|suffix| suffix == STRAY_SUFFIX) {

@@ -113,12 +113,12 @@ impl<F: Fetchers> Reconciler<F> {
     /// queues the work for a later `apply`. The replicas stay idle: leadership comes with the first
     /// [`Self::apply`].
     pub(crate) fn open_all(&self, image: &Image, clean_shutdown: bool) {
-        let mut deferred = self.lock_changes();
+        let mut deferred = self.lock_deferred_work();
         if self.is_current(image) {
             self.open_stored(image, clean_shutdown);
         } else {
             deferred.start = Some(clean_shutdown);
-            self.checkpoints.suspend(true);
+            self.checkpoints.set_suspended(true);
         }
     }
 
@@ -126,9 +126,9 @@ impl<F: Fetchers> Reconciler<F> {
     /// nothing if current metadata has opened them already. The partitions stay idle, and are kept
     /// if current metadata confirms them.
     pub(crate) fn open_for_reading(&self, image: &Image) {
-        let deferred = self.lock_changes();
+        let deferred = self.lock_deferred_work();
         if let Some(clean_shutdown) = deferred.start.filter(|_| !deferred.is_stopping) {
-            self.open_unconfirmed(image, clean_shutdown);
+            self.open_before_registration(image, clean_shutdown);
         }
     }
 
@@ -161,7 +161,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Applies one image and its delta to the partitions.
     pub(crate) fn apply(&self, image: &Image, delta: &Delta) {
-        let mut deferred = self.lock_changes();
+        let mut deferred = self.lock_deferred_work();
         if !self.is_current(image) || deferred.is_stopping {
             deferred.has_skipped_deltas = true;
             return;
@@ -182,7 +182,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
         if let Some(discards) = self.shared.discards()
             && !evidence.has_suspects()
-            && self.failed_count() == 0
+            && self.not_yet_open_count() == 0
             && let Err(error) = discards.clear()
         {
             purlin_base::warn!(%error, "after the next start, elections may wait for a second replica");
@@ -236,7 +236,7 @@ impl<F: Fetchers> Reconciler<F> {
             }
         }
         self.open_each(image, openings, OpenTime::Running, |_| CheckpointRow::default());
-        self.configure_changed(image, delta);
+        self.apply_config_changes(image, delta);
         for broker in delta.brokers.iter().filter_map(|id| image.broker(*id)) {
             self.fetchers.set_address(broker.id, &broker.rpc);
             if broker.id == self.node {
@@ -244,11 +244,11 @@ impl<F: Fetchers> Reconciler<F> {
                 self.fetchers.set_broker_epoch(broker.epoch);
             }
         }
-        self.assign_changed(image, delta);
+        self.apply_assignment_changes(image, delta);
         self.remove_directories(to_remove);
     }
 
-    /// How many partitions have failed to open. Unlike [`Self::failed_count`], this leaves out
+    /// How many partitions have failed to open. Unlike [`Self::not_yet_open_count`], this leaves out
     /// those whose first attempt is still running.
     pub(crate) fn open_failures(&self) -> usize {
         self.failed().values().filter(|unopened| unopened.has_failed).count()
@@ -265,11 +265,11 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// How many partitions are not open yet, including those whose first attempt is still running.
-    pub(crate) fn failed_count(&self) -> usize {
+    pub(crate) fn not_yet_open_count(&self) -> usize {
         self.failed().len()
     }
 
-    fn lock_changes(&self) -> std::sync::MutexGuard<'_, DeferredWork> {
+    fn lock_deferred_work(&self) -> std::sync::MutexGuard<'_, DeferredWork> {
         self.deferred_work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -322,9 +322,9 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Configures every partition again, as after a change of this broker's dynamic configs.
     pub(crate) fn reconfigure(&self, metadata: &purlin_metadata::Handle) {
-        let _changes_guard = self.lock_changes();
+        let _changes_guard = self.lock_deferred_work();
         let configs = Tree::of([ConfigResource::Broker(self.node)]);
         // The image is read under the lock, so it is no older than the last one applied.
-        self.configure_changed(&metadata.image(), &Delta { configs, ..Delta::default() });
+        self.apply_config_changes(&metadata.image(), &Delta { configs, ..Delta::default() });
     }
 }

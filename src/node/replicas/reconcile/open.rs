@@ -73,7 +73,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
         self.restore_watermarks();
         self.restore_promised();
-        self.checkpoints.suspend(false);
+        self.checkpoints.set_suspended(false);
         self.enable_replica_checkpoint(image);
         // This must precede any append. A recovery point above the recovered log end would vouch
         // for bytes that are written only now, and a deleted topic's rows would be taken for those
@@ -87,7 +87,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens partitions for reading before this process has registered, when `image` may be
     /// outdated. It opens only directories that have the right topic id, and creates, renames and
     /// deletes none.
-    pub(super) fn open_unconfirmed(&self, image: &Image, clean_shutdown: bool) {
+    pub(super) fn open_before_registration(&self, image: &Image, clean_shutdown: bool) {
         let stored_checkpoints = StoredCheckpoints::read(&self.disk, &self.logs_dir);
         let open_time = OpenTime::Unconfirmed { clean_shutdown };
         let threads = PARTITION_OPENERS_MAX;
@@ -169,7 +169,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Retries the partitions that did not open. The image is read under the lock, because an older
     /// one could bring a deleted topic back.
     pub(crate) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
-        let _changes_guard = self.lock_changes();
+        let _changes_guard = self.lock_deferred_work();
         let image = &*image();
         if !self.is_current(image) {
             return;
@@ -194,14 +194,14 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Releases the disk space that logs have reserved but not used, if it is needed for records.
-    pub(crate) fn release_unused(&self) {
+    pub(crate) fn free_preallocated_space(&self) {
         let all = self.table.all();
         if self.shared.report_unused_bytes(
             all.iter()
                 .map(|partition| partition.inspect_log(|log| log.segments().unused_bytes()))
                 .sum(),
         ) {
-            all.iter().for_each(|partition| partition.reclaim().release_unused());
+            all.iter().for_each(|partition| partition.reclaim().free_preallocated_space());
         }
     }
 
@@ -223,7 +223,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens a stopped replica again, once the metadata shows it offline. If it were opened
     /// earlier, it could resume its old leadership with a shorter log.
     pub(crate) fn reopen(&self, image: &Image, stopped: &Partition) {
-        let _changes_guard = self.lock_changes();
+        let _changes_guard = self.lock_deferred_work();
         let topic_id = stopped.topic_id();
         let name = stopped.topic_partition();
         let index = name.partition;
@@ -281,7 +281,7 @@ impl<F: Fetchers> Reconciler<F> {
                 if let Some(old) = replaced {
                     old.retire();
                 }
-                self.controller_requests.opened(PartitionId::new(topic.id, index));
+                self.controller_requests.note_opened(PartitionId::new(topic.id, index));
             }
             Err(error) => {
                 purlin_base::error!(partition = %name, error, "the partition cannot be opened; it is tried again");

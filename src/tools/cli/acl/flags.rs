@@ -233,11 +233,13 @@ impl AclFlags {
             };
             for principal in values_or_match_any(&self.principals()) {
                 for host in values_or_match_any(&self.host) {
-                    filters.extend(values_or_match_any(&operations).into_iter().map(|operation| AclFilter {
-                        principal: principal.clone(),
-                        host: host.clone(),
-                        operation,
-                        ..base.clone()
+                    filters.extend(values_or_match_any(&operations).into_iter().map(|operation| {
+                        AclFilter {
+                            principal: principal.clone(),
+                            host: host.clone(),
+                            operation,
+                            ..base.clone()
+                        }
                     }));
                 }
             }

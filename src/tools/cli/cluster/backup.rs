@@ -156,11 +156,11 @@ fn progress_text(Progress { phase, done, total, bytes }: Progress, elapsed: Dura
 /// Describes a snapshot's contents, as in `2 topics, 6 partitions, 1 group, 900 records, 1.2 MB`.
 pub(super) fn contents(summary: &Summary) -> String {
     let records = counted(summary.records as usize, "record");
-    contents_with(summary, &format!("{records}, {}", bytes_for_people(summary.bytes)))
+    describe_contents_with(summary, &format!("{records}, {}", bytes_for_people(summary.bytes)))
 }
 
 /// Describes a snapshot's contents, with `records` in place of the record count and size.
-pub(super) fn contents_with(summary: &Summary, records: &str) -> String {
+pub(super) fn describe_contents_with(summary: &Summary, records: &str) -> String {
     let optional = [
         (summary.share_groups, "share group"),
         (summary.schemas, "schema"),

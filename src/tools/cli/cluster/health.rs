@@ -41,7 +41,7 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
         return watch::run(&args).await;
     }
     let args = args.cluster;
-    let cluster = args.connect.first_cluster().await?;
+    let cluster = args.connect.first_responding_cluster().await?;
     let (health, next) = assess(&cluster).await?;
     if let Some(address) = purlin_client_core::cluster::detour::bypassed(&cluster).await {
         purlin_terminal::failure::warn(&format!(

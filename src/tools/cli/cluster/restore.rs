@@ -2,7 +2,7 @@
 //! (a "tier"). A restore point is a moment for which the tier has recorded the topics and their
 //! offsets.
 
-use super::backup::{TransferArgs, contents, contents_with, location, with_progress};
+use super::backup::{TransferArgs, contents, describe_contents_with, location, with_progress};
 use purlin_backup::tier::{self, Listing, Tier};
 use purlin_backup::{Error, Meter, RestoreOptions, RestoreReport};
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -221,7 +221,10 @@ fn report_text(report: &RestoreReport) -> Result<String, Failure> {
         None => (format!("snapshot {}", summary.snapshot), contents(summary)),
         Some(tier) if tier.at_ms.is_some() => {
             let records = format!("{} to copy", bytes_for_people(tier.copied_bytes));
-            (format!("cluster {}", summary.source_cluster), contents_with(summary, &records))
+            (
+                format!("cluster {}", summary.source_cluster),
+                describe_contents_with(summary, &records),
+            )
         }
         Some(tier) => {
             // "Attached" records are not copied, because the target serves them from the source's
@@ -230,7 +233,10 @@ fn report_text(report: &RestoreReport) -> Result<String, Failure> {
             if tier.copied_bytes > 0 {
                 records += &format!(", {} to copy", bytes_for_people(tier.copied_bytes));
             }
-            (format!("cluster {}", summary.source_cluster), contents_with(summary, &records))
+            (
+                format!("cluster {}", summary.source_cluster),
+                describe_contents_with(summary, &records),
+            )
         }
     };
     let notes = report.tier.iter().flat_map(|tier| &tier.notes);

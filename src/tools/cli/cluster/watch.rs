@@ -60,7 +60,7 @@ async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
 async fn check(args: &HealthArgs, cached: &mut Option<Arc<Cluster>>) -> Result<Health, Failure> {
     let cluster = match cached.take() {
         Some(cluster) => cluster,
-        None => args.cluster.connect.first_cluster().await?,
+        None => args.cluster.connect.first_responding_cluster().await?,
     };
     let (health, _) = assess(&cluster).await?;
     *cached = Some(cluster);

@@ -126,7 +126,7 @@ async fn names(partial: &PartialName) -> Result<Vec<String>, Failure> {
     let words = ["purlin"].into_iter().chain(partial.connection.iter().map(String::as_str));
     let flags: ConnectionFlags = super::paths::parse(words.map(Into::into).collect())
         .map_err(|error| Failure::Usage(error.to_string()))?;
-    let admin = Admin::new(flags.connect.first_cluster().await?);
+    let admin = Admin::new(flags.connect.first_responding_cluster().await?);
     Ok(match partial.kind {
         NameKind::Topic => admin.all_topics().await?.topics.into_keys().collect(),
         NameKind::Group => {

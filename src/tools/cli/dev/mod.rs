@@ -128,7 +128,7 @@ struct Summary {
 impl Summary {
     /// Describes the running nodes. For a secure cluster, it also writes the client settings files.
     fn of(nodes: &Nodes, seed: Option<u64>) -> Result<Self, Failure> {
-        let first = nodes.started()[0].addresses.reachable();
+        let first = nodes.started()[0].addresses.with_loopback_for_wildcards();
         let bootstrap = nodes.bootstrap();
         let login = nodes.login();
         let scheme = if login.is_some() { "https" } else { "http" };

@@ -108,7 +108,7 @@ impl Nodes {
     pub(super) fn bootstrap(&self) -> String {
         self.started
             .iter()
-            .map(|node| node.addresses.reachable().kafka.to_string())
+            .map(|node| node.addresses.with_loopback_for_wildcards().kafka.to_string())
             .collect::<Vec<_>>()
             .join(",")
     }
@@ -122,7 +122,7 @@ impl Nodes {
         let bootstrap = self
             .started
             .iter()
-            .map(|node| node.addresses.reachable().kafka)
+            .map(|node| node.addresses.with_loopback_for_wildcards().kafka)
             .map(|address| Address::new(address.ip().to_string(), address.port()))
             .collect();
         let options = ClusterOptions {
@@ -221,8 +221,11 @@ impl Nodes {
         downtime: Duration,
     ) -> Result<(), Failure> {
         if is_clean && self.send_line(index, "stop").is_ok() {
-            let _ = timeout(START_STOP_TIMEOUT, super::command::first_exit(&mut self.children[index..=index]))
-                .await;
+            let _ = timeout(
+                START_STOP_TIMEOUT,
+                super::command::first_exit(&mut self.children[index..=index]),
+            )
+            .await;
         }
         self.children[index].kill()?;
         self.children[index].wait()?;
@@ -240,7 +243,9 @@ impl Nodes {
     pub(super) async fn finish(mut self) {
         let report_readers = std::mem::take(&mut self.report_readers);
         drop(self);
-        let _ = timeout(LAST_REPORTS_TIMEOUT, futures::future::join_all(report_readers.into_values())).await;
+        let _ =
+            timeout(LAST_REPORTS_TIMEOUT, futures::future::join_all(report_readers.into_values()))
+                .await;
     }
 
     /// Fails when a node ends by itself.

@@ -48,7 +48,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     /// Replaces each wildcard address with the loopback address, so that a client can connect.
-    pub(super) fn reachable(self) -> Self {
+    pub(super) fn with_loopback_for_wildcards(self) -> Self {
         let to_reachable = |address: SocketAddr| {
             if address.ip().is_unspecified() {
                 SocketAddr::new(LOOPBACK, address.port())

@@ -1,7 +1,7 @@
 //! `purlin group alter`: sets and resets the configs of a group.
 
-use super::change_failure;
-use crate::topic::changes_of;
+use super::change_error_converter;
+use crate::topic::parse_config_changes;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::ConfigChange;
 use purlin_records::spelling::did_you_mean;
@@ -39,7 +39,7 @@ struct AlterReport<'a> {
 }
 
 pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
-    let mut changes = changes_of("config", &args.configs, ConfigChange::Set)?;
+    let mut changes = parse_config_changes("config", &args.configs, ConfigChange::Set)?;
     changes.extend(args.delete_configs.iter().cloned().map(ConfigChange::Delete));
     let admin = args.cluster.admin_to_change().await?;
     let group = args.group.as_str();
@@ -60,7 +60,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
                 "docs/using/QUEUES.md, for the configs of share groups",
             ));
         }
-        result => result.map_err(change_failure(group))?,
+        result => result.map_err(change_error_converter(group))?,
     }
     let altered = AlterReport { group, configs: changes.iter().map(ConfigChange::name).collect() };
     args.cluster.output.done(&altered, &format!("group '{group}' is altered"))

@@ -192,8 +192,8 @@ async fn describe(
     let has_position = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
     let total =
         GroupPosition::total(partitions.iter().filter(has_position).map(|row| row.position));
-    if let Some(problem) = streams::problem(admin, &info).await {
-        purlin_terminal::failure::warn(&problem);
+    if let Some(not_ready_reason) = streams::not_ready_reason(admin, &info).await {
+        purlin_terminal::failure::warn(&not_ready_reason);
     }
     let mut tasks = streams::tasks(admin, &info).await?;
     let member = |member: GroupMember| MemberRow {

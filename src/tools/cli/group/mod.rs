@@ -244,14 +244,16 @@ async fn delete_one(
         Err(error) if if_exists && error.code() == Some(ErrorCode::GroupIdNotFound) => {
             existed = false
         }
-        Err(error) => return Err(group_failure(admin, group, error, change_failure(group)).await),
+        Err(error) => {
+            return Err(group_failure(admin, group, error, change_error_converter(group)).await);
+        }
     }
     Ok(existed)
 }
 
 /// Returns a function that converts the error of a request that changes a group into a failure. The
 /// failure's advice names the command that shows the group.
-fn change_failure(group: &str) -> impl FnOnce(Error) -> Failure {
+fn change_error_converter(group: &str) -> impl FnOnce(Error) -> Failure {
     let show_command = format!("purlin group describe {}", shell_word(group));
     move |error| Failure::of_change(error, &show_command)
 }

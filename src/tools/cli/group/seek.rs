@@ -1,6 +1,6 @@
 //! `purlin group seek`: changes the offsets of a group that has no members.
 
-use super::{change_failure, group_failure, has_members_failure};
+use super::{change_error_converter, group_failure, has_members_failure};
 use crate::selection::{self, Selection};
 use purlin_admin_api::lag::lag;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -114,7 +114,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         (false, false) => admin.commit(group, &offsets).await,
     };
     if let Err(error) = result {
-        return Err(group_failure(&admin, group, error, change_failure(group)).await);
+        return Err(group_failure(&admin, group, error, change_error_converter(group)).await);
     }
     let positions = PositionReader::new(&admin);
     let mut rows = Vec::new();
@@ -145,7 +145,7 @@ async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positio
             .map(|(topic_partition, entry)| (topic_partition, Some(entry.offset)))
             .collect_tree());
     }
-    let share_offsets = requests::or_no_group(admin.share_offsets(group).await)?;
+    let share_offsets = requests::default_if_no_group(admin.share_offsets(group).await)?;
     Ok(share_offsets
         .into_iter()
         .map(|(topic_partition, entry)| (topic_partition, entry.start))

@@ -115,7 +115,11 @@ pub(super) async fn run(
     let before = describe_matching(&mirror, &args.topics).await?;
     let topics = counted(before.topics.len(), "topic");
     // Gaps are left out for a promotion, which checks them again and reports them itself.
-    let problems = if is_planned { show::other_problems(&before) } else { before.problems.clone() };
+    let problems = if is_planned {
+        show::problems_outside_readiness(&before)
+    } else {
+        before.problems.clone()
+    };
     problems.iter().for_each(|problem| warn(&printable(problem)));
     let mut checklist = before.readiness.clone();
     if is_planned && checklist.is_some() {

@@ -365,7 +365,8 @@ impl<'a> Failback<'a> {
     async fn preview(&self) -> Result<Option<Vec<failback_plan::Row>>, Failure> {
         let ends = self.current_end_offsets().await?;
         let split = self.find_forks_and_starts(&ends).await?;
-        let checked = self.old.change::<Vec<String>>(self.failback_command(split.clone(), true)).await;
+        let checked =
+            self.old.change::<Vec<String>>(self.failback_command(split.clone(), true)).await;
         let flag =
             printable(&format!("-b {}", self.args.from.as_ref().unwrap_or(&self.mirror.from)));
         let recopied = checked.map_err(|failure| match failure {

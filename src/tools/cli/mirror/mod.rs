@@ -275,7 +275,7 @@ pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
         }
         MirrorCommand::Failback(args) => block_on(failback::run(args)),
     };
-    result.map_err(|failure| failure.on_cluster(&flags))
+    result.map_err(|failure| failure.with_cluster_flags_hint(&flags))
 }
 
 async fn create(

@@ -42,7 +42,7 @@ pub(super) fn refusal(cause: &str) -> String {
 }
 
 /// The mirror's problems that its readiness list does not already show.
-pub(super) fn other_problems(mirror: &Description) -> Vec<String> {
+pub(super) fn problems_outside_readiness(mirror: &Description) -> Vec<String> {
     let gaps = Vec::from_iter(
         mirror.readiness.iter().flat_map(|readiness| &readiness.items).map(ToString::to_string),
     );
@@ -219,7 +219,7 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
     });
     Ok(format!(
         "{head}\n{rows}{}{}{}{}",
-        titled_list("problems", other_problems(mirror)),
+        titled_list("problems", problems_outside_readiness(mirror)),
         list.unwrap_or_default(),
         accepted_gaps(mirror),
         titled_list(

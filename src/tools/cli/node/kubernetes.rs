@@ -172,7 +172,8 @@ impl<'a> Api<'a> {
         let url = format!("{}/deployments/{name}", namespace_url(self.scale_url));
         let path = "/spec/template/metadata/annotations/helm-revision";
         let expected = Field { path, value: revision.into() };
-        self.compare_and_set(&url, expected, Field { path: "/spec/replicas", value: 0.into() }).await
+        self.compare_and_set(&url, expected, Field { path: "/spec/replicas", value: 0.into() })
+            .await
     }
 
     /// Sets the field `desired` if the field `expected` has its value, and keeps Helm as the
@@ -182,7 +183,12 @@ impl<'a> Api<'a> {
     /// would then fail with a conflict if it sets the field, and keep our value if it omits the
     /// field. The patch that changes the field cannot also keep the owners in `managedFields`, so a
     /// second patch restores them.
-    async fn compare_and_set(&self, url: &str, expected: Field, desired: Field) -> Result<(), ApiError> {
+    async fn compare_and_set(
+        &self,
+        url: &str,
+        expected: Field,
+        desired: Field,
+    ) -> Result<(), ApiError> {
         let object = self.call(url, Request::Get).await?;
         let patch = json!([
             { "op": "test", "path": expected.path, "value": expected.value },

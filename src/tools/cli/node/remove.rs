@@ -141,7 +141,9 @@ pub(super) async fn remove_hosts(
             staying.iter().filter(|broker| !broker.fenced).count(),
         )
         .await?;
-        if overreplicated_topics.values().any(|is_internal| !is_internal) && !args.lower_replication_factor {
+        if overreplicated_topics.values().any(|is_internal| !is_internal)
+            && !args.lower_replication_factor
+        {
             let names: Vec<String> = overreplicated_topics
                 .into_iter()
                 .filter(|(_, is_internal)| !is_internal)

@@ -3,7 +3,7 @@
 use super::file::{FileFlags, describe};
 use super::{CommonFlags, subject_name, with_subject_advice};
 use futures::{StreamExt as _, TryStreamExt as _};
-use purlin_records::json_record::id_value;
+use purlin_records::json_record::schema_id_as_json;
 use purlin_records::limits::schema_client::READS_MAX;
 use purlin_records::schema_client::{Error, Registry, Selector, Version, optional};
 use purlin_schema::{Change, Guid, SchemaId, Source};
@@ -143,7 +143,11 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
 }
 
 /// Fetches a version. One that is given by number is found even if it is soft-deleted.
-async fn fetch_version(registry: &Registry, subject: &str, version: Selector) -> Result<Version, Failure> {
+async fn fetch_version(
+    registry: &Registry,
+    subject: &str,
+    version: Selector,
+) -> Result<Version, Failure> {
     let result = registry.version(subject, version, version != Selector::Latest).await;
     with_subject_advice(registry, subject, result).await
 }
@@ -162,7 +166,7 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
                 .iter()
                 .map(|(name, number)| json!({ "subject": name, "version": number }));
             let result = json!({
-                "id": id_value(id),
+                "id": schema_id_as_json(id),
                 "format": source.format,
                 "references": source.references,
                 "versions": versions.collect::<Vec<_>>(),
@@ -171,7 +175,8 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
         }
         None => {
             let subject = args.subject.as_deref().unwrap_or_default();
-            let version = fetch_version(&registry, subject, args.number.unwrap_or(Selector::Latest)).await?;
+            let version =
+                fetch_version(&registry, subject, args.number.unwrap_or(Selector::Latest)).await?;
             let deleted = if version.is_deleted { ", deleted" } else { "" };
             let heading =
                 format!("'{subject}' version {}, id {}{deleted}", version.version, version.id);
@@ -202,14 +207,16 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
     let label = |version: &Version| format!("{subject} version {}", version.version);
     let (old, new, new_label) = match file {
         Some(file) => {
-            let old = fetch_version(&registry, subject, args.old.unwrap_or(Selector::Latest)).await?;
+            let old =
+                fetch_version(&registry, subject, args.old.unwrap_or(Selector::Latest)).await?;
             let source = file.source(&registry, subject).await?;
             let new = registry.parse_new(subject, &source).await;
             let new = new.map_err(|error| file.failure(&source, error))?;
             (old, new.stored(false), file.name)
         }
         None => {
-            let new = fetch_version(&registry, subject, args.new.unwrap_or(Selector::Latest)).await?;
+            let new =
+                fetch_version(&registry, subject, args.new.unwrap_or(Selector::Latest)).await?;
             let old = match args.old {
                 Some(old) => old,
                 None => previous_version(&registry, &new).await?,

@@ -1,6 +1,6 @@
 //! `purlin topic alter`: changes a topic's configs, partition count, pinning or replication factor.
 
-use super::{changes_of, refuse_unknown, with_key_suggestion};
+use super::{parse_config_changes, refuse_unknown_configs, with_key_suggestion};
 use crate::confirm::{Confirm, assess_configs};
 use crate::layout::{execute_plan, layout};
 use purlin_admin_api::rebalance::{Order, Phase};
@@ -83,10 +83,10 @@ struct AlterReport<'a> {
 }
 
 pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
-    let mut changes = changes_of("config", &args.configs, ConfigChange::Set)?;
+    let mut changes = parse_config_changes("config", &args.configs, ConfigChange::Set)?;
     changes.extend(args.delete_configs.iter().cloned().map(ConfigChange::Delete));
-    changes.extend(changes_of("append", &args.append, ConfigChange::Append)?);
-    changes.extend(changes_of("subtract", &args.subtract, ConfigChange::Subtract)?);
+    changes.extend(parse_config_changes("append", &args.append, ConfigChange::Append)?);
+    changes.extend(parse_config_changes("subtract", &args.subtract, ConfigChange::Subtract)?);
     let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
     let mut altered = AlterReport {
@@ -103,7 +103,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     };
     let known = cluster.require_topic(topic).await?;
     let current_count = known.partitions.len();
-    refuse_unknown(&admin, &args.delete_configs).await?;
+    refuse_unknown_configs(&admin, &args.delete_configs).await?;
     let show_command = format!("purlin topic describe {topic}");
     let resource = Resource::Topic(topic.clone());
     let mut assessment = assess_configs(&admin, &resource, &changes).await?;

@@ -121,7 +121,7 @@ pub(super) fn print_notice(text: &str) {
 
 /// Parses each `KEY=VALUE` in `texts`, and makes a config change of it with `change`. `flag` names
 /// the command-line flag in an error message.
-pub(super) fn changes_of(
+pub(super) fn parse_config_changes(
     flag: &str,
     texts: &[String],
     change: fn(String, String) -> ConfigChange,
@@ -221,7 +221,7 @@ async fn with_key_suggestion<'a>(
 }
 
 /// Refuses to reset a config that does not exist, because brokers would report success.
-async fn refuse_unknown(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
+async fn refuse_unknown_configs(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
     if keys.is_empty() {
         return Ok(());
     }

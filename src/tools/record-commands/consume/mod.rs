@@ -293,7 +293,7 @@ async fn consume(
     let mut interrupts = Interrupts::listen()?;
     let exit_watchdog = spawn::spawn("last-resort", exit_after_interrupt(interrupts.clone()));
     let result = until_stopped(print_all(&mut source, &mut sink), &mut interrupts).await;
-    if let Some((topic, partition, offset)) = sink.unfinished() {
+    if let Some((topic, partition, offset)) = sink.resume_position() {
         // The source is rewound to the first unprinted record, so that the rest of its batch is not
         // committed.
         source.seek(&topic, partition, offset);

@@ -11,7 +11,7 @@ use purlin_base::types::text::shell_word;
 use purlin_client_core::admin::{ShareOffset, TopicPartition};
 use purlin_client_core::bulk::{Bulk, Described, Resource};
 use purlin_client_core::consumer::{Isolation, Lookup};
-use purlin_client_core::requests::or_no_group;
+use purlin_client_core::requests::default_if_no_group;
 use purlin_client_core::share::{AckKind, Commit, ShareConsumer, ShareOptions};
 use purlin_client_core::{Admin, Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use purlin_settings::group::SHARE_AUTO_OFFSET_RESET;
@@ -82,7 +82,7 @@ async fn init_start_offsets(
         .map(|entry| ((entry.topic.to_string(), entry.partition), entry.position))
         .collect_tree();
     let retain_unstarted = async |offsets: &mut Offsets| {
-        let known = or_no_group(admin.share_offsets(group).await)?;
+        let known = default_if_no_group(admin.share_offsets(group).await)?;
         offsets.retain(|topic_partition, _| {
             known.get(topic_partition).is_none_or(|entry| entry.start.is_none())
         });
@@ -155,7 +155,7 @@ impl Queue {
         match start {
             Some(start) => init_start_offsets(cluster, args, group, start).await?,
             None if !args.quiet
-                && or_no_group(admin.share_offsets(group).await)
+                && default_if_no_group(admin.share_offsets(group).await)
                     .is_ok_and(|offsets| offsets.is_empty()) =>
             {
                 note(&format!(
@@ -250,7 +250,7 @@ impl Queue {
     /// when the command started.
     async fn is_at_end(&self) -> Result<bool, Failure> {
         let Some(ends) = &self.ends else { return Ok(false) };
-        let known = or_no_group(self.admin.share_offsets(&self.group).await)?;
+        let known = default_if_no_group(self.admin.share_offsets(&self.group).await)?;
         let is_done = |share_offset: &ShareOffset, end| {
             share_offset.lag == Some(0) || share_offset.start >= Some(end)
         };

@@ -107,7 +107,7 @@ impl Sink {
     }
 
     /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.
-    pub(super) fn unfinished(&self) -> Option<(Arc<str>, i32, Offset)> {
+    pub(super) fn resume_position(&self) -> Option<(Arc<str>, i32, Offset)> {
         self.topic_partition
             .clone()
             .map(|(topic, partition)| (topic, partition, self.resume_offset))

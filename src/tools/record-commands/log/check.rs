@@ -90,7 +90,8 @@ impl Row {
 
 const COLUMNS: [&str; 6] = ["log", "status", "first_offset", "last_offset", "detail", "repair"];
 /// The advice to let the node recover from other replicas, which loses no records.
-const REPAIR_FROM_REPLICA_ADVICE: &str = "if another replica is healthy, start the node and it repairs itself";
+const REPAIR_FROM_REPLICA_ADVICE: &str =
+    "if another replica is healthy, start the node and it repairs itself";
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let rows = check(args, false)?;
@@ -99,7 +100,8 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let dir = shell_word(args.data_dir.display());
-    let next = format!("{REPAIR_FROM_REPLICA_ADVICE}; otherwise run `purlin log repair --data-dir {dir}`");
+    let next =
+        format!("{REPAIR_FROM_REPLICA_ADVICE}; otherwise run `purlin log repair --data-dir {dir}`");
     Err(Failure::new("corruption was found", next))
 }
 
@@ -112,7 +114,9 @@ pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
     if rows.iter().all(|row| row.status == Status::Ok) {
         note("nothing to repair");
     } else if !args.apply {
-        note(&format!("dry run: nothing was changed; {REPAIR_FROM_REPLICA_ADVICE}; otherwise add --apply"));
+        note(&format!(
+            "dry run: nothing was changed; {REPAIR_FROM_REPLICA_ADVICE}; otherwise add --apply"
+        ));
     }
     Ok(())
 }
@@ -150,7 +154,7 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
     }
     if args.partition.is_empty() && !args.metadata {
         // These replicas have lost their directory, and no file has the name of their topic.
-        rows.extend(logs.unnamed_missing().iter().map(
+        rows.extend(logs.missing_without_topic_name().iter().map(
             |PartitionId { topic_id, partition: index }| {
                 let detail = "the directory is missing; the node creates it again when it starts";
                 Row::new(

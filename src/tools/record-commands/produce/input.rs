@@ -96,8 +96,7 @@ pub(super) struct Chunk {
 
 impl Chunk {
     fn is_full(&self) -> bool {
-        self.records.len() >= CHUNK_RECORDS_MAX
-            || self.bytes >= CHUNK_BYTES_MAX as u64
+        self.records.len() >= CHUNK_RECORDS_MAX || self.bytes >= CHUNK_BYTES_MAX as u64
     }
 }
 
@@ -232,7 +231,7 @@ impl<'a> Pass<'a> {
         let Some(options) = settings.csv.clone() else { return self.read_frames(input, lines) };
         let reader = match self.record_limits {
             Some(record_limits) if !settings.encoders.has_any() && settings.headers.is_empty() => {
-                Reader::checking(options, record_limits.safe_record_bytes())
+                Reader::for_checking_only(options, record_limits.safe_record_bytes())
             }
             _ => Reader::new(options),
         };
@@ -260,7 +259,7 @@ impl<'a> Pass<'a> {
                     frame,
                 )?,
                 Ok(None) => break,
-                Err(error) => return self.refuse(format!("{name}: {error}")),
+                Err(error) => return self.deliver_and_fail(format!("{name}: {error}")),
             }
         }
         lines.finish();
@@ -288,7 +287,7 @@ impl<'a> Pass<'a> {
         let record = match self.record(lines, origin.number, frame) {
             Ok(Some(record)) => record,
             Ok(None) => return Ok(()),
-            Err(cause) => return self.refuse(format!("{origin}: {cause}")),
+            Err(cause) => return self.deliver_and_fail(format!("{origin}: {cause}")),
         };
         if let Err(failure) = self.settings.check_expiry(record.timestamp_ms) {
             return self.deliver_chunk().and(Err(Some(origin.locate(failure))));
@@ -338,7 +337,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Delivers the records read so far, and then fails with `cause`.
-    fn refuse(&mut self, cause: String) -> Result<(), StopReason> {
+    fn deliver_and_fail(&mut self, cause: String) -> Result<(), StopReason> {
         self.deliver_chunk().and(Err(Some(Failure::plain(cause))))
     }
 

@@ -198,7 +198,8 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
                 {
                     let observed = of.offsets.get(&group_partition.1).copied();
                     let is_regression = |observed: LogOffset| {
-                        observed < *lower_bound && !commits.may_have_applied_late(group_partition, observed)
+                        observed < *lower_bound
+                            && !commits.may_have_applied_late(group_partition, observed)
                     };
                     if observed.is_none_or(is_regression)
                         && reported.insert((group_partition.clone(), *evidence_entry))
@@ -223,7 +224,14 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
                 let is_new = |key: &Key| last.is_none_or(|last| !last.from.contains_key(key));
                 for (key, from) in ownership.from.iter().filter(|(key, _)| is_new(key)) {
                     let group_partition = (ownership.group.clone(), *key);
-                    check_owner_skips_nothing(op, ownership, (*key, *from), &commits, records, results);
+                    check_owner_skips_nothing(
+                        op,
+                        ownership,
+                        (*key, *from),
+                        &commits,
+                        records,
+                        results,
+                    );
                     let earlier = commits.highest_before_epoch(&group_partition, ownership.epoch);
                     let known = before.get(&group_partition).copied().max(earlier);
                     let Some((lower_bound, evidence_entry)) =
@@ -277,7 +285,12 @@ fn check_owner_skips_nothing(
 }
 
 /// Checks that every record before a committed offset was delivered to a member of the group.
-fn check_committed_were_delivered(ops: &[Op], records: &Records, known: &KnownCommits, results: &mut CheckResults) {
+fn check_committed_were_delivered(
+    ops: &[Op],
+    records: &Records,
+    known: &KnownCommits,
+    results: &mut CheckResults,
+) {
     let mut members: BTreeMap<&str, BTreeSet<Process>> = BTreeMap::new();
     for op in ops {
         if let Action::Ownership(ownership) = &op.action {

@@ -70,7 +70,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     results.unchecked = scope::unchecked(ops, was_all_read);
     log::check(&records, &mut results);
     lost::check(&records, was_all_read, &mut results);
-    if was_all_read && let Some(last) = service::last_reader(ops) {
+    if was_all_read && let Some(last) = service::final_read_start(ops) {
         lost::check_final_read(&records, last, &mut results);
     }
     order::check(ops, &records, &mut results);

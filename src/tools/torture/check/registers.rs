@@ -162,7 +162,8 @@ fn check_registers(ops: &[Op], results: &mut CheckResults) {
         let (Action::Write(register, _) | Action::Read(register, _)) = &op.action else { continue };
         let name = register.name.as_str();
         let writes = writes.get(name).unwrap_or(&no_writes);
-        let precedence = precedence_graphs.entry(name).or_insert_with(|| PrecedenceGraph::new(writes));
+        let precedence =
+            precedence_graphs.entry(name).or_insert_with(|| PrecedenceGraph::new(writes));
         match (&op.action, op.kind) {
             (Action::Write(_, value), Kind::Invoke) => {
                 precedence.record_begin(Some(*value), Some(precedence.now));

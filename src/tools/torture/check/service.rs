@@ -161,7 +161,7 @@ pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
 
 /// The entry that began the final read of a finished run: the last one that assigned partitions to
 /// a consumer to read them from their start.
-pub(super) fn last_reader(ops: &[Op]) -> Option<&Op> {
+pub(super) fn final_read_start(ops: &[Op]) -> Option<&Op> {
     let is_ended =
         |op: &Op| matches!(&op.action, Action::Fault(fault) if fault.name == RUN && !fault.begins);
     let is_full_read = |op: &&Op| {

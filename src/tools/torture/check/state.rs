@@ -225,9 +225,14 @@ impl Replay {
             }
             Event::OffsetSent { id, group, place: topic_partition, offset, transaction } => {
                 let partition = model_partition(&topic_partition);
-                model.offset_sent(id, Commit { group, partition, offset, transaction, sent: now });
+                model.offset_commit_sent(
+                    id,
+                    Commit { group, partition, offset, transaction, sent: now },
+                );
             }
-            Event::OffsetAcknowledged(id) => model.offset_outcome(id, Outcome::Acknowledged(now)),
+            Event::OffsetAcknowledged(id) => {
+                model.set_offset_commit_outcome(id, Outcome::Acknowledged(now))
+            }
             Event::OffsetRead { observer, group, place: topic_partition, began, ended, offset } => {
                 let observer = self.register_observer(op, &observer, Source::Leader);
                 let partition = model_partition(&topic_partition);
@@ -241,7 +246,11 @@ impl Replay {
             }
             Event::Tier(offsets) => {
                 let read = TierRead {
-                    observer: self.register_observer(op, &format!("node {}", offsets.node), Source::Leader),
+                    observer: self.register_observer(
+                        op,
+                        &format!("node {}", offsets.node),
+                        Source::Leader,
+                    ),
                     partition: model_partition(&offsets.place),
                     leader_epoch: offsets.leader_epoch,
                     began: offsets.began,

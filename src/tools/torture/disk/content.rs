@@ -137,8 +137,7 @@ impl Content {
     /// # Errors
     /// When I/O on the backing file fails.
     pub(super) fn crash(&mut self, rng: Option<&mut Seeded>, sector: u64) -> io::Result<u64> {
-        let statuses: Vec<SyncStatus> =
-            self.undo_log.iter().map(|(_, status)| *status).collect();
+        let statuses: Vec<SyncStatus> = self.undo_log.iter().map(|(_, status)| *status).collect();
         let redos = self.undo()?;
         let unsynced_count =
             statuses.iter().filter(|status| **status == SyncStatus::Unsynced).count();

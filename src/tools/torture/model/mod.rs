@@ -44,13 +44,13 @@ struct PartitionFacts {
     /// Which of the partition's records the log may remove.
     policy: Policy,
     /// The writes that were sent to the partition, by id.
-    writes: BTreeMap<u64, Entry>,
+    writes: BTreeMap<u64, SentWrite>,
     /// The write at each offset, from an acknowledgement or else from the first view of it.
     offsets: BTreeMap<i64, u64>,
     /// DeleteRecords requests: the offset, and when it was sent.
     deletions: Vec<(i64, Time)>,
     /// Log start offsets that a client was told, and when.
-    starts: Vec<(i64, Time)>,
+    reported_starts: Vec<(i64, Time)>,
     /// Acknowledgements that contradict an earlier fact.
     conflicts: Vec<String>,
 }
@@ -65,7 +65,7 @@ impl PartitionFacts {
 
 /// A write that was sent, with what is known about its result.
 #[derive(Debug)]
-struct Entry {
+struct SentWrite {
     write: Write,
     outcome: Outcome,
     /// The write's offset, as given by its acknowledgement, or else by the first view that showed
@@ -94,7 +94,7 @@ impl Model {
     /// the same sequence number is the same write.
     pub fn sent(&mut self, partition: &Partition, write: Write) {
         self.write_partitions.insert(write.id, partition.clone());
-        let entry = Entry { write, outcome: Outcome::Unknown, offset: None };
+        let entry = SentWrite { write, outcome: Outcome::Unknown, offset: None };
         self.partition_facts(partition).writes.entry(write.id).or_insert(entry);
     }
 
@@ -145,16 +145,16 @@ impl Model {
 
     /// A client was told this log start offset, for example by DeleteRecords or ListOffsets.
     pub fn start_reported(&mut self, partition: &Partition, offset: i64, at: Time) {
-        self.partition_facts(partition).starts.push((offset, at));
+        self.partition_facts(partition).reported_starts.push((offset, at));
     }
 
-    /// An offset commit was sent. It is indeterminate until [`Model::offset_outcome`].
-    pub fn offset_sent(&mut self, id: u64, commit: Commit) {
+    /// An offset commit was sent. It is indeterminate until [`Model::set_offset_commit_outcome`].
+    pub fn offset_commit_sent(&mut self, id: u64, commit: Commit) {
         self.commits.entry(id).or_insert((commit, Outcome::Unknown));
     }
 
     /// The response to an offset commit.
-    pub fn offset_outcome(&mut self, id: u64, outcome: Outcome) {
+    pub fn set_offset_commit_outcome(&mut self, id: u64, outcome: Outcome) {
         if let Some((_, known)) = self.commits.get_mut(&id) {
             *known = outcome;
         }
@@ -208,7 +208,7 @@ impl Model {
         let Some(partition_facts) = self.partitions.get(&view.partition) else { return false };
         let spanned = partition_facts.offsets.range(view.start..view.end.max(view.start));
         spanned.filter_map(|(_, id)| partition_facts.writes.get(id)).any(
-            |Entry { write, .. }| {
+            |SentWrite { write, .. }| {
                 write.tombstone
                     && self.committed_since(write.transaction).is_some()
                     && view.records.iter().all(|seen| seen.key != write.key)

@@ -292,19 +292,19 @@ fn a_group_offset_is_the_latest_commit() {
     let mut model = Model::default();
     assert!(allowed(&model, None, 0) && !allowed(&model, Some(1), 0));
     for id in [1, 2] {
-        model.offset_sent(id, commit(id as i64, None, id as Time * 10));
-        model.offset_outcome(id, Outcome::Acknowledged(id as Time * 10 + 5));
+        model.offset_commit_sent(id, commit(id as i64, None, id as Time * 10));
+        model.set_offset_commit_outcome(id, Outcome::Acknowledged(id as Time * 10 + 5));
     }
     assert!(allowed(&model, Some(1), 22) && allowed(&model, Some(2), 22));
     assert!(!allowed(&model, Some(1), 26) && !allowed(&model, None, 26));
 
-    model.offset_sent(3, commit(3, None, 30));
+    model.offset_commit_sent(3, commit(3, None, 30));
     assert!(allowed(&model, Some(2), 40));
     assert_eq!(model.observe_offset(read(Some(3), 40)), []);
     assert_eq!(kinds(model.observe_offset(read(Some(2), 41))), [Kind::WrongGroupOffset]);
 
-    model.offset_sent(4, commit(4, Some(1), 50));
-    model.offset_outcome(4, Outcome::Acknowledged(51));
+    model.offset_commit_sent(4, commit(4, Some(1), 50));
+    model.set_offset_commit_outcome(4, Outcome::Acknowledged(51));
     assert!(!allowed(&model, Some(4), 52) && allowed(&model, Some(3), 52));
     model.committed(1, 55);
     assert!(allowed(&model, Some(4), 56) && !allowed(&model, Some(3), 56));

@@ -7,7 +7,7 @@
 //! transaction that may be open, and a `Final` view has them all. A key is *live* if its latest
 //! record is not a tombstone.
 
-use super::{Anomaly, Entry, Kind, Model, Outcome, PartitionFacts, Reach, Seen, View};
+use super::{Anomaly, Kind, Model, Outcome, PartitionFacts, Reach, Seen, SentWrite, View};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,11 @@ impl Model {
     }
 
     /// Finds records that the view shows but must not, or shows at the wrong offset.
-    fn find_wrong_records(&self, partition_facts: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
+    fn find_wrong_records(
+        &self,
+        partition_facts: &PartitionFacts,
+        view: &View,
+    ) -> Vec<(Kind, String)> {
         let mut next = view.start;
         let mut shown = BTreeSet::new();
         let mut validate = |seen: &Seen| {
@@ -64,7 +68,7 @@ impl Model {
             if !ordered {
                 return Some((Kind::Disordered, format!("in {}..{}", view.start, view.end)));
             }
-            let Some(Entry { write, outcome, offset }) = partition_facts.writes.get(&seen.id)
+            let Some(SentWrite { write, outcome, offset }) = partition_facts.writes.get(&seen.id)
             else {
                 let written_to = self.write_partitions.get(&seen.id);
                 return Some((Kind::Phantom, format!("was written to {written_to:?}")));
@@ -107,7 +111,7 @@ impl Model {
         let latest = latest_by_key(&view.records);
         let superseding = self.superseding_offsets_by_key(partition_facts, view);
         let deleted = partition_facts.deleted_below(view.ended);
-        let validate = |offset: i64, entry: &Entry| {
+        let validate = |offset: i64, entry: &SentWrite| {
             let write = &entry.write;
             let aged_from =
                 write.timestamp.max(partition_facts.policy.paused_until.unwrap_or(write.timestamp));
@@ -171,7 +175,7 @@ impl Model {
     ) -> BTreeMap<u64, SupersedingOffsets> {
         let mut keys = BTreeMap::new();
         let Some(tombstone_life) = partition_facts.policy.compaction else { return keys };
-        for Entry { write, outcome, offset } in partition_facts.writes.values() {
+        for SentWrite { write, outcome, offset } in partition_facts.writes.values() {
             let possible = *outcome != Outcome::Rejected && write.sent <= view.ended;
             if !possible || !self.may_be_committed(write.transaction, view.ended) {
                 continue;
@@ -196,7 +200,11 @@ impl Model {
 
     /// Finds a write beyond the view's end that the view had to include, because it was
     /// acknowledged and committed before the view began.
-    fn find_stale_end(&self, partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
+    fn find_stale_end(
+        &self,
+        partition_facts: &PartitionFacts,
+        view: &View,
+    ) -> Option<(Kind, String)> {
         let transactional = partition_facts.writes.values().filter(|entry| {
             let write = &entry.write;
             write.transaction.is_some() && write.sent <= view.ended
@@ -236,7 +244,7 @@ fn must_hold_all_live_keys(view: &View) -> bool {
 
 /// Reports a view that starts below a log start offset that a client was told earlier.
 fn find_regressed_start(partition_facts: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
-    let before = partition_facts.starts.iter().filter(|(_, at)| *at < view.began);
+    let before = partition_facts.reported_starts.iter().filter(|(_, at)| *at < view.began);
     let reported = before.map(|(offset, _)| *offset).max()?;
     let detail = format!("it starts at {}, but a client was told {reported}", view.start);
     (!matches!(view.reach, Reach::Lagging | Reach::Local) && view.start < reported)

@@ -11,7 +11,7 @@
 //! the cluster's health report recommends. A function that begins a scenario returns its
 //! description, or `None` if the cluster was not in a state for it.
 
-use super::health::ADVICE_EVERY;
+use super::health::ADVICE_INTERVAL;
 use super::node_loss::TIMEOUT_MS;
 use super::testbed::{FAULT_DURATION_MIN, Testbed};
 use super::victim::Victim;
@@ -70,7 +70,7 @@ impl AbsenceScenarios {
     /// Lets one node fall behind, crashes all nodes, and corrupts or rolls back the victim's data.
     /// It then starts all nodes except the late one. The node that is behind, the victim and the
     /// late node are three different nodes.
-    pub(super) async fn withhold_replica(
+    pub(super) async fn start_without_late_node(
         &self,
         testbed: &mut Testbed,
     ) -> Result<Option<String>, Error> {
@@ -125,7 +125,7 @@ impl AbsenceScenarios {
     }
 
     /// Starts the late node, earlier if the run ends at `until`.
-    pub(super) async fn return_late(
+    pub(super) async fn start_late_node(
         &self,
         testbed: &mut Testbed,
         until: Instant,
@@ -161,7 +161,7 @@ impl AbsenceScenarios {
         // The snapshot follows the crash, so that the dead voter's log cannot reveal the rollback.
         self.victim.snapshot_data(testbed).await?;
         if !testbed.expect_replacement(id, "the crash of a voter").await
-            || !testbed.outage().await?
+            || !testbed.crash_all_once_in_sync().await?
         {
             testbed.restore_node_timeouts().await?;
             return Ok(None);
@@ -172,7 +172,7 @@ impl AbsenceScenarios {
     }
 
     /// Ends `revive_old_quorum`: after a wait, starts the other nodes and resets the node timeouts.
-    pub(super) async fn return_new_quorum(&self, testbed: &mut Testbed) -> Result<(), Error> {
+    pub(super) async fn start_new_quorum(&self, testbed: &mut Testbed) -> Result<(), Error> {
         sleep(OLD_QUORUM_HEAD_START).await;
         testbed.restore_node_timeouts().await
     }
@@ -189,7 +189,7 @@ impl AbsenceScenarios {
         let days = sign * (8 + testbed.rng.below(23).cast_signed());
         let created = Canary::create(&testbed.world, "LogAppendTime", Some("86400000")).await;
         let Ok(canary) = created else { return Ok(None) };
-        if testbed.wait_settled().await.is_err() || !testbed.outage().await? {
+        if testbed.wait_settled().await.is_err() || !testbed.crash_all_once_in_sync().await? {
             return Ok(None);
         }
         testbed.test_cluster.set_clock(victim, days * 86_400)?;
@@ -219,7 +219,7 @@ impl AbsenceScenarios {
 
     /// Makes the victim the only node whose default retention is unlimited, writes old records, and
     /// then destroys the victim.
-    pub(super) async fn destroy_retaining_node(
+    pub(super) async fn destroy_node_with_unlimited_retention(
         &mut self,
         testbed: &mut Testbed,
     ) -> Result<Option<String>, Error> {
@@ -236,7 +236,7 @@ impl AbsenceScenarios {
             return Ok(None);
         }
         // Every node has to know the setting before the old records arrive.
-        sleep(ADVICE_EVERY).await;
+        sleep(ADVICE_INTERVAL).await;
         let created = Canary::create(&testbed.world, "CreateTime", None).await;
         let Ok(canary) = created else { return Ok(None) };
         canary.write(&testbed.world).await;

@@ -12,7 +12,7 @@
 use super::absence::AbsenceScenarios;
 use super::links::{self, LinkFaults};
 use super::minority::IsolatedMinority;
-use super::testbed::{FAULT_DURATION_MIN, FULL_DISK_BYTES, SYNC_MAX, Testbed};
+use super::testbed::{FAULT_DURATION_MIN, FULL_DISK_BYTES, IN_SYNC_WAIT_MAX, Testbed};
 use super::victim::Victim;
 use super::{FaultKind, Scenario, corrupt};
 use crate::check::UNHEALTHY;
@@ -88,7 +88,7 @@ impl Scenarios {
             Scenario::TailCorrupt => {
                 testbed.launch(&testbed.test_cluster.numbers()).await?;
                 testbed.test_cluster.all_ready().await?;
-                testbed.expect_service(&fault).await;
+                testbed.probe_during_fault(&fault).await;
             }
             Scenario::LiveRollback => {
                 self.victim.restart(testbed, None).await?;
@@ -98,14 +98,14 @@ impl Scenarios {
                 if scenario == Scenario::LiveCorrupt {
                     self.victim.maybe_interrupt(testbed).await?;
                 }
-                testbed.expect_service(&fault).await;
+                testbed.probe_during_fault(&fault).await;
                 if scenario == Scenario::CompactedCorrupt {
                     self.victim.delay_peer_compaction(testbed, false).await;
                 }
                 self.victim.follow_advice(testbed).await?;
             }
             Scenario::NodeDeath => {
-                testbed.expect_service(&fault).await;
+                testbed.probe_during_fault(&fault).await;
                 let lost = testbed.replace_node(&fault).await?;
                 // The dead node is usually removed. In the other cases it stays registered, which
                 // must do no harm either.
@@ -119,19 +119,19 @@ impl Scenarios {
                 testbed.replace_node(&fault).await?;
                 testbed.remove_as_advised(&fault).await?;
             }
-            Scenario::LateReplica => self.absences.return_late(testbed, until).await?,
-            Scenario::ReplacedVoter => self.absences.return_new_quorum(testbed).await?,
+            Scenario::LateReplica => self.absences.start_late_node(testbed, until).await?,
+            Scenario::ReplacedVoter => self.absences.start_new_quorum(testbed).await?,
             Scenario::BootClock => self.absences.correct_clock(testbed, &fault).await?,
             Scenario::Bucket if testbed.bucket.is_outage => {
-                testbed.expect_service(&fault).await;
+                testbed.probe_during_fault(&fault).await;
                 testbed.expect_finding("remote", &fault).await;
             }
             Scenario::WrongClock => {
-                testbed.expect_service(&fault).await;
+                testbed.probe_during_fault(&fault).await;
                 testbed.expect_finding("clock", &fault).await;
             }
             Scenario::WrongSettings => {
-                testbed.expect_service(&fault).await;
+                testbed.probe_during_fault(&fault).await;
                 testbed.expect_finding("defaults", &fault).await;
                 self.victim.restart(testbed, None).await?;
             }
@@ -142,17 +142,17 @@ impl Scenarios {
                         "{name}: it served {served} fetches while behind the majority"
                     ));
                 }
-                None => testbed.expect_service(&fault).await,
+                None => testbed.probe_during_fault(&fault).await,
             },
         }
         testbed.heal_all().await?;
         testbed.test_cluster.all_ready().await?;
         testbed.recorder.fault(name, &what, false);
         if let Err(reason) = testbed.wait_settled().await {
-            let what = format!("no recovery within {SYNC_MAX:?} of {fault}: {reason}");
+            let what = format!("no recovery within {IN_SYNC_WAIT_MAX:?} of {fault}: {reason}");
             testbed.recorder.fault(UNHEALTHY, what, true);
         } else if let Some(run) = workload::state::StateWorkload::of(&testbed.world)
-            && let Err(reason) = run.reader().read_all_replicas(SYNC_MAX).await
+            && let Err(reason) = run.reader().read_all_replicas(IN_SYNC_WAIT_MAX).await
         {
             let what = format!("healthy after {fault}, but a replica stays unreadable: {reason}");
             testbed.recorder.fault(UNHEALTHY, what, true);
@@ -185,7 +185,7 @@ impl Scenarios {
         }
         Ok(Some(match scenario {
             Scenario::OutageCorrupt => {
-                if !testbed.outage().await? {
+                if !testbed.crash_all_once_in_sync().await? {
                     return Ok(None);
                 }
                 format!("node {victim}: {}", corrupt::inject_any(&data, &mut testbed.rng)?)
@@ -206,7 +206,7 @@ impl Scenarios {
                     self.victim.on_disk(testbed, |disk| disk.slow_syncs(delay))
                 )
             }
-            Scenario::LiveCorrupt => self.victim.corrupt_live(testbed)?,
+            Scenario::LiveCorrupt => self.victim.corrupt_while_running(testbed)?,
             Scenario::CompactedCorrupt => self.victim.corrupt_compacted(testbed).await?,
             Scenario::TailCorrupt => self.victim.corrupt_tail(testbed).await?,
             Scenario::ReadError => self.victim.fail_reads(testbed)?,
@@ -219,10 +219,11 @@ impl Scenarios {
             }
             Scenario::NodeDeath => return testbed.destroy_node().await,
             Scenario::NodeRemoval => {
-                return Box::pin(self.absences.destroy_retaining_node(testbed)).await;
+                return Box::pin(self.absences.destroy_node_with_unlimited_retention(testbed))
+                    .await;
             }
             Scenario::LateReplica => {
-                return Box::pin(self.absences.withhold_replica(testbed)).await;
+                return Box::pin(self.absences.start_without_late_node(testbed)).await;
             }
             Scenario::ReplacedVoter => {
                 return Box::pin(self.absences.revive_old_quorum(testbed)).await;

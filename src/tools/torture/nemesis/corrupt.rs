@@ -155,7 +155,7 @@ fn flip_at(path: &Path, at: usize) -> io::Result<()> {
 }
 
 /// Picks a few files of partitions, and drops their cached pages, so that reads reach the disk.
-pub(super) fn uncached_files(data: &Path, rng: &mut Seeded) -> io::Result<Vec<PathBuf>> {
+pub(super) fn pick_and_uncache_files(data: &Path, rng: &mut Seeded) -> io::Result<Vec<PathBuf>> {
     let mut picked = Vec::new();
     for extension in ["log", "log", "log", "index", "txnindex"] {
         let mut files = topic_files(data, extension)?;

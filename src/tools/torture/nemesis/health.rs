@@ -4,7 +4,7 @@
 //! faults are noticed. It also follows the report's advice: the commands and restarts that the
 //! messages recommend.
 
-use super::testbed::{FAULT_DURATION_MIN, SYNC_MAX, Testbed};
+use super::testbed::{FAULT_DURATION_MIN, IN_SYNC_WAIT_MAX, Testbed};
 use crate::check::{HEALTH, HealthSample, REACHED, SERVING, STALL_MAX, UNHEALTHY};
 use crate::note::State;
 use crate::test_cluster::Error;
@@ -24,7 +24,7 @@ const STALL_MARGIN: Duration = Duration::from_secs(5);
 pub(super) const DETECTION_MAX: Duration = Duration::from_secs(30);
 
 /// The pause between two checks of the health report's advice.
-pub(super) const ADVICE_EVERY: Duration = Duration::from_secs(3);
+pub(super) const ADVICE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The part of the JSON output that can be compared with what clients see.
 #[derive(serde::Deserialize)]
@@ -141,7 +141,9 @@ impl Testbed {
     async fn health(&self) -> Option<Report> {
         let path = self.test_cluster.health_file();
         let output = File::create(&path).ok()?;
-        self.run_command_into(&["cluster", "health", "-o", "json"], output.into()).await.ok()?;
+        self.run_command_with_stdout(&["cluster", "health", "-o", "json"], output.into())
+            .await
+            .ok()?;
         let report: Report = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
         for finding in report.findings.iter().filter(|_| self.world.load.state.is_some()) {
             self.recorder.fault(REACHED, format!("health reported {}", finding.code), true);
@@ -179,7 +181,7 @@ impl Testbed {
 
     /// Waits for a healthy report. The error has the reasons of the last one.
     async fn wait_healthy(&self) -> Result<(), String> {
-        let until = Instant::now() + SYNC_MAX;
+        let until = Instant::now() + IN_SYNC_WAIT_MAX;
         let query =
             || async {
                 match self.health().await {
@@ -201,7 +203,7 @@ impl Testbed {
     pub(super) async fn wait_settled(&self) -> Result<(), String> {
         // The writes are tried before health is checked, because just after a restart the report
         // can still show the state from before the restart.
-        if !workload::write_all(&self.world, SYNC_MAX).await {
+        if !workload::write_all(&self.world, IN_SYNC_WAIT_MAX).await {
             return Err("a partition accepts no writes".to_owned());
         }
         self.wait_healthy().await
@@ -209,7 +211,7 @@ impl Testbed {
 
     /// Waits while the fault is in effect, and meanwhile writes to every partition and samples
     /// health. The history's checker later judges from these whether the cluster kept serving.
-    pub(super) async fn expect_service(&self, fault: &str) {
+    pub(super) async fn probe_during_fault(&self, fault: &str) {
         self.recorder.fault(SERVING, fault, true);
         let hold = self.plan.interval.max(FAULT_DURATION_MIN);
         tokio::select! {
@@ -236,7 +238,7 @@ impl Testbed {
     pub(super) async fn follow_advice_for(&mut self, span: Duration) -> Result<(), Error> {
         let until = Instant::now() + span;
         while Instant::now() < until && !self.is_over() {
-            sleep(ADVICE_EVERY).await;
+            sleep(ADVICE_INTERVAL).await;
             // The command gets a timeout, because it can take long without a quorum, and the caller
             // may have to start a node when `span` ends.
             let left = until.saturating_duration_since(Instant::now());
@@ -250,7 +252,7 @@ impl Testbed {
     pub(super) async fn heal_and_follow_advice(&mut self) -> Result<(), Error> {
         self.heal_all().await?;
         self.test_cluster.all_ready().await?;
-        sleep(ADVICE_EVERY).await;
+        sleep(ADVICE_INTERVAL).await;
         self.apply_current_advice().await.map(drop)
     }
 }

@@ -54,7 +54,7 @@ use purlin_base::env::rng::Seeded;
 use single::SingleFaults;
 use std::sync::Arc;
 use std::time::Instant;
-use testbed::{SYNC_MAX, Testbed};
+use testbed::{IN_SYNC_WAIT_MAX, Testbed};
 
 /// Injects and heals the faults of a run.
 #[derive(Debug)]
@@ -191,8 +191,9 @@ impl Nemesis {
         self.testbed.test_cluster.all_ready().await?;
         self.single_faults.undo_drains(&mut self.testbed).await?;
         if !self.testbed.wait_in_sync().await {
-            let what =
-                format!("replicas are not in sync {SYNC_MAX:?} after all faults were healed");
+            let what = format!(
+                "replicas are not in sync {IN_SYNC_WAIT_MAX:?} after all faults were healed"
+            );
             self.testbed.recorder.fault(UNSYNCED, what, true);
         }
         Ok(())

@@ -6,8 +6,8 @@
 //! but has a new id.
 
 use super::FaultKind;
-use super::health::{ADVICE_EVERY, Advice};
-use super::testbed::{SYNC_MAX, Testbed};
+use super::health::{ADVICE_INTERVAL, Advice};
+use super::testbed::{IN_SYNC_WAIT_MAX, Testbed};
 use crate::check::{CAVEAT, UNHEALTHY};
 use crate::note::State;
 use crate::test_cluster::Error;
@@ -38,7 +38,7 @@ impl Testbed {
     }
 
     pub(super) async fn set_node_timeout(&self, number: usize, ms: u64) -> Result<bool, Error> {
-        let id = self.id_of(number);
+        let id = self.node_id_text(number);
         let timeout = format!("{REBALANCE_NODE_TIMEOUT_MS}={ms}");
         self.run_command(&["cluster", "config", "set", &timeout, "--node", &id]).await
     }
@@ -49,7 +49,7 @@ impl Testbed {
         number: usize,
         who: &str,
     ) -> Result<Option<String>, Error> {
-        let id = self.id_of(number);
+        let id = self.node_id_text(number);
         self.unpin_all().await;
         if !self.set_node_timeout(number, TIMEOUT_MS).await?
             || !self.wait_in_sync().await
@@ -73,7 +73,7 @@ impl Testbed {
         };
         let joins_first = self.test_cluster.nodes.len() <= REPLICAS || self.rng.chance(40);
         if joins_first {
-            self.pause(Instant::now() + SYNC_MAX, 50).await;
+            self.pause(Instant::now() + IN_SYNC_WAIT_MAX, 50).await;
             self.test_cluster.replace(number).await?;
         }
         self.expect_replacement(id, fault).await;
@@ -86,11 +86,12 @@ impl Testbed {
     /// Waits until the node has neither replicas nor a vote. If that takes too long, records a
     /// failure in the history and returns false.
     pub(super) async fn expect_replacement(&self, id: NodeId, fault: &str) -> bool {
-        let until = Instant::now() + SYNC_MAX;
+        let until = Instant::now() + IN_SYNC_WAIT_MAX;
         while !self.is_replaced(id).await {
             if Instant::now() >= until {
-                let what =
-                    format!("the node still has replicas or a vote {SYNC_MAX:?} after {fault}");
+                let what = format!(
+                    "the node still has replicas or a vote {IN_SYNC_WAIT_MAX:?} after {fault}"
+                );
                 self.recorder.fault(UNHEALTHY, what, true);
                 return false;
             }
@@ -138,7 +139,7 @@ impl Testbed {
 
     /// Does what `purlin cluster health` advises, until that has removed a node.
     pub(super) async fn remove_as_advised(&mut self, fault: &str) -> Result<(), Error> {
-        let until = Instant::now() + SYNC_MAX;
+        let until = Instant::now() + IN_SYNC_WAIT_MAX;
         while !self
             .apply_current_advice()
             .await?
@@ -150,7 +151,7 @@ impl Testbed {
                 self.recorder.fault(CAVEAT, what, true);
                 break;
             }
-            sleep(ADVICE_EVERY).await;
+            sleep(ADVICE_INTERVAL).await;
         }
         Ok(())
     }
@@ -160,7 +161,7 @@ impl Testbed {
         let Some(last) = self.test_cluster.nodes.last() else { return Ok(()) };
         let number = last.number;
         let data = last.data.clone();
-        self.run_forced(&["node", "remove", &self.id_of(number)]).await?;
+        self.run_forced(&["node", "remove", &self.node_id_text(number)]).await?;
         // The node is killed even if its removal failed, and the others must cope.
         self.test_cluster.kill(&[number]).await?;
         self.test_cluster.nodes.retain(|node| node.number != number);

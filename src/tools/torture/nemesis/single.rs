@@ -191,7 +191,10 @@ impl SingleFaults {
             }
             FaultKind::Drain => {
                 self.drained.push(target_node);
-                if !testbed.run_forced(&["node", "drain", &testbed.id_of(target_node)]).await? {
+                if !testbed
+                    .run_forced(&["node", "drain", &testbed.node_id_text(target_node)])
+                    .await?
+                {
                     return Ok(None);
                 }
             }
@@ -261,7 +264,9 @@ impl SingleFaults {
     /// Undoes the drains. The cluster must be reachable.
     pub(super) async fn undo_drains(&mut self, testbed: &mut Testbed) -> Result<(), Error> {
         for number in std::mem::take(&mut self.drained) {
-            testbed.run_command(&["node", "drain", "--undo", &testbed.id_of(number)]).await?;
+            testbed
+                .run_command(&["node", "drain", "--undo", &testbed.node_id_text(number)])
+                .await?;
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long replicas may take to be in sync again when nothing is broken.
-pub(super) const SYNC_MAX: Duration = Duration::from_secs(60);
+pub(super) const IN_SYNC_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The capacity of a full disk, in bytes.
 pub(super) const FULL_DISK_BYTES: u64 = 1;
@@ -130,8 +130,8 @@ impl Testbed {
 
     /// Crashes all nodes at a moment when every replica is in sync. Returns false if no such moment
     /// comes.
-    pub(super) async fn outage(&mut self) -> Result<bool, Error> {
-        if !workload::write_all(&self.world, SYNC_MAX).await || !self.wait_in_sync().await {
+    pub(super) async fn crash_all_once_in_sync(&mut self) -> Result<bool, Error> {
+        if !workload::write_all(&self.world, IN_SYNC_WAIT_MAX).await || !self.wait_in_sync().await {
             return Ok(false);
         }
         self.crash(&self.test_cluster.numbers()).await?;
@@ -186,7 +186,7 @@ impl Testbed {
     }
 
     /// The node's id as text, for a command line.
-    pub(super) fn id_of(&self, number: usize) -> String {
+    pub(super) fn node_id_text(&self, number: usize) -> String {
         self.node_id(number).to_string()
     }
 
@@ -206,7 +206,7 @@ impl Testbed {
     /// Runs a `purlin` command against the cluster, as an operator would. Returns whether it
     /// succeeded, which it need not during a fault.
     pub(super) async fn run_command(&self, words: &[&str]) -> Result<bool, Error> {
-        self.run_command_into(words, Stdio::null()).await
+        self.run_command_with_stdout(words, Stdio::null()).await
     }
 
     /// Runs a command with `--force`, if the binary has that flag, because the command would
@@ -219,7 +219,7 @@ impl Testbed {
         self.run_command(&forced).await
     }
 
-    pub(super) async fn run_command_into(
+    pub(super) async fn run_command_with_stdout(
         &self,
         words: &[&str],
         stdout: Stdio,
@@ -231,7 +231,7 @@ impl Testbed {
         command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::null());
         let mut running = ChildGuard(command.spawn()?);
         let begun = Instant::now();
-        while begun.elapsed() < SYNC_MAX {
+        while begun.elapsed() < IN_SYNC_WAIT_MAX {
             if let Some(status) = running.0.try_wait()? {
                 return Ok(status.success());
             }
@@ -268,9 +268,9 @@ impl Testbed {
         epochs
     }
 
-    /// Waits until every replica is in sync. Returns false after `SYNC_MAX`.
+    /// Waits until every replica is in sync. Returns false after `IN_SYNC_WAIT_MAX`.
     pub(super) async fn wait_in_sync(&self) -> bool {
-        let until = Instant::now() + SYNC_MAX;
+        let until = Instant::now() + IN_SYNC_WAIT_MAX;
         while Instant::now() < until {
             let is_fully_in_sync = |partition: &PartitionInfo| {
                 partition.leader.is_some() && partition.isr.len() == partition.replicas.len()

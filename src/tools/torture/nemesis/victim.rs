@@ -10,7 +10,7 @@
 //! take to expire.
 
 use super::health::DETECTION_MAX;
-use super::testbed::{FAULT_DURATION_MIN, IO_ERROR, SYNC_MAX, Testbed};
+use super::testbed::{FAULT_DURATION_MIN, IN_SYNC_WAIT_MAX, IO_ERROR, Testbed};
 use super::{FaultKind, corrupt, rollback};
 use crate::check::REACHED;
 use crate::disk::{Fault, PowerDisk, RequestKind};
@@ -58,7 +58,7 @@ impl Victim {
     }
 
     /// Corrupts the running victim's files.
-    pub(super) fn corrupt_live(&self, testbed: &mut Testbed) -> Result<String, Error> {
+    pub(super) fn corrupt_while_running(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, data) = self.locate(testbed);
         let what = match testbed.rng.below(3) {
             0 => corrupt::flip_each(&data, "txnindex", &mut testbed.rng)?,
@@ -85,7 +85,7 @@ impl Victim {
             true => ConfigChange::Set(CLEANER_BACKOFF.to_owned(), pause_ms.to_string()),
             false => ConfigChange::Delete(CLEANER_BACKOFF.to_owned()),
         }];
-        let until = Instant::now() + SYNC_MAX;
+        let until = Instant::now() + IN_SYNC_WAIT_MAX;
         for node in testbed.test_cluster.nodes.iter().filter(|node| node.number != victim) {
             let broker = Resource::Broker(Some(NodeId(node.id)));
             while Instant::now() < until {
@@ -102,7 +102,7 @@ impl Victim {
     /// Makes reads of a few of the victim's files fail.
     pub(super) fn fail_reads(&self, testbed: &mut Testbed) -> Result<String, Error> {
         let (victim, data) = self.locate(testbed);
-        let files = corrupt::uncached_files(&data, &mut testbed.rng)?;
+        let files = corrupt::pick_and_uncache_files(&data, &mut testbed.rng)?;
         let times = 1 << testbed.rng.below(6);
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         if let Some(disk) = testbed.test_cluster.disk(victim) {
@@ -275,7 +275,7 @@ impl Victim {
         let stop = self.copy_data(testbed).await?;
         let copy = testbed.test_cluster.copy_folder(victim);
         sleep(testbed.plan.interval).await;
-        if !testbed.outage().await? {
+        if !testbed.crash_all_once_in_sync().await? {
             return Ok(None);
         }
         rollback::replace(&data, &copy)?;

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a row holds at most one bar for every two pixels, so a chart's size is bounded.
 
-use super::SHORT_RUN_S;
+use super::SHORT_RUN_SECONDS_MAX;
 use super::timeline::{Ack, InjectedFault, Lane, Span, Timeline, seconds};
 use super::words::{clipped, count, counted};
 use crate::check::CheckResults;
@@ -147,7 +147,7 @@ impl<'a> Chart<'a> {
 
     /// Draws faults in as few rows as keep them and their labels apart.
     fn draw_faults(&mut self, belongs_to_lane: impl Fn(&InjectedFault) -> bool) {
-        let has_all_labels = self.window.length_s() <= SHORT_RUN_S;
+        let has_all_labels = self.window.length_s() <= SHORT_RUN_SECONDS_MAX;
         let mut rows: Vec<(f64, Vec<Bar>)> = Vec::new();
         for fault in self.timeline.faults_in(self.window).filter(|fault| belongs_to_lane(fault)) {
             let x = self.x_at(fault.span.from_s);
@@ -291,7 +291,11 @@ impl<'a> Chart<'a> {
     }
 
     /// Draws a line that has a gap wherever a height is missing, and returns its path.
-    fn draw_curve(&mut self, class: &str, points: impl Iterator<Item = (f64, Option<f64>)>) -> String {
+    fn draw_curve(
+        &mut self,
+        class: &str,
+        points: impl Iterator<Item = (f64, Option<f64>)>,
+    ) -> String {
         let mut path = String::new();
         let mut is_joined = false;
         for (x, height) in points {

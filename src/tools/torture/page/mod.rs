@@ -33,12 +33,12 @@ const STYLE: &str = include_str!("page.css");
 const LOGO: &str = include_str!("logo.svg");
 
 /// A run of up to this many seconds fits one chart with all its labels.
-const SHORT_RUN_S: f64 = 150.0;
+const SHORT_RUN_SECONDS_MAX: f64 = 150.0;
 
 /// A longer run is also drawn in parts, whose length is a multiple of this many seconds.
 const CHART_PART_SECONDS: f64 = 120.0;
 /// The most parts in which a run is drawn.
-const PARTS_MAX: f64 = 15.0;
+const CHART_PARTS_MAX: f64 = 15.0;
 
 /// How many caveats are listed. A caveat is a reason why the run is inconclusive.
 const CAVEATS_SHOWN: usize = 10;
@@ -217,8 +217,9 @@ fn details_element(summary: &str, body: &str) -> String {
 fn charts(timeline: &Timeline, results: &CheckResults) -> String {
     let whole = Span { from_s: 0.0, to_s: timeline.end_s };
     let mut html = Chart::draw(timeline, results, whole);
-    if timeline.end_s > SHORT_RUN_S {
-        let part_s = (timeline.end_s / PARTS_MAX / CHART_PART_SECONDS).ceil() * CHART_PART_SECONDS;
+    if timeline.end_s > SHORT_RUN_SECONDS_MAX {
+        let part_s =
+            (timeline.end_s / CHART_PARTS_MAX / CHART_PART_SECONDS).ceil() * CHART_PART_SECONDS;
         for number in 0..(timeline.end_s / part_s).ceil() as u32 {
             let from_s = f64::from(number) * part_s;
             let part = Span { from_s, to_s: from_s + part_s };
@@ -258,7 +259,7 @@ fn faults(timeline: &Timeline) -> String {
         html +=
             &format!("<footer>These are the first {FAULTS_SHOWN}. The history has all.</footer>");
     }
-    if timeline.end_s > SHORT_RUN_S {
+    if timeline.end_s > SHORT_RUN_SECONDS_MAX {
         html = details_element(&format!("{all}, in order"), &html);
     }
     card("Faults", "", &html)

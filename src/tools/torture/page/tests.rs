@@ -204,7 +204,7 @@ fn the_page_of_a_long_run_stays_small() {
         }
         history.fault(hours * 3_600, DOWN, &"long ".repeat(100_000), true);
         let page = history.page();
-        assert!(page.matches("class=\"timeline\"").count() <= 1 + PARTS_MAX as usize);
+        assert!(page.matches("class=\"timeline\"").count() <= 1 + CHART_PARTS_MAX as usize);
         page.len()
     };
     assert!(size(1) < 400_000, "{}", size(1));

@@ -168,7 +168,9 @@ impl<'a> TimelineBuilder<'a> {
         let second = seconds(op.time_ns);
         match &op.action {
             Action::Fault(fault) if is_cluster_action(fault) => self.add_fault(second, fault),
-            Action::Fault(_) => Note::of(op).into_iter().for_each(|note| self.add_note(second, note)),
+            Action::Fault(_) => {
+                Note::of(op).into_iter().for_each(|note| self.add_note(second, note))
+            }
             Action::Steps(_) | Action::Txn(_) if op.kind == Kind::Invoke => {
                 self.invoked_s.insert(op.process, second);
             }

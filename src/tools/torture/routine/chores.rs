@@ -3,7 +3,7 @@
 //! applications one by one.
 //!
 //! A node's *number* is its place in the test cluster, which decides its address, and its *id* is
-//! its node id. `expect_service` declares whether clients may see an outage from then on.
+//! its node id. `probe_during_fault` declares whether clients may see an outage from then on.
 
 use super::{Operator, Service, StopReason};
 use crate::random_choice::remove_random;
@@ -94,9 +94,9 @@ impl Operator<'_> {
         let pause = Duration::from_millis(self.rng.below(1_000));
         // Not every chore redeploys the applications, so that long-lived clients are tested too.
         let deploys = self.rng.chance(60);
-        let deploy = async |applications: &mut Applications| {
+        let redeploy = async |applications: &mut Applications| {
             if deploys {
-                applications.deploy(pause).await;
+                applications.redeploy(pause).await;
             }
         };
         // The chores that return here skip the concurrent deployment. In particular, nothing may
@@ -119,12 +119,12 @@ impl Operator<'_> {
             Chore::Moves => self.move_replicas().boxed_local(),
             Chore::Configs => self.change_configs().boxed_local(),
         };
-        let (result, ()) = tokio::join!(work, deploy(applications));
+        let (result, ()) = tokio::join!(work, redeploy(applications));
         result
     }
 
     /// The numbers of all nodes, in a random order.
-    pub(super) fn shuffled(&mut self) -> Vec<usize> {
+    pub(super) fn shuffled_node_numbers(&mut self) -> Vec<usize> {
         let mut numbers = self.test_cluster.numbers();
         (0..numbers.len()).map(|_| remove_random(&mut numbers, &mut self.rng)).collect()
     }
@@ -139,7 +139,7 @@ impl Operator<'_> {
 
     /// The ids of `count` random nodes, as `--to` takes them.
     pub(super) fn random_ids(&mut self, count: usize) -> String {
-        let numbers = self.shuffled().into_iter().take(count);
+        let numbers = self.shuffled_node_numbers().into_iter().take(count);
         numbers.map(|number| self.id(number).to_string()).collect::<Vec<_>>().join(",")
     }
 
@@ -150,7 +150,7 @@ impl Operator<'_> {
     }
 
     async fn restart_in_turn(&mut self) -> Result<(), StopReason> {
-        for number in self.shuffled() {
+        for number in self.shuffled_node_numbers() {
             self.stop(&[number]).await?;
             self.start(&[number]).await?;
             self.test_cluster.all_ready().await?;
@@ -164,17 +164,17 @@ impl Operator<'_> {
         chore: Chore,
         applications: &mut Applications,
     ) -> Result<(), StopReason> {
-        self.expect_service(Service::None);
+        self.probe_during_fault(Service::None);
         if chore == Chore::StopIdle {
             applications.stop().await;
         }
-        let order = self.shuffled();
+        let order = self.shuffled_node_numbers();
         for numbers in order.chunks(if chore == Chore::StopAtOnce { order.len() } else { 1 }) {
             self.stop(numbers).await?;
         }
         // Only one node starts late, because with more a partition could lack a majority of its
         // replicas.
-        let order = self.shuffled();
+        let order = self.shuffled_node_numbers();
         let (late, early) = order.split_at(1);
         for number in early {
             sleep(Duration::from_millis(self.rng.below(1_500))).await;
@@ -188,14 +188,14 @@ impl Operator<'_> {
 
     /// Waits until the majority that has just started serves, and then starts the `late` nodes.
     async fn start_late(&mut self, late: &[usize]) -> Result<(), StopReason> {
-        self.expect_service(Service::Full);
+        self.probe_during_fault(Service::Full);
         self.wait_served().await;
         self.start(late).await?;
         Ok(self.test_cluster.all_ready().await?)
     }
 
     async fn maintain(&mut self) -> Result<(), StopReason> {
-        let order = self.shuffled();
+        let order = self.shuffled_node_numbers();
         let away = order[0];
         let other = order[1];
         let id = self.id(away);
@@ -205,7 +205,7 @@ impl Operator<'_> {
         self.stop(&[away]).await?;
         self.command(&format!("topic delete {topic}")).await?;
         self.wait_served().await;
-        self.expect_service(Service::None);
+        self.probe_during_fault(Service::None);
         self.stop(&[other]).await?;
         self.start(&[other]).await?;
         self.start_late(&[away]).await?;
@@ -213,11 +213,11 @@ impl Operator<'_> {
     }
 
     async fn suspend(&mut self) -> Result<(), StopReason> {
-        self.expect_service(Service::None);
+        self.probe_during_fault(Service::None);
         self.test_cluster.nodes.iter_mut().try_for_each(Node::pause)?;
         sleep(SUSPEND_DURATION).await;
         self.test_cluster.nodes.iter_mut().try_for_each(Node::resume)?;
-        self.expect_service(Service::Full);
+        self.probe_during_fault(Service::Full);
         self.wait_healthy().await
     }
 
@@ -263,7 +263,7 @@ impl Operator<'_> {
     }
 
     async fn shrink(&mut self) -> Result<(), StopReason> {
-        let mut leaving = self.shuffled();
+        let mut leaving = self.shuffled_node_numbers();
         let size = leaving.len();
         // The node that stays must be at one of the clients' bootstrap addresses.
         let stays = leaving.iter().position(|number| *number <= self.world.bootstrap.len());
@@ -314,7 +314,7 @@ impl Operator<'_> {
         self.command("node ca rotate").await?;
         let Some(both_cas) = self.command("node ca show --pem").await? else { return Ok(()) };
         self.world.set_security(self.test_cluster.trust(both_cas.as_bytes())?);
-        applications.deploy(Duration::ZERO).await;
+        applications.redeploy(Duration::ZERO).await;
         self.wait_served().await;
         self.command("node ca rotate --finish").await.map(drop)
     }

@@ -4,7 +4,7 @@
 //! This is part of a routine torture run, which performs maintenance tasks (chores). A pair is a
 //! combination of a replication factor and a minimum ISR, and the run has one topic for each pair.
 
-use super::{HEALTHY_MAX, Operator, POLL_EVERY, StopReason};
+use super::{HEALTHY_WAIT_MAX, Operator, POLL_EVERY, StopReason};
 use crate::check::routine::Event;
 use crate::workload::pairs::PairPartition;
 use crate::workload::{REPLICAS, retry_until};
@@ -67,7 +67,7 @@ impl Operator<'_> {
     /// Raises the replication factor of each topic that has no pair. They are altered one by one,
     /// because `--all` would give every topic an explicit factor.
     pub(super) async fn raise_other_factors(&mut self) -> Result<(), StopReason> {
-        let until = Instant::now() + HEALTHY_MAX;
+        let until = Instant::now() + HEALTHY_WAIT_MAX;
         let topics = retry_until(until, POLL_EVERY, || self.world.other_topics()).await;
         for topic in topics.map_err(|error| StopReason::Unhealthy(error.to_string()))? {
             self.command(&format!("topic alter {topic} --replication-factor {REPLICAS}")).await?;

@@ -20,7 +20,7 @@ const SLOW_MAX: Duration = Duration::from_secs(25);
 impl Operator<'_> {
     /// Slows followers, does the chore, and waits until the slowdown ends.
     pub(super) async fn work_with_lag(&mut self, chore: Chore) -> Result<(), StopReason> {
-        let order = self.shuffled();
+        let order = self.shuffled_node_numbers();
         let id = self.id(order[0]);
         let topic = self.world.topics().remove(0);
         if chore == Chore::LaggingElect {
@@ -45,7 +45,7 @@ impl Operator<'_> {
             _ => {
                 // No writes are required during the restart, because a stopping leader acknowledges
                 // only what is committed, even with `acks=1`.
-                self.expect_service(Service::None);
+                self.probe_during_fault(Service::None);
                 self.stop(&order[..1]).await?;
                 self.start(&order[..1]).await?;
                 self.test_cluster.all_ready().await?;
@@ -59,7 +59,7 @@ impl Operator<'_> {
     async fn wait_for_slowdown_end(&mut self, until: Instant) {
         sleep_until(until.into()).await;
         if self.service != Service::Full {
-            self.expect_service(Service::Full);
+            self.probe_during_fault(Service::Full);
         }
     }
 
@@ -68,7 +68,7 @@ impl Operator<'_> {
     async fn slow_down(&mut self, numbers: &[usize]) -> Result<Instant, StopReason> {
         let lag = self.routine.follower_lag;
         (self.progress)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
-        self.expect_service(Service::Appends);
+        self.probe_during_fault(Service::Appends);
         let latest = Instant::now() + SLOW_MAX;
         self.slow_until(numbers, latest)?;
         burst(&self.world, u64::from(BYTES_PER_SECOND) * lag.as_secs()).await;

@@ -39,7 +39,7 @@ use watch::{Health, Logs};
 use write_availability::WriteAvailability;
 
 /// How long the cluster may take to be healthy after a step.
-const HEALTHY_MAX: Duration = Duration::from_secs(120);
+const HEALTHY_WAIT_MAX: Duration = Duration::from_secs(120);
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
@@ -148,7 +148,7 @@ impl<'a> Operator<'a> {
             result = self.perform_chores(&mut applications, until, stop) => result,
             never = monitor.sample() => match never {},
         };
-        self.expect_service(Service::None);
+        self.probe_during_fault(Service::None);
         applications.stop().await;
         self.logs.read(&self.world)?;
         match result {
@@ -170,7 +170,7 @@ impl<'a> Operator<'a> {
     ) -> Result<(), StopReason> {
         self.wait_healthy().await?;
         applications.start();
-        self.expect_service(Service::Full);
+        self.probe_during_fault(Service::Full);
         self.settle().await?;
         self.expect_factors(self.test_cluster.nodes.len()).await?;
         let mut undrawn = Vec::new();
@@ -205,10 +205,13 @@ impl<'a> Operator<'a> {
 
     /// Records which service the cluster must provide from now on, so that the checker counts its
     /// stalls.
-    fn expect_service(&mut self, service: Service) {
+    fn probe_during_fault(&mut self, service: Service) {
         self.service = service;
         self.world.observe(&match service {
-            Service::Full => Event::Open { keys: self.application_key_count(), stall_ms_max: self.stall_ms_max() },
+            Service::Full => Event::Open {
+                keys: self.application_key_count(),
+                stall_ms_max: self.stall_ms_max(),
+            },
             Service::None | Service::Appends => Event::Closed,
         });
         self.record_required_keys();
@@ -252,7 +255,8 @@ impl<'a> Operator<'a> {
         let from = recorder.with_ops(<[Op]>::len);
         let required_keys = self.required_keys();
         let is_served = |ops: &[Op]| {
-            are_all_flows_served(ops, self.application_key_count()) && are_all_keys_written(ops, &required_keys)
+            are_all_flows_served(ops, self.application_key_count())
+                && are_all_keys_written(ops, &required_keys)
         };
         while begun.elapsed() <= self.routine.stall_max + REBALANCE_MAX
             && !recorder.with_ops(|ops| is_served(&ops[from..]))
@@ -271,7 +275,7 @@ impl<'a> Operator<'a> {
                 Ok(_) => return Ok(()),
                 Err(why) => why,
             };
-            if begun.elapsed() > HEALTHY_MAX {
+            if begun.elapsed() > HEALTHY_WAIT_MAX {
                 return Err(StopReason::Unhealthy(why));
             }
             sleep(POLL_EVERY).await;
@@ -377,7 +381,7 @@ impl<'a> Operator<'a> {
     /// The replicas' node ids for each partition of the topics that test other replication factors
     /// and minimum ISRs.
     async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, StopReason> {
-        let until = Instant::now() + HEALTHY_MAX;
+        let until = Instant::now() + HEALTHY_WAIT_MAX;
         let replicas = retry_until(until, POLL_EVERY, || self.world.pair_replicas()).await;
         replicas.map_err(|error| StopReason::Unhealthy(error.to_string()))
     }

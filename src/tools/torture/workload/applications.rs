@@ -121,7 +121,7 @@ impl Applications {
     }
 
     /// Replaces one instance after the other, each after a pause.
-    pub(crate) async fn deploy(&mut self, pause: Duration) {
+    pub(crate) async fn redeploy(&mut self, pause: Duration) {
         for _ in 0..self.instances.len() {
             sleep(pause).await;
             if let Some(role) = self.stop_oldest().await {

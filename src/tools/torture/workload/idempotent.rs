@@ -154,7 +154,8 @@ impl Client {
         // The first batch never has a gap, because a partition that does not know the producer
         // accepts any first sequence.
         let has_gap = known.is_some() && self.rng.chance(GAPS_PERCENT);
-        let sequence = known.unwrap_or_default().wrapping_add(if has_gap { SEQUENCE_GAP } else { 0 });
+        let sequence =
+            known.unwrap_or_default().wrapping_add(if has_gap { SEQUENCE_GAP } else { 0 });
         let mut batch = BatchBuilder::new(Compression::None);
         batch.set_producer(self.producer.0, self.producer.1, Sequence(sequence));
         let mut steps = Vec::new();

@@ -241,8 +241,11 @@ impl Probe {
             served: 0,
         };
         world.recorder.with_ops(|ops| probe.update_acknowledged_ends(ops));
-        probe.positions =
-            probe.acknowledged_ends.iter().map(|(key, end)| (*key, (end - 20).max(0))).collect_tree();
+        probe.positions = probe
+            .acknowledged_ends
+            .iter()
+            .map(|(key, end)| (*key, (end - 20).max(0)))
+            .collect_tree();
         assign(world, probe.process, world.keys());
         probe
     }

@@ -321,7 +321,7 @@ impl Producer {
             return None;
         }
         world.count(Rare::OffsetInTransaction);
-        world.model.borrow_mut().offset_outcome(id, Outcome::Acknowledged(world.now()));
+        world.model.borrow_mut().set_offset_commit_outcome(id, Outcome::Acknowledged(world.now()));
         Some(Written::Acknowledged)
     }
 }
@@ -351,7 +351,7 @@ fn draw_commit(
     let (partition, offset) = (world.named(partition_id), id as i64);
     let commit =
         Commit { group: group.to_owned(), partition, offset, transaction, sent: world.now() };
-    world.model.borrow_mut().offset_sent(id, commit);
+    world.model.borrow_mut().offset_commit_sent(id, commit);
     let row = OffsetCommitPartition {
         partition_index: partition_id.index,
         committed_offset: Offset(offset),
@@ -404,7 +404,7 @@ async fn commit_once(world: &World, partition_id: SimPartitionId) {
     if code_of(&response) == ErrorCode::None {
         world.count(Rare::OffsetCommitted);
         world.committed_ms.borrow_mut().insert((group, partition_id), sent_ms);
-        world.model.borrow_mut().offset_outcome(id, Outcome::Acknowledged(world.now()));
+        world.model.borrow_mut().set_offset_commit_outcome(id, Outcome::Acknowledged(world.now()));
     }
 }
 

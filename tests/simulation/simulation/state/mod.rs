@@ -394,7 +394,7 @@ impl Sim {
         let (now_ms, has_lease) = (self.now_ms, self.has_lease(id));
         let Some(process) = &mut self.node_mut(id).process else { return };
         let finished = process.run(now_ms, has_lease);
-        let calls = process.server.services.peer_calls();
+        let calls = process.server.services.take_peer_calls();
         let advances = self.world().advances.take();
         if self.node(id).is_dark() {
             return;

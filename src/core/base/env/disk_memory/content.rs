@@ -48,7 +48,7 @@ impl Content {
     }
 
     /// Simulates a failed sync: the pages count as clean from now on, but are not durable.
-    pub(super) fn sync_failed(&mut self) {
+    pub(super) fn simulate_failed_sync(&mut self) {
         self.unsynced.clear();
     }
 

@@ -153,8 +153,8 @@ impl MemoryDisk {
 
     /// The ranges that were passed to [`DiskFile::release_pages`], in the order of the calls.
     #[must_use]
-    pub fn released(&self) -> Vec<Range<u64>> {
-        self.state().released.clone()
+    pub fn released_ranges(&self) -> Vec<Range<u64>> {
+        self.state().released_ranges.clone()
     }
 
     /// The ranges that were passed to [`DiskFile::preallocate`], in the order of the calls.
@@ -242,8 +242,10 @@ impl DiskFile for MemoryFile {
     fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         let mut state = self.disk.0.lock();
         let end = position.saturating_add(buffer.len() as u64);
-        let is_released =
-            state.released.iter().any(|evicted| evicted.start < end && position < evicted.end);
+        let is_released = state
+            .released_ranges
+            .iter()
+            .any(|evicted| evicted.start < end && position < evicted.end);
         if is_released || state.boot != self.boot {
             return None;
         }
@@ -259,7 +261,7 @@ impl DiskFile for MemoryFile {
     }
 
     fn has_name(&self) -> io::Result<bool> {
-        Ok(self.state()?.linked().contains(&self.inode))
+        Ok(self.state()?.linked_inodes().contains(&self.inode))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
@@ -283,7 +285,7 @@ impl DiskFile for MemoryFile {
 
     fn release_pages(&self, bytes: Range<u64>) {
         if let Ok(mut state) = self.state() {
-            state.released.push(bytes);
+            state.released_ranges.push(bytes);
         }
     }
 

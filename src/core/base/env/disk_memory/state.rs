@@ -126,7 +126,7 @@ pub(super) struct State {
     /// The ranges that `write_direct_at` wrote.
     pub(super) direct_writes: Vec<Range<u64>>,
     /// The ranges that `release_pages` was called with.
-    pub(super) released: Vec<Range<u64>>,
+    pub(super) released_ranges: Vec<Range<u64>>,
 }
 
 impl Default for State {
@@ -146,7 +146,7 @@ impl Default for State {
             preallocate: Vec::new(),
             reserved: BTreeMap::new(),
             direct_writes: Vec::new(),
-            released: Vec::new(),
+            released_ranges: Vec::new(),
         }
     }
 }
@@ -425,19 +425,19 @@ impl State {
     }
 
     /// The inodes of the files that have a name in some directory.
-    pub(super) fn linked(&self) -> BTreeSet<u64> {
-        let mut linked = BTreeSet::new();
+    pub(super) fn linked_inodes(&self) -> BTreeSet<u64> {
+        let mut linked_inodes = BTreeSet::new();
         for dir in self.dirs.values() {
-            linked.extend(dir.current.values().filter_map(|entry| match entry {
+            linked_inodes.extend(dir.current.values().filter_map(|entry| match entry {
                 Entry::File(inode) => Some(*inode),
                 Entry::Dir(_) => None,
             }));
         }
-        linked
+        linked_inodes
     }
 
     fn used_bytes(&self) -> u64 {
-        self.linked().iter().map(|inode| self.allocated_bytes(*inode)).sum()
+        self.linked_inodes().iter().map(|inode| self.allocated_bytes(*inode)).sum()
     }
 
     fn allocated_bytes(&self, inode: u64) -> u64 {
@@ -550,7 +550,7 @@ impl State {
             FaultOutcome::Proceed => Ok(()),
             FaultOutcome::PowerCut => Err(power_cut_error()),
             FaultOutcome::Fail(error) => {
-                self.inode(inode).sync_failed();
+                self.inode(inode).simulate_failed_sync();
                 Err(error)
             }
         }

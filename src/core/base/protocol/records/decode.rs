@@ -126,7 +126,10 @@ impl FieldReader<'_> {
         }
         let mut headers = Vec::with_capacity(count);
         for _ in 0..count {
-            headers.push(Header { key: self.read_nullable_bytes()?.ok_or(NULL_HEADER)?, value: self.read_nullable_bytes()? });
+            headers.push(Header {
+                key: self.read_nullable_bytes()?.ok_or(NULL_HEADER)?,
+                value: self.read_nullable_bytes()?,
+            });
         }
         Ok(Record { offset_delta, timestamp_delta, key, value, headers })
     }

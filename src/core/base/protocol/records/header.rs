@@ -331,7 +331,7 @@ impl BatchHeader {
     /// When a node wrote this batch with an idempotency key, whatever its records' timestamps are.
     /// `None` if compaction has replaced that time with a delete horizon.
     #[must_use]
-    pub fn key_time(&self) -> Option<TimestampMs> {
+    pub fn idempotency_key_time(&self) -> Option<TimestampMs> {
         let time = match self.timestamp_kind() {
             TimestampKind::LogAppendTime => self.max_timestamp,
             TimestampKind::CreateTime if self.has_delete_horizon() => return None,

@@ -129,7 +129,11 @@ fn legacy_blocks_if_partial_end_mark(frame: &[u8]) -> Option<&[u8]> {
 
 /// Follows the blocks from `at` on, and returns the frame up to the last one if no end mark
 /// follows. A block that is cut off is left for the decoder to refuse.
-fn walk_blocks_to_missing_end_mark(frame: &[u8], mut at: usize, checksum_bytes: usize) -> Option<&[u8]> {
+fn walk_blocks_to_missing_end_mark(
+    frame: &[u8],
+    mut at: usize,
+    checksum_bytes: usize,
+) -> Option<&[u8]> {
     loop {
         match frame.get(at..)?.first_chunk().map(|length| u32::from_le_bytes(*length)) {
             None | Some(UNCOMPRESSED) => return Some(&frame[..at]),

@@ -188,7 +188,8 @@ impl Succession {
 
     /// Gives up the role if a voter can take it. Returns whether another node has it now.
     pub(crate) async fn transfer_leadership(&self, criteria: SuccessorCriteria) -> bool {
-        let Ok(_membership_guard) = timeout(CALL_TIMEOUT, self.proposer.membership_lock.lock()).await
+        let Ok(_membership_guard) =
+            timeout(CALL_TIMEOUT, self.proposer.membership_lock.lock()).await
         else {
             return false;
         };

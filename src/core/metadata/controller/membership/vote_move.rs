@@ -97,7 +97,7 @@ pub(crate) fn plan(view: &View, from: u64, to: u64) -> Result<BTreeSet<u64>, Mov
 fn would_be_reverted(view: &View, voters: &BTreeSet<u64>, from: u64, to: u64) -> bool {
     view.rack(from) != view.rack(to)
         && view.votes_in_rack(voters, to) >= view.votes_in_rack(voters, from)
-        && view.uneven_pair(&with_vote_moved(voters, from, to)).is_some()
+        && view.vote_move_to_balance_racks(&with_vote_moved(voters, from, to)).is_some()
         && !Mutant::MoveCrowdsRack.is_active()
 }
 

@@ -40,7 +40,9 @@ impl Rebalancer {
                 continue;
             }
             let image = self.proposer.publisher.image();
-            if let Some(change) = healer.tick(now_ms(), image.state(), self.static_node_timeout_ms()) {
+            if let Some(change) =
+                healer.tick(now_ms(), image.state(), self.static_node_timeout_ms())
+            {
                 self.commit_healing(change).await;
             }
             let image = self.proposer.publisher.image();
@@ -50,9 +52,13 @@ impl Rebalancer {
             sizes.take_if(|(collected_at, _)| collected_at.elapsed() >= SIZES_AGE_MAX);
             if !skips_search {
                 last_search = Some((RunningInstant::now(), image.applied_count()));
-                // `note_failed` advances the timers of offline replicas.
-                healer.note_failed(now_ms(), image.state(), self.static_node_timeout_ms());
-                let setting = self.auto_setting(image.state());
+                // `update_offline_replica_timers` advances the timers of offline replicas.
+                healer.update_offline_replica_timers(
+                    now_ms(),
+                    image.state(),
+                    self.static_node_timeout_ms(),
+                );
+                let setting = self.auto_enable_setting(image.state());
                 let image = self.proposer.publisher.image();
                 let scan_racks = move || {
                     healer.note_racks(
@@ -149,7 +155,7 @@ impl Rebalancer {
             }
         }
         (status.down, status.disks) = (down, disks);
-        status.racks = healer.shared_racks();
+        status.racks = healer.rack_repair_progress();
     }
 
     /// Whether a node that stays down is replaced. No node is replaced until this node's settings

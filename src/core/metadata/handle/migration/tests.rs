@@ -116,12 +116,13 @@ async fn a_power_cut_at_each_write_of_the_migration_ends_in_the_same_state() {
 #[test]
 fn the_refusal_to_lower_the_version_names_it_in_both_releases() {
     let of_previous_release = "metadata version 10 is final and cannot be lowered";
-    assert_eq!(version_in(of_previous_release), Some(MetadataVersion(10)));
-    assert_eq!(version_in("the cluster is at metadata version 1 already"), None);
+    assert_eq!(parse_version_from_refusal(of_previous_release), Some(MetadataVersion(10)));
+    assert_eq!(parse_version_from_refusal("the cluster is at metadata version 1 already"), None);
 
     let mut state = State::default();
     let founding = Command::UpdateFeatures(features::finalize(MetadataVersion::PREVIOUS));
     apply(&mut state, 0, founding, &mut Delta::default());
-    let refusal = features::check_upgrade(&state, &lowering()).expect_err("it is never lowered");
-    assert_eq!(version_in(&refusal.message), Some(MetadataVersion::PREVIOUS));
+    let refusal =
+        features::check_upgrade(&state, &lowering_request()).expect_err("it is never lowered");
+    assert_eq!(parse_version_from_refusal(&refusal.message), Some(MetadataVersion::PREVIOUS));
 }

@@ -81,7 +81,7 @@ pub struct Comparison {
     pub unknown: BTreeMap<TopicId, String>,
     /// The topics whose heads cannot be adopted, because the topic is not tiered in this cluster or
     /// has too few partitions.
-    pub unfit: BTreeMap<TopicId, String>,
+    pub unadoptable: BTreeMap<TopicId, String>,
 }
 
 impl Comparison {
@@ -104,7 +104,7 @@ impl Comparison {
                 Some(topic)
                     if topic.partition(index).is_none() || !tier::is_tiered(state, &topic.name) =>
                 {
-                    comparison.unfit.insert(id, head_topic.name);
+                    comparison.unadoptable.insert(id, head_topic.name);
                 }
                 Some(topic) => {
                     let name = &topic.name;

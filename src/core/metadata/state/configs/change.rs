@@ -49,7 +49,7 @@ pub(in crate::state) fn alter(
             ))
         } else {
             validate_alteration(state, resource, &alteration.change).and_then(|configs| {
-                effects::check_caching(state, resource, &configs).map(|()| configs)
+                effects::check_write_caching_change(state, resource, &configs).map(|()| configs)
             })
         };
         results.push(outcome.map(|configs| {
@@ -80,7 +80,7 @@ pub(in crate::state) fn set(
         if state.configs(resource).unwrap_or(&ConfigMap::new()) != before {
             return Err(conflict(&resource.to_string()));
         }
-        effects::check_caching(state, resource, after)?;
+        effects::check_write_caching_change(state, resource, after)?;
         store(state, resource, after.clone(), delta);
         Ok(())
     };
@@ -136,7 +136,7 @@ pub(in crate::state) fn changed(
     // An upgrade may store a config to preserve an earlier default. Once a change names that
     // config, it counts as set by the user.
     migration::note_chosen(&mut base, change);
-    let next = merged(&base, change, |name| find_setting(resource, name))?;
+    let next = apply_change_unchecked(&base, change, |name| find_setting(resource, name))?;
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
@@ -189,7 +189,7 @@ fn check_stays_compacted(
 }
 
 /// The configs after a change, with their values still unchecked.
-pub(super) fn merged(
+pub(super) fn apply_change_unchecked(
     current: &ConfigMap,
     change: &ConfigChange,
     definition: impl Fn(&str) -> Result<&'static Setting, Refusal>,
@@ -201,7 +201,7 @@ pub(super) fn merged(
         // not see them or have not set them, so their request does not repeat them.
         ConfigChange::Replace(_) => {
             let hidden = current.iter().filter(|(name, _)| {
-                defaults::is_published(name)
+                defaults::is_hidden_config(name)
                     || HIDDEN_CONFIGS.contains(&name.as_str())
                     || migration::outlasts_replacement(current, name)
             });
@@ -414,7 +414,11 @@ mod tests {
         };
         let hidden = ["purlin.restored.from", "purlin.former.partitions", "purlin.former.ends"];
         let current = configs(&[hidden[0], hidden[1], hidden[2], "retention.ms"]);
-        let next = merged(&current, &ConfigChange::Replace(Vec::new()), |_| unreachable!());
+        let next = apply_change_unchecked(
+            &current,
+            &ConfigChange::Replace(Vec::new()),
+            |_| unreachable!(),
+        );
         assert_eq!(next, Ok(configs(&hidden)));
     }
 }

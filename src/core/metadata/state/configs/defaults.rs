@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// Whether a broker config is hidden from clients.
-pub(crate) fn is_published(name: &str) -> bool {
+pub(crate) fn is_hidden_config(name: &str) -> bool {
     purlin_settings::broker(name).is_some_and(|setting| setting.listed == Visibility::Never)
 }
 
@@ -115,7 +115,8 @@ fn compared_keys() -> impl Iterator<Item = &'static str> {
 
 /// Encodes those of a node's static settings that are compared, as `KEY=VALUE;…`.
 fn encode(statics: &StaticConfigs) -> String {
-    let given = compared_keys().filter_map(|key| Some(format!("{key}={}", statics.0.get(key)?.trim())));
+    let given =
+        compared_keys().filter_map(|key| Some(format!("{key}={}", statics.0.get(key)?.trim())));
     given.collect::<Vec<_>>().join(";")
 }
 
@@ -215,7 +216,8 @@ fn retainable_settings() -> impl Iterator<Item = &'static ComparedSetting> {
 /// records that it is meant to keep.
 pub(super) fn check_retained(text: &str) -> Result<(), String> {
     let is_valid = |(name, value): (&str, &str)| {
-        retainable_settings().any(|compared| compared.name == name && compared.normalised(value) == value)
+        retainable_settings()
+            .any(|compared| compared.name == name && compared.normalised(value) == value)
     };
     match text.split(';').find(|pair| !pair.split_once('=').is_some_and(is_valid)) {
         Some(pair) => Err(format!(
@@ -228,19 +230,19 @@ pub(super) fn check_retained(text: &str) -> Result<(), String> {
 /// Returns the command that keeps the current defaults in force after nodes are removed, or `None`
 /// if the removal does not change them. `before` and `after` are the states around the removal.
 pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
-    let kept = kept_by_removal(before, after);
+    let kept = configs_to_set_after_removal(before, after);
     let values = kept.iter().map(|(name, value)| (*name, Some(value.as_str())));
     (!kept.is_empty()).then(|| alter(ConfigResource::BrokerDefault, values.collect()))
 }
 
 /// The cluster-wide configs to set so that the defaults in force stay the same, when a removal of
 /// nodes turns `before` into `after`.
-pub(in crate::state) fn kept_by_removal(
+pub(in crate::state) fn configs_to_set_after_removal(
     before: &State,
     after: &State,
 ) -> Vec<(&'static str, String)> {
     let values = |state| {
-        in_cluster(state, &ConfigMap::new(), |layers| {
+        with_cluster_wide_layers(state, &ConfigMap::new(), |layers| {
             Vec::from_iter(retainable_settings().map(|compared| compared.value_in(layers)))
         })
     };
@@ -317,7 +319,7 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
 
 /// The dynamic configs of `node`, overlaid with the safest value of each setting on which the nodes
 /// differ. Returns `None` if all agree.
-pub(crate) fn broker_layer(
+pub(crate) fn safest_broker_layer(
     state: &State,
     node: NodeId,
     statics: &StaticConfigs,
@@ -335,16 +337,17 @@ pub(crate) fn broker_layer(
 
 /// Calls `read` with the topic's configs layered over the defaults that apply in the whole cluster.
 /// The result is the same on every node.
-pub(super) fn in_cluster<T>(
+pub(super) fn with_cluster_wide_layers<T>(
     state: &State,
     topic: &ConfigMap,
     read: impl FnOnce(&ConfigLayers<'_>) -> T,
 ) -> T {
-    let publisher =
-        state.brokers().find_map(|broker| Some((broker.id, decode(published_text(state, broker.id)?))));
+    let publisher = state
+        .brokers()
+        .find_map(|broker| Some((broker.id, decode(published_text(state, broker.id)?))));
     let (node, statics) = publisher.unwrap_or((NodeId(-1), StaticConfigs::default()));
     let node_layers = layers(state, node, &statics);
-    let safest_layer = broker_layer(state, node, &statics);
+    let safest_layer = safest_broker_layer(state, node, &statics);
     read(&ConfigLayers {
         topic: Some(topic),
         broker: safest_layer.as_ref().or(node_layers.broker),
@@ -353,7 +356,7 @@ pub(super) fn in_cluster<T>(
 }
 
 /// The largest value that any node has published for a numeric broker config; 0 if none has.
-pub fn largest(state: &State, key: Key<i64, ReadOnly>) -> i64 {
+pub fn largest_published(state: &State, key: Key<i64, ReadOnly>) -> i64 {
     if Mutant::LocalDefaultsDelete.is_active() {
         return 0;
     }
@@ -401,7 +404,7 @@ mod tests {
     fn defaults_on(state: &State, node: NodeId) -> TopicConfig {
         let statics = decode(published_text(state, node).expect("published"));
         let own = layers(state, node, &statics);
-        let kept = broker_layer(state, node, &statics);
+        let kept = safest_broker_layer(state, node, &statics);
         TopicConfig::effective(&ConfigLayers { broker: kept.as_ref().or(own.broker), ..own })
     }
 
@@ -418,7 +421,7 @@ mod tests {
             assert_eq!(found.compaction_lag_ms_min, 5);
         }
         assert_eq!(
-            largest(&script.state, purlin_settings::broker::OFFSETS_RETENTION_MINUTES),
+            largest_published(&script.state, purlin_settings::broker::OFFSETS_RETENTION_MINUTES),
             10_080
         );
         let own = Mutant::LocalDefaultsDelete.with(|| defaults_on(&script.state, NODES[1]));
@@ -436,7 +439,7 @@ mod tests {
             let given = [&*format!("{name}={value}"), ""];
             let state = cluster(given).state;
             let applied =
-                |at: usize| broker_layer(&state, NODES[at], &decode(given[at])).expect(name);
+                |at: usize| safest_broker_layer(&state, NODES[at], &decode(given[at])).expect(name);
             assert_eq!(applied(0)[*name], applied(1)[*name], "{name}");
             assert_eq!(defaults_on(&state, NODES[0]), defaults_on(&state, NODES[1]), "{name}");
         }
@@ -459,7 +462,7 @@ mod tests {
         );
         assert_eq!(defaults_on(&script.state, NODES[1]).retention_ms, -1);
         assert_eq!(
-            largest(&script.state, purlin_settings::broker::OFFSETS_RETENTION_MINUTES),
+            largest_published(&script.state, purlin_settings::broker::OFFSETS_RETENTION_MINUTES),
             99_999
         );
         assert_eq!(retention(&before, &script.state), None);

@@ -24,7 +24,7 @@ use purlin_base::types::NodeId;
 /// - Once `write.caching` is off, an unclean stop no longer removes a replica from the ELR. A
 ///   replica that is down may have acknowledged records that it never synced, so it leaves the ELR
 ///   now if the partition has a leader. (Where nobody leads the change is refused:
-///   [`check_caching`].) Running replicas sync at once.
+///   [`check_write_caching_change`].) Running replicas sync at once.
 /// - `purlin.drain` moves leaderships away from a node, and so does a [`Condition`], which is a
 ///   problem with the node's storage.
 pub(super) fn apply_to_partitions<'a>(
@@ -71,7 +71,7 @@ pub(super) fn apply_to_partitions<'a>(
 
 /// Refuses to switch `write.caching` off while a partition has no leader. Which of its replicas
 /// hold every record is known only when they return and report whether they stopped cleanly.
-pub(super) fn check_caching(
+pub(super) fn check_write_caching_change(
     state: &State,
     resource: &ConfigResource,
     configs: &ConfigMap,

@@ -35,7 +35,7 @@ pub struct NamedUpdate {
 
 impl NamedUpdate {
     /// Whether the update gives configs to a resource that had none.
-    pub fn is_first(&self) -> bool {
+    pub fn creates_resource(&self) -> bool {
         self.before.is_empty() && !self.after.is_empty()
     }
 
@@ -81,7 +81,7 @@ pub fn validate(
     }
     let unknown = |name: &str| format!("{resource} has no config named {name:?}");
     let before = state.named_configs(resource).cloned().unwrap_or_default();
-    let mut after = change::merged(&before, change, |name| {
+    let mut after = change::apply_change_unchecked(&before, change, |name| {
         resource.definition(name).ok_or_else(|| invalid_config(unknown(name)))
     })?;
     // The stored author is removed for the checks below, and restored afterwards. An author that

@@ -87,8 +87,8 @@ fn changes_defaults(current: &ConfigMap, next: &ConfigMap) -> bool {
 /// The ways in which a topic would lose records if the state and the topic's configs changed from
 /// `before` to `after`.
 fn destructive_losses(before: (&State, &ConfigMap), after: (&State, &ConfigMap)) -> Vec<Loss> {
-    defaults::in_cluster(before.0, before.1, |old| {
-        defaults::in_cluster(after.0, after.1, |new| {
+    defaults::with_cluster_wide_layers(before.0, before.1, |old| {
+        defaults::with_cluster_wide_layers(after.0, after.1, |new| {
             let old = |name: &str| Some(old.topic_text(purlin_settings::topic(name)?));
             let new = |name: &str| Some(new.topic_text(purlin_settings::topic(name)?));
             let all = losses::between(Values(&old), Values(&new));

@@ -136,7 +136,7 @@ pub(super) fn check(
     {
         return Err(refusal(format!("{ENABLE} needs a later metadata version")));
     }
-    let conflicts = |configs| defaults::in_cluster(state, configs, conflicts);
+    let conflicts = |configs| defaults::with_cluster_wide_layers(state, configs, conflicts);
     let is_restored = [current, next]
         .iter()
         .any(|configs| configs.get(RESTORE_CONFIG).is_some_and(|value| !value.is_empty()));

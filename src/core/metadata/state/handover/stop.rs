@@ -189,7 +189,9 @@ impl StopSequence {
                 _ => self.enter(Stage::Saving, now_ms, StopStep::Save),
             },
             Stage::Saving
-                if !facts.has_saved && facts.state.can_hand_over() && may_wait(LAST_UPLOAD_WAIT_MS) =>
+                if !facts.has_saved
+                    && facts.state.can_hand_over()
+                    && may_wait(LAST_UPLOAD_WAIT_MS) =>
             {
                 StopStep::Wait
             }
@@ -199,10 +201,14 @@ impl StopSequence {
             }
             Stage::RequestingStop if may_wait(self.permission_wait_ms_max) => StopStep::Wait,
             Stage::RequestingStop => self.plan_collection(now_ms, facts, false),
-            Stage::Leaving if facts.state.is_active(self.node) && waited_ms < CONTROLLER_WAIT_MS => {
+            Stage::Leaving
+                if facts.state.is_active(self.node) && waited_ms < CONTROLLER_WAIT_MS =>
+            {
                 StopStep::Wait
             }
-            Stage::Leaving => self.plan_collection(now_ms, facts, !facts.state.is_active(self.node)),
+            Stage::Leaving => {
+                self.plan_collection(now_ms, facts, !facts.state.is_active(self.node))
+            }
         }
     }
 

@@ -62,7 +62,7 @@ fn turned_on(state: &State, own: &[(&str, &str)]) -> Vec<&'static str> {
         ("shedding", disk(REBALANCE_DISK_THRESHOLD_PERCENT.given(&layers)) != disk(Some(-1))),
         ("grace", tier::settings(state, &layers).grace_ms > 0),
         ("soft pins", !topic.is_hard_pinned(PartitionIndex(0))),
-        ("bytes", state.has_confluent_bytes()),
+        ("bytes", state.is_confluent_bytes_enabled()),
     ];
     all.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name).collect()
 }

@@ -639,7 +639,12 @@ impl Topic {
 
 /// Raises the epochs of a linked topic's new partitions, from `first` on. Call it after they were
 /// added.
-pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &mut Delta) {
+pub(crate) fn note_added_partitions(
+    state: &mut State,
+    id: TopicId,
+    first: usize,
+    delta: &mut Delta,
+) {
     let Some(was_deleted) = state.mirrors.link(id).map(|link| link.was_deleted) else { return };
     let mut editor = MirrorEditor { state, delta, name: "" };
     for partition_id in editor.partition_ids(id).into_iter().skip(first) {

@@ -25,7 +25,7 @@ pub(super) mod record;
 mod truncation;
 
 pub use change::{Change, Origin, Return, Step, apply};
-pub(super) use change::{disconnect, note_added, note_deleted};
+pub(super) use change::{disconnect, note_added_partitions, note_deleted};
 pub use notes::{NOTES_MAX, NoteKind, Notes};
 pub use truncation::splits_tier;
 
@@ -226,7 +226,7 @@ impl Link {
     }
 
     /// Whether the source's topic of the same name, which has this id, can be the copied one.
-    pub fn is_copy_of(&self, id: TopicId) -> bool {
+    pub fn may_be_copy_of(&self, id: TopicId) -> bool {
         self.source_id.is_some_and(|source_id| may_be_same_topic(source_id, id))
     }
 

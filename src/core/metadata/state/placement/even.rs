@@ -7,7 +7,7 @@
 
 use super::super::plan::LayoutBroker;
 use super::super::rebalance::planner::{Item, balance_leaders};
-use super::{Candidate, spread};
+use super::{Candidate, spread_over_racks};
 use crate::state::record_format::fingerprint;
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
@@ -76,7 +76,8 @@ impl<'a> EvenPlacement<'a> {
             let jitter = fingerprint(&load.seed.to_le_bytes(), &load.replicas.to_le_bytes());
             (load.replicas, mean, jitter)
         });
-        let mut chosen = spread(self.loads.iter().map(|load| load.candidate).collect(), count);
+        let mut chosen =
+            spread_over_racks(self.loads.iter().map(|load| load.candidate).collect(), count);
         let holders = self.loads.iter().filter(|load| chosen.contains(&load.candidate.id));
         let leader = holders.min_by_key(|load| load.leaders).map(|load| load.candidate.id);
         chosen.sort_by_key(|id| Some(*id) != leader);

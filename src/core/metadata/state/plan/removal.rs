@@ -8,7 +8,7 @@
 
 use super::super::command::Reassignment;
 use super::super::response::{Refusal, RefusalKind};
-use super::{ClusterLoad, Layout, LayoutBroker, LayoutPartition, rank};
+use super::{ClusterLoad, Layout, LayoutBroker, LayoutPartition, placement_rank};
 use purlin_admin_api::rebalance::DiskWeight;
 use purlin_base::ordered::Tree;
 use purlin_base::types::NodeId;
@@ -111,7 +111,9 @@ fn target(
     }
     let remaining: Vec<NodeId> = replicas.iter().copied().filter(|id| *id != leaving.id).collect();
     let free = layout.brokers.iter().filter(|broker| !replicas.contains(&broker.id));
-    if let Some(best) = free.min_by_key(|broker| rank(broker, topic, &remaining, layout, load)) {
+    if let Some(best) =
+        free.min_by_key(|broker| placement_rank(broker, topic, &remaining, layout, load))
+    {
         if !best.active || best.draining {
             return Err(RemovalBlocker::Unavailable(best.id, topic.clone()));
         }

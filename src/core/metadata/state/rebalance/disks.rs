@@ -51,7 +51,7 @@ impl Disk {
             sheds: threshold.map_or(state.healing.on_by_default, |percent| percent >= 0),
             crowded: false,
         };
-        disk.crowded = used_bytes > disk.percent_bytes(disk.threshold_percent)
+        disk.crowded = used_bytes > disk.bytes_at_percent(disk.threshold_percent)
             || (state.healing.is_crowded(id) && used_bytes > disk.low_watermark_bytes());
         disk
     }
@@ -70,19 +70,19 @@ impl Disk {
         self.total_bytes.saturating_sub(self.available_bytes)
     }
 
-    pub(super) fn percent_bytes(&self, percent: u64) -> u64 {
+    pub(super) fn bytes_at_percent(&self, percent: u64) -> u64 {
         (self.total_bytes / 100).saturating_mul(percent)
     }
 
     /// A crowded disk sheds replicas until its usage is down to this. Optional moves fill a disk no
     /// further.
     pub(super) fn low_watermark_bytes(&self) -> u64 {
-        self.percent_bytes(self.threshold_percent.saturating_sub(DISK_MARGIN_PERCENT))
+        self.bytes_at_percent(self.threshold_percent.saturating_sub(DISK_MARGIN_PERCENT))
     }
 
     /// The disk takes a dead node's replicas only while its usage stays within this.
     fn rebuild_limit_bytes(&self) -> u64 {
-        self.percent_bytes(self.threshold_percent.max(DISK_REBUILD_PERCENT_MAX))
+        self.bytes_at_percent(self.threshold_percent.max(DISK_REBUILD_PERCENT_MAX))
     }
 }
 
@@ -176,7 +176,7 @@ impl<'a> Usage<'a> {
     /// disk.
     pub(super) fn are_all_nearly_full(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let mut disks = nodes.iter().filter_map(|id| Some((*id, self.state.healing.disk(*id)?)));
-        disks.all(|(id, disk)| self.spare_bytes(id) < Some(disk.percent_bytes(1)))
+        disks.all(|(id, disk)| self.spare_bytes(id) < Some(disk.bytes_at_percent(1)))
     }
 
     /// Whether the node's replicas, with `bytes` more, take at most a quarter of its free space.

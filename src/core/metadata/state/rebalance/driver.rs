@@ -121,7 +121,12 @@ impl Driver {
 
     /// Notes the usable `nodes`. Returns whether they have been unchanged for `settle_ms`, or have
     /// kept changing for `SETTLE_MS_MAX`.
-    fn note_nodes_and_check_settled(&mut self, now_ms: u64, nodes: BTreeSet<NodeId>, settle_ms: u64) -> bool {
+    fn note_nodes_and_check_settled(
+        &mut self,
+        now_ms: u64,
+        nodes: BTreeSet<NodeId>,
+        settle_ms: u64,
+    ) -> bool {
         let change = self.membership_change.get_or_insert_with(|| MembershipChange {
             nodes: nodes.clone(),
             first_change_ms: now_ms,

@@ -22,7 +22,7 @@ pub(super) use disks::shares;
 pub(crate) use driver::{Action, Driver, LinkPause};
 pub(super) use heal::forget;
 pub(crate) use heal::{Heal, Healer, is_rebuilding};
-pub(super) use pins::pin_new;
+pub(super) use pins::pin_new_partitions;
 pub(crate) use plan::Plan;
 pub use racks::rack_findings;
 pub(crate) use run::Change;

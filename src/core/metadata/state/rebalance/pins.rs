@@ -67,7 +67,7 @@ fn pins_mut(state: &mut State, id: TopicId, strength: PinStrength) -> Option<&mu
 
 /// Pins a topic's manually assigned partitions from index `first` on. The caller must record the
 /// topic's change in its `Delta`.
-pub(in crate::state) fn pin_new(state: &mut State, id: TopicId, first: usize) {
+pub(in crate::state) fn pin_new_partitions(state: &mut State, id: TopicId, first: usize) {
     // Under an older metadata version's rule, such partitions get no pin.
     if !state.old_rules().has(OldRule::AssignmentsUnpinned) {
         pin_from(state, id, first, PinStrength::for_manual_assignments(state));

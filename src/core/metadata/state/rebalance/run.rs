@@ -204,7 +204,7 @@ pub(in crate::state) fn apply(state: &mut State, change: Change, delta: &mut Del
             return Response::AlterReassignments(vec![pins::set(state, &topic, pinned, delta)]);
         }
         Change::KeepFactor { topic } => {
-            super::super::replenish::keep_factor(state, topic.as_deref(), delta);
+            super::super::replenish::clear_targets(state, topic.as_deref(), delta);
             return Response::AlterReassignments(vec![Ok(())]);
         }
         Change::Heal(change) => {

@@ -2,7 +2,7 @@
 
 mod healing;
 
-use super::super::plan::{Layout, plan_grown_leaders, plan_replication_factor};
+use super::super::plan::{Layout, plan_elections_after_growth, plan_replication_factor};
 use super::super::proposal::{Extension, Proposal};
 use super::super::tests::{Script, admission, create_topics, registration};
 use super::super::*;
@@ -341,7 +341,8 @@ fn raising_the_replication_factor_spreads_the_leaders_of_each_topic() {
         let before = world.script.state.clone();
         world.catch_up();
         let after = &world.script.state;
-        let partitions = Some(plan_grown_leaders(&before, after, &Delta::between(&before, after)));
+        let partitions =
+            Some(plan_elections_after_growth(&before, after, &Delta::between(&before, after)));
         let kind = ElectionKind::Preferred;
         world.script.apply(Command::ElectLeaders(ElectLeaders { kind, partitions }));
         let leaders = world.load("t").1;

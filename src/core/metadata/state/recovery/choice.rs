@@ -178,7 +178,8 @@ impl<'a> ElectionInputs<'a> {
 
     /// Whether the candidate is eligible, and reports no loss of its own.
     fn claims_completeness(&self, candidate: &Candidate<'_>) -> bool {
-        (self.eligible_replicas().contains(&candidate.node) || Mutant::IneligibleLogTrusted.is_active())
+        (self.eligible_replicas().contains(&candidate.node)
+            || Mutant::IneligibleLogTrusted.is_active())
             && (candidate.log.trust != Trust::Incomplete || Mutant::KnownLossIgnored.is_active())
     }
 
@@ -223,7 +224,9 @@ impl<'a> ElectionInputs<'a> {
         let applies = intact.len() >= 2
             && intact.len() + 1 == self.partition.replicas.len()
             && self.commit.is_none()
-            && self.active_candidates().all(|candidate| candidate.log.high_watermark == Offset::ZERO)
+            && self
+                .active_candidates()
+                .all(|candidate| candidate.log.high_watermark == Offset::ZERO)
             && (are_empty || (are_copies && !self.is_trusted(&faulty)));
         intact
             .into_iter()
@@ -337,7 +340,11 @@ impl<'a> ElectionInputs<'a> {
         } else {
             Wait::ForSecond
         };
-        let wait = if self.awaited_on_running_nodes().next().is_some() { wait.max(Wait::ForSecond) } else { wait };
+        let wait = if self.awaited_on_running_nodes().next().is_some() {
+            wait.max(Wait::ForSecond)
+        } else {
+            wait
+        };
         // A crash during topic creation leaves every replica without a directory.
         let never_written = wait == Wait::None && leader.log.end == Offset::ZERO;
         Some(self.choice(leader, wait, (!never_written).then_some(Risk::NoEligibleLog)))
@@ -348,7 +355,9 @@ impl<'a> ElectionInputs<'a> {
         if risk.is_some() {
             // Offline replicas on running nodes are listed as absent too, so that they save what
             // they truncate when they return.
-            absent.extend(self.awaited_on_running_nodes().filter(|id| self.partition.offline.contains(id)));
+            absent.extend(
+                self.awaited_on_running_nodes().filter(|id| self.partition.offline.contains(id)),
+            );
         }
         Choice { leader: leader.node, wait, risk, absent }
     }
@@ -362,9 +371,11 @@ fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Option<
     let is_extended_by_another = |log: &LogReport| {
         all.iter().any(|candidate| candidate.log.end > log.end && candidate.log.covers(log))
     };
-    all.iter().copied().filter(|candidate| !is_extended_by_another(candidate.log)).min_by_key(|candidate| {
-        let log = candidate.log;
-        let incomplete = log.trust == Trust::Incomplete;
-        (Reverse((log.last_epoch(), log.end)), log.corrupt, incomplete, candidate.draining)
-    })
+    all.iter().copied().filter(|candidate| !is_extended_by_another(candidate.log)).min_by_key(
+        |candidate| {
+            let log = candidate.log;
+            let incomplete = log.trust == Trust::Incomplete;
+            (Reverse((log.last_epoch(), log.end)), log.corrupt, incomplete, candidate.draining)
+        },
+    )
 }

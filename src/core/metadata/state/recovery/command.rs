@@ -5,7 +5,7 @@
 //! Invariant: an election takes effect only if the partition epoch and the chosen replica's broker
 //! epoch are still those on which the choice was based.
 
-use super::super::brokers::registered;
+use super::super::brokers::require_registration;
 use super::super::delta::Delta;
 use super::super::election::BrokerStatuses;
 use super::super::model::State;
@@ -71,7 +71,7 @@ fn elect_one(
 ) -> Option<ElectionResult> {
     let Recovered { leader, partition: index, absent, .. } = chosen;
     let (topic, mut before) = sweep::by_id(state, chosen.topic_id, index).ok()?;
-    let is_current = registered(state, leader, chosen.broker_epoch).is_ok()
+    let is_current = require_registration(state, leader, chosen.broker_epoch).is_ok()
         && before.partition_epoch == chosen.partition_epoch;
     if !(is_current || Mutant::OutdatedElectionApplied.is_active()) || !statuses.is_active(leader) {
         return None;

@@ -84,7 +84,7 @@ impl Topic {
     /// The partition's latest commit in the metadata, which says up to which offset the log was
     /// committed in an older leader epoch. A new leader must have the records below that offset.
     /// Returns `None` if a later unclean election may have lost them.
-    pub(super) fn binding_commit(&self, index: PartitionIndex) -> Option<Commit> {
+    pub(super) fn commit_required_of_leader(&self, index: PartitionIndex) -> Option<Commit> {
         let unclean = self
             .risky_elections
             .get(&index)

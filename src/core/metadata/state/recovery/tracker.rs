@@ -81,7 +81,7 @@ impl Recovery {
 
     /// Notes that a probe found the process `incarnation` at a node's address. The node counts as
     /// starting unless that process has registered and been unfenced.
-    pub(crate) fn probed(
+    pub(crate) fn note_probe_result(
         &mut self,
         now_ms: u64,
         state: &State,
@@ -104,10 +104,12 @@ impl Recovery {
         self.rounds.retain(|partition_id, round| {
             find_leaderless(state, *partition_id, round.leader_epoch).is_some()
         });
-        self.seen_starting_at_ms.retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
+        self.seen_starting_at_ms
+            .retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
         let elr_ms = elr_wait_ms(state);
         self.elections(state, at, BATCH_PARTITIONS_MAX, |topic, _, round, choice| {
-            let starting = || choice.absent.iter().any(|id| self.seen_starting_at_ms.contains_key(id));
+            let starting =
+                || choice.absent.iter().any(|id| self.seen_starting_at_ms.contains_key(id));
             let unclean = || sweep::shared_config(state, &topic.name).unclean_leader_election;
             // `choice.wait` says whose report is still worth waiting for: those of all replicas,
             // that of a second replica, or that of an eligible leader replica (ELR). With
@@ -127,7 +129,7 @@ impl Recovery {
     }
 
     /// The elections that an operator has `requested`, without any wait.
-    pub(crate) fn forced(
+    pub(crate) fn forced_elections(
         &self,
         state: &State,
         at: TimestampMs,
@@ -153,7 +155,7 @@ impl Recovery {
             let candidates = round.candidates(state, &statuses, partition);
             let insync_min = state.insync_replicas_min(&topic.name, partition);
             let policy = Policy { insync_min, insists_on_elr_member };
-            let commit = topic.binding_commit(partition_id.partition);
+            let commit = topic.commit_required_of_leader(partition_id.partition);
             let committed = topic.bounds(partition_id.partition).committed();
             let choice = choose(partition, commit, committed, policy, &statuses, &candidates)?;
             let (broker_epoch, _) = round.reports.get(&choice.leader)?;

@@ -232,7 +232,12 @@ fn a_node_that_is_opening_its_logs_extends_the_wait_up_to_a_bound() {
     let bound_ms = WAIT_FOR_ABSENT_NODE_MS + WAIT_FOR_STARTING_MS;
     for (now_ms, leader) in [(bound_ms - 1, None), (bound_ms, Some(3))] {
         outage.now_ms = now_ms;
-        outage.recovery.probed(now_ms, &outage.script.state, NodeId(2), IncarnationId([99; 16]));
+        outage.recovery.note_probe_result(
+            now_ms,
+            &outage.script.state,
+            NodeId(2),
+            IncarnationId([99; 16]),
+        );
         assert_eq!(outage.after(0), leader);
     }
 }
@@ -242,7 +247,7 @@ fn a_replica_that_lost_records_waits_for_its_peer_or_an_operator() {
     let mut outage = Outage::new(&[1, 2]);
     outage.returns(2, &wiped());
     assert_eq!(outage.after(10 * WAIT_FOR_STARTING_MS), None);
-    assert!(outage.recovery.forced(&outage.script.state, NOW, |_, _| true).is_some());
+    assert!(outage.recovery.forced_elections(&outage.script.state, NOW, |_, _| true).is_some());
     assert_eq!(outage.returns(1, &upto(1_000)), Some(1));
     assert_eq!(outage.risk(), Some(Risk::NoEligibleLog));
 }

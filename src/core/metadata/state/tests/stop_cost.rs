@@ -98,8 +98,8 @@ fn the_roll_call_and_the_asker_correct_the_metadata() {
             StopCheckRequest { target: Target::Nodes(nodes.clone()), leaving: ids(leaving) };
         let availability =
             request.availability(NodeAvailability::of(&script.state), &ids(responded));
-        let cost =
-            StopCostBuilder::new(&nodes, availability).cost_in(&script.state, &ids(&[1, 2, 3]));
+        let cost = StopCostBuilder::new(&nodes, availability)
+            .cost_for_all_topics(&script.state, &ids(&[1, 2, 3]));
         cost.waits_for().collect::<Vec<_>>()
     };
     assert!(quorum_waits_for(&script, &[], &[1, 2, 3]).is_empty());

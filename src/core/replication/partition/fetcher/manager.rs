@@ -134,7 +134,8 @@ impl Manager {
         if inner.stopped {
             return;
         }
-        if let Some(before) = inner.leader_by_partition.insert(key, leader).filter(|node| *node != leader)
+        if let Some(before) =
+            inner.leader_by_partition.insert(key, leader).filter(|node| *node != leader)
             && let Some(worker) = inner.workers.get(&before)
         {
             lock(&worker.state).core.remove(key.topic_id, key.partition);
@@ -163,7 +164,8 @@ impl Manager {
     /// Stops copying a partition.
     pub fn remove(&self, topic_id: TopicId, partition: PartitionIndex) {
         let mut inner = lock(&self.inner);
-        if let Some(leader) = inner.leader_by_partition.remove(&PartitionId::new(topic_id, partition))
+        if let Some(leader) =
+            inner.leader_by_partition.remove(&PartitionId::new(topic_id, partition))
             && let Some(worker) = inner.workers.get(&leader)
         {
             lock(&worker.state).core.remove(topic_id, partition);

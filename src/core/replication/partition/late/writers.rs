@@ -103,7 +103,8 @@ impl TxnWriters {
         if let (Some(aborted_at), None) = (writer.aborted_at.take(), sequence) {
             writer.challenge = RetryChallenge::before(aborted_at);
         }
-        let is_newer = writer.opening_connection.is_some_and(|opening_connection| opening_connection < opened);
+        let is_newer =
+            writer.opening_connection.is_some_and(|opening_connection| opening_connection < opened);
         // If a late batch opened the transaction, the producer's real first batch has the same
         // sequence, so their contents are compared. An offset commit has no sequence, so it is
         // compared if it comes on a newer connection.
@@ -138,7 +139,8 @@ impl TxnWriters {
         moment: Moment,
         now_ms: i64,
     ) {
-        self.get_or_insert_writer(producer, RetryChallenge::before(self.since), now_ms).aborted_at = Some(moment);
+        self.get_or_insert_writer(producer, RetryChallenge::before(self.since), now_ms)
+            .aborted_at = Some(moment);
     }
 
     /// Notes the abort of a transaction that had added this partition, and whose write never
@@ -197,7 +199,8 @@ impl TxnWriters {
         let mut recent: Vec<_> =
             self.by_id.iter().map(|(id, writer)| (writer.last_used_ms, *id)).collect();
         recent.sort_unstable();
-        let idle = recent.partition_point(|(last_used_ms, _)| now_ms - last_used_ms > TXN_WRITER_IDLE_MS);
+        let idle =
+            recent.partition_point(|(last_used_ms, _)| now_ms - last_used_ms > TXN_WRITER_IDLE_MS);
         let surplus = recent.len().saturating_sub(TXN_WRITERS_MAX / 2);
         for (_, id) in &recent[..idle.max(surplus)] {
             self.by_id.remove(id);

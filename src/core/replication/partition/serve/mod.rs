@@ -115,11 +115,15 @@ impl ReplicaServer {
     /// A server without sessions, for the partitions of `table`.
     #[must_use]
     pub fn new(table: Arc<Table>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        Self::within(table, clock, MemoryBudget::default())
+        Self::with_memory_budget(table, clock, MemoryBudget::default())
     }
 
     /// As [`Self::new`], but `budget` limits the memory for reading large batches.
-    pub fn within(table: Arc<Table>, clock: Arc<dyn Clock>, budget: MemoryBudget) -> Arc<Self> {
+    pub fn with_memory_budget(
+        table: Arc<Table>,
+        clock: Arc<dyn Clock>,
+        budget: MemoryBudget,
+    ) -> Arc<Self> {
         let sessions = Mutex::default();
         let request_accepted = Notify::new();
         Arc::new(Self { table, clock, sessions, request_accepted, cold: ColdReads::new(budget) })

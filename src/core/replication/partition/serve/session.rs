@@ -330,8 +330,8 @@ impl Session {
             let Some(entry) = self.partitions.get(*index) else { return false };
             // A partition with a cursor is taken to be in sync, because a follower that is behind
             // stops acknowledging, which leaves the partition without one.
-            let is_in_sync =
-                entry.cursor.is_some() || entry.partition.followers().counts_replica(self.replica);
+            let is_in_sync = entry.cursor.is_some()
+                || entry.partition.followers().high_watermark_waits_for(self.replica);
             if !is_in_sync {
                 behind.push(((*index, None), true));
             }

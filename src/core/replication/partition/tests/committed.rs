@@ -46,8 +46,14 @@ async fn transactions_scenario_18_an_unreplicated_marker_releases_nothing() {
         fixture.end_of(partition.reads().read_from_any(committed(0))).await,
         Some(Offset(1))
     );
-    assert_eq!(fixture.end_of(partition.reads().read_known(committed(0))).await, Some(Offset(1)));
-    assert_eq!(fixture.end_of(partition.reads().read_known(request(0))).await, Some(Offset(2)));
+    assert_eq!(
+        fixture.end_of(partition.reads().read_committed_prefix(committed(0))).await,
+        Some(Offset(1))
+    );
+    assert_eq!(
+        fixture.end_of(partition.reads().read_committed_prefix(request(0))).await,
+        Some(Offset(2))
+    );
 }
 
 #[tokio::test]
@@ -64,7 +70,10 @@ async fn transactions_scenario_19_an_abort_wakes_a_fetch_and_is_listed() {
     assert_eq!(partition.reads().read(committed(1)).expect("reads").aborted, listed);
     fixture.follow(2, 4);
     assert_eq!(partition.reads().read_from_any(committed(1)).expect("reads").aborted, listed);
-    assert_eq!(partition.reads().read_known(committed(1)).expect("reads").aborted, listed);
+    assert_eq!(
+        partition.reads().read_committed_prefix(committed(1)).expect("reads").aborted,
+        listed
+    );
 }
 
 #[tokio::test]
@@ -97,11 +106,17 @@ async fn a_stored_watermark_counts_only_where_the_log_has_its_epoch() {
     partition
         .checkpoints()
         .restore_watermark(Watermark { offset: Offset(3), epoch: LeaderEpoch(2) });
-    assert_eq!(reopened.end_of(partition.reads().read_known(request(0))).await, None);
+    assert_eq!(reopened.end_of(partition.reads().read_committed_prefix(request(0))).await, None);
     partition.checkpoints().restore_watermark(stored);
-    assert_eq!(reopened.end_of(partition.reads().read_known(request(0))).await, Some(Offset(2)));
+    assert_eq!(
+        reopened.end_of(partition.reads().read_committed_prefix(request(0))).await,
+        Some(Offset(2))
+    );
     for outside in [-1, 3, 100] {
-        assert!(matches!(partition.reads().read_known(request(outside)), Err(Error::NotLeader)));
+        assert!(matches!(
+            partition.reads().read_committed_prefix(request(outside)),
+            Err(Error::NotLeader)
+        ));
     }
     assert_eq!(partition.lookups().known_epoch_end(LeaderEpoch(3)).expect("open"), None);
 }

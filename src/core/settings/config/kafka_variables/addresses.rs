@@ -106,7 +106,7 @@ pub(super) fn translate(
 }
 
 /// The setting that lists Kafka's voters, if it has more than one.
-pub(in crate::config) fn several_voters(layer: &Layer) -> Option<Setting> {
+pub(in crate::config) fn voters_setting_if_several(layer: &Layer) -> Option<Setting> {
     let list = [VOTERS, BOOTSTRAP_SERVERS].into_iter().find_map(|key| layer.get(key))?;
     (items(&list.value).count() > 1).then(|| list.clone())
 }

@@ -8,7 +8,7 @@ mod security;
 #[cfg(test)]
 mod tests;
 
-pub(super) use addresses::several_voters;
+pub(super) use addresses::voters_setting_if_several;
 pub use file::KafkaFiles;
 pub(super) use file::VARIABLE as PROPERTIES_VARIABLE;
 

@@ -184,7 +184,10 @@ mod tests {
             &[7, 8, 9, 10].map(wide).concat(),
             b"\x03t-0",
         ];
-        assert_eq!((&bytes[..8], &bytes[CRC_COVERAGE_START..]), (&wide(11)[..], &expected.concat()[..]));
+        assert_eq!(
+            (&bytes[..8], &bytes[CRC_COVERAGE_START..]),
+            (&wide(11)[..], &expected.concat()[..])
+        );
         assert_eq!(Header::decode(12, &bytes), None, "another use of the file");
         assert_eq!(Header::decode(11, &bytes), Some(header));
         for bit in 0..bytes.len() * 8 {

@@ -88,7 +88,7 @@ impl WalMember {
 
     /// The byte position in the unsynced segment at which the latest entry ends. It is 0 if no
     /// segment is unsynced.
-    pub(crate) fn logged_end(&self) -> u64 {
+    pub(crate) fn last_entry_end_position(&self) -> u64 {
         self.state.lock().unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
     }
 

@@ -70,11 +70,11 @@ pub struct WalBounds {
     pub(crate) file_bytes: u64,
     pub(crate) files_max: usize,
     /// A reclaim starts once this many files are sealed.
-    pub(crate) reclaim_files: usize,
+    pub(crate) reclaim_at_sealed_files: usize,
     /// Each write is padded to a multiple of this size.
     pub(crate) block_bytes: u64,
     /// See [`CHECKPOINT_INTERVAL_BYTES`].
-    pub(crate) resume_interval_bytes: u64,
+    pub(crate) checkpoint_interval_bytes: u64,
     /// See [`STAGE_BYTES_MAX`].
     pub(crate) stage_bytes_max: u64,
     /// Without threads, background work runs on the caller's thread, and so is deterministic.
@@ -90,9 +90,9 @@ impl WalBounds {
         entry_bytes_max: limits::WAL_ENTRY_BYTES_MAX,
         file_bytes: WAL_FILE_BYTES,
         files_max: limits::WAL_FILES_MAX,
-        reclaim_files: limits::WAL_RECLAIM_FILES,
+        reclaim_at_sealed_files: limits::WAL_RECLAIM_FILES,
         block_bytes: limits::WAL_BLOCK_BYTES,
-        resume_interval_bytes: CHECKPOINT_INTERVAL_BYTES,
+        checkpoint_interval_bytes: CHECKPOINT_INTERVAL_BYTES,
         stage_bytes_max: STAGE_BYTES_MAX,
         is_threaded: true,
     };
@@ -107,9 +107,9 @@ impl WalBounds {
         entry_bytes_max: 400,
         file_bytes: 2048,
         files_max: 5,
-        reclaim_files: 3,
+        reclaim_at_sealed_files: 3,
         block_bytes: 64,
-        resume_interval_bytes: 150,
+        checkpoint_interval_bytes: 150,
         stage_bytes_max: 4096,
         is_threaded: false,
     };

@@ -39,7 +39,7 @@ pub(crate) fn overlaid(
 
 /// The position in the segment just after the entry's bytes.
 fn end_of(entry: &StoredEntry) -> u64 {
-    entry.in_segment().end
+    entry.segment_byte_range().end
 }
 
 impl View for Overlay {

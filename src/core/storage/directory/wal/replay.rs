@@ -9,7 +9,7 @@ use super::replay_check::ReplayTarget;
 use super::scan::{Contents, LogEntries, StoredEntry};
 use super::writer::{File, LiveLog};
 use super::{DIR, Wal};
-use crate::checkpoint::{read_topic_id, resembles, write_topic_id};
+use crate::checkpoint::{is_corrupt_copy_of, read_topic_id, write_topic_id};
 use crate::directory::listing::{Listing, is_renamed_for_removal};
 use crate::directory::quarantine::Reason;
 use crate::directory::shared::SharedResources;
@@ -72,7 +72,9 @@ impl LogEntries {
     ) -> Result<Option<Plan<'_>>, Error> {
         let Some(first) = self.entries.first() else { return Ok(None) };
         match read_topic_id(disk, dir) {
-            Ok(Some(stored_id)) if !resembles(stored_id, self.topic_id) => return Ok(None),
+            Ok(Some(stored_id)) if !is_corrupt_copy_of(stored_id, self.topic_id) => {
+                return Ok(None);
+            }
             Err(error) if error.is_shortage() => return Err(error),
             _ => {}
         }

@@ -52,7 +52,7 @@ impl ReplayTarget<'_> {
         let mut matching_count = 0;
         for entry in entries {
             // `first_batch` is `None` if the entry's own batches are corrupt.
-            if entry.first_batch.is_some() && self.differs(entry, entry.in_segment())? {
+            if entry.first_batch.is_some() && self.differs(entry, entry.segment_byte_range())? {
                 break;
             }
             matching_count += 1;
@@ -82,13 +82,15 @@ impl ReplayTarget<'_> {
             End::Unknown { flushed: Some(first.location.from), offset_gaps: OffsetGaps::Possible };
         let mut walker = self.walk_to(first.location.position, end)?;
         while let Some((position, header)) = walker.next_batch()?
-            && position < last.in_segment().end
+            && position < last.segment_byte_range().end
         {
             let bytes = position..position + header.total_bytes() as u64;
-            if bytes.end == first.location.position && is_of_later_history(&header, first, durable) {
+            if bytes.end == first.location.position && is_of_later_history(&header, first, durable)
+            {
                 return Ok(true);
             }
-            let from = entries.partition_point(|entry| entry.in_segment().end <= bytes.start);
+            let from =
+                entries.partition_point(|entry| entry.segment_byte_range().end <= bytes.start);
             let overlapping =
                 entries[from..].iter().take_while(|entry| entry.location.position < bytes.end);
             for entry in overlapping.filter(|entry| entry.first_batch.is_some()) {
@@ -107,7 +109,7 @@ impl ReplayTarget<'_> {
         existing: &BatchHeader,
         bytes: Range<u64>,
     ) -> io::Result<bool> {
-        let covered = entry.in_segment();
+        let covered = entry.segment_byte_range();
         let overlap = bytes.start.max(covered.start)..bytes.end.min(covered.end);
         if !self.differs(entry, overlap.clone())? {
             return Ok(false);

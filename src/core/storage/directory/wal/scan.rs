@@ -41,7 +41,7 @@ pub(super) struct StoredEntry {
 
 impl StoredEntry {
     /// Where its batches belong in the segment.
-    pub(super) fn in_segment(&self) -> Range<u64> {
+    pub(super) fn segment_byte_range(&self) -> Range<u64> {
         self.location.position..self.location.position + (self.bytes.end - self.bytes.start)
     }
 }

@@ -168,7 +168,8 @@ impl Wal {
         drop(writer);
         let has_backlog = has_few_logs
             || entries.iter().any(|entry| entry.unsynced_bytes >= self.bounds.file_bytes);
-        if sealed >= self.bounds.reclaim_files || (sealed > 0 && (is_full || has_backlog)) {
+        if sealed >= self.bounds.reclaim_at_sealed_files || (sealed > 0 && (is_full || has_backlog))
+        {
             self.reclaim_soon();
         }
         result.is_ok()
@@ -234,7 +235,7 @@ impl Wal {
 
     /// Whether the disk can afford a write-ahead log of this size.
     pub(super) fn has_space_for(&self, bytes: u64) -> bool {
-        let usable = self.shared.upgrade().map_or(0, |shared| shared.space.usable_now());
+        let usable = self.shared.upgrade().map_or(0, |shared| shared.space.query_usable_bytes());
         usable / WAL_FREE_SPACE_FACTOR >= bytes
     }
 

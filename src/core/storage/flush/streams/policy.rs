@@ -195,7 +195,8 @@ impl StreamPolicy {
             (self.route, self.period, self.last_sync) = (Route::Wal, Period::new(began), began);
         }
         self.last_sync = now;
-        let stalled = if sync.duration >= STALLED_SYNC_MIN { sync.duration } else { Duration::ZERO };
+        let stalled =
+            if sync.duration >= STALLED_SYNC_MIN { sync.duration } else { Duration::ZERO };
         // The kernel may do the second write by itself, which shows only as stalls.
         let contended = if sync.is_reclaiming { sync.duration } else { stalled };
         self.period.bytes += bytes;

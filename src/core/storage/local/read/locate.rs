@@ -94,7 +94,7 @@ impl ReadPlan {
         let Source::Disk { views, is_compacted: false, .. } = &self.source else { return None };
         let view = views
             .first()
-            .filter(|view| view.files.is_streamable() && view.files.may_probe_page_cache())?;
+            .filter(|view| view.files.is_streamable() && view.files.take_page_cache_probe_turn())?;
         let log = PageCacheFile::of(view.files.if_open(FileKind::Log)?, Some(&view.files));
         let index = view.files.if_open(FileKind::Index).map(|file| PageCacheFile::of(file, None));
         let search = |entries: Range<u64>, fits: &dyn Fn(PositionEntry) -> bool| match &index {

@@ -123,7 +123,7 @@ impl ReadPlan {
 }
 
 /// Lets other tasks run now and then, while this one reads `bytes` on an async worker.
-pub fn yield_for(bytes: usize) -> BoxFuture<'static, ()> {
+pub fn yield_for_bytes(bytes: usize) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         for _ in 0..bytes.min(WORKER_BATCH_BYTES_MAX) / BYTES_PER_TOKIO_BUDGET_UNIT {
             tokio::task::consume_budget().await;
@@ -172,7 +172,7 @@ impl RecordStream {
     /// The next piece, which is never empty while bytes are unread.
     async fn next_piece(&mut self) -> Bytes {
         let wanted = PIECE_BYTES;
-        yield_for(self.batch_bytes.max(wanted).min(self.unread())).await;
+        yield_for_bytes(self.batch_bytes.max(wanted).min(self.unread())).await;
         // All pieces ask for the same few sizes, so that the pool has a buffer for them.
         let batch_bytes = self.batch_bytes.min(self.unread());
         let capacity = (batch_bytes + BatchHeader::SIZE).next_multiple_of(2 * wanted);

@@ -46,7 +46,7 @@ impl Producers {
 
     /// Whether the producer's last marker or batch here may be an abort marker. Returns `None` if
     /// the producer is not known here at this epoch.
-    pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
+    pub fn may_have_aborted_last(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
         let producer = self.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
         let last = producer.batches.back().map_or(Offset::ZERO, |batch| batch.last_offset);
         Some(last < producer.aborted_below(true))
@@ -54,7 +54,7 @@ impl Producers {
 
     /// The first sequence and offset of the batch that opened the producer's current transaction.
     /// Returns `None` if no abort can have preceded that batch, or if it is no longer remembered.
-    pub fn opening_after_abort(
+    pub fn first_batch_after_abort(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
@@ -77,16 +77,23 @@ impl Producers {
     /// Remembers a batch that waits for the transaction coordinator to verify its transaction, so
     /// that a later batch cannot overtake it. A known producer needs no entry, because its sequence
     /// check prevents that.
-    pub fn await_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, first: Sequence) {
+    pub fn note_batch_awaiting_verification(
+        &mut self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        first: Sequence,
+    ) {
         if self.knows(id) {
             return;
         }
-        if self.awaited.len() >= AWAITED_PRODUCERS_MAX && !self.awaited.contains_key(&id) {
-            self.awaited.pop_first();
+        if self.being_verified.len() >= AWAITED_PRODUCERS_MAX
+            && !self.being_verified.contains_key(&id)
+        {
+            self.being_verified.pop_first();
         }
-        let awaited = self.awaited.entry(id).or_insert((epoch, first));
-        if epoch > awaited.0 || (epoch == awaited.0 && first.0 < awaited.1.0) {
-            *awaited = (epoch, first);
+        let being_verified = self.being_verified.entry(id).or_insert((epoch, first));
+        if epoch > being_verified.0 || (epoch == being_verified.0 && first.0 < being_verified.1.0) {
+            *being_verified = (epoch, first);
         }
     }
 
@@ -99,7 +106,7 @@ impl Producers {
     ) -> Result<(), AppendError> {
         let Some(producer) = self.by_id.get(&id) else { return Ok(()) };
         producer.check_epoch(id, epoch)?;
-        if producer.ended_at >= since {
+        if producer.last_unbumped_marker >= since {
             return Err(AppendError::InvalidTransactionState(format!(
                 "the transaction of producer {id} ended before the batch was appended"
             )));
@@ -108,7 +115,7 @@ impl Producers {
     }
 
     /// Fails if a producer that is new here sends `sequence` although a lower one has to come
-    /// first: 0 if `starts_at_zero`, and otherwise the sequence that `await_batch` has remembered.
+    /// first: 0 if `starts_at_zero`, and otherwise the sequence that `note_batch_awaiting_verification` has remembered.
     pub fn check_first_sequence(
         &self,
         id: ProducerId,
@@ -119,8 +126,13 @@ impl Producers {
         if self.knows(id) {
             return Ok(());
         }
-        let awaited = self.awaited.get(&id).filter(|awaited| awaited.0 == epoch);
-        match if starts_at_zero { Some(Sequence(0)) } else { awaited.map(|awaited| awaited.1) } {
+        let being_verified =
+            self.being_verified.get(&id).filter(|being_verified| being_verified.0 == epoch);
+        match if starts_at_zero {
+            Some(Sequence(0))
+        } else {
+            being_verified.map(|being_verified| being_verified.1)
+        } {
             Some(first) if first.0 < sequence.0 => Err(AppendError::OutOfOrderSequence(format!(
                 "producer {id} sent sequence {sequence}, but {first} has to come first"
             ))),
@@ -148,7 +160,7 @@ impl Producers {
     /// fence late writes of that transaction, so `check_transaction` compares this offset instead.
     pub fn note_unbumped_marker(&mut self, id: ProducerId, offset: Offset) {
         if let Some(producer) = self.by_id.get_mut(&id) {
-            producer.ended_at = offset;
+            producer.last_unbumped_marker = offset;
         }
     }
 
@@ -162,7 +174,7 @@ impl Producers {
         let is_old = |id: &ProducerId| {
             self.by_id
                 .get(id)
-                .is_some_and(|producer| now.since(producer.transaction_opened).0 > age_ms)
+                .is_some_and(|producer| now.since(producer.transaction_opened_at).0 > age_ms)
         };
         let open = self.open.iter();
         open.filter(|(_, id)| is_old(id)).map(|(first, id)| (*id, *first)).collect()

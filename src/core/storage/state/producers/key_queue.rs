@@ -223,8 +223,9 @@ impl KeyQueue {
                 entry.timestamp = timestamp;
             });
             block.rows.clear();
-            self.newest_row =
-                entries.iter().fold(PackedFields::default(), |previous, entry| block.pack(entry, previous));
+            self.newest_row = entries
+                .iter()
+                .fold(PackedFields::default(), |previous, entry| block.pack(entry, previous));
         }
     }
 }

@@ -70,9 +70,9 @@ pub(crate) struct Producer {
     /// When this replica last saw a batch or marker of the producer, by its own clock.
     last_seen: TimestampMs,
     /// When this replica first saw the open transaction, by our clock.
-    transaction_opened: TimestampMs,
+    transaction_opened_at: TimestampMs,
     /// The offset of the last marker that this replica appended as leader without an epoch bump.
-    ended_at: Offset,
+    last_unbumped_marker: Offset,
 }
 
 impl Producer {
@@ -86,8 +86,8 @@ impl Producer {
             saw_epoch_begin: false,
             aborted_upto: Offset::ZERO,
             last_seen: now,
-            transaction_opened: now,
-            ended_at: Offset::NONE,
+            transaction_opened_at: now,
+            last_unbumped_marker: Offset::NONE,
         }
     }
 
@@ -172,7 +172,7 @@ pub struct Producers {
     last_skipped_hole_end: Option<Offset>,
     /// For each new producer whose transaction is being verified with the coordinator, its epoch
     /// and the lowest sequence that it has sent.
-    awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
+    being_verified: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
     /// Whether the log has markers of producers that have expired. A snapshot stores this as a row
     /// without a producer id.
     pub(crate) had_markers: bool,
@@ -250,12 +250,13 @@ impl Producers {
             return None;
         }
         if header.has_idempotency_key() {
-            let batch = batch_metadata(header, header.key_time().unwrap_or(TimestampMs::NONE));
+            let batch =
+                batch_metadata(header, header.idempotency_key_time().unwrap_or(TimestampMs::NONE));
             self.keys.insert(header.producer_id, header.producer_epoch, batch, now);
             return None;
         }
         self.ensure_capacity(header.producer_id);
-        self.awaited.remove(&header.producer_id);
+        self.being_verified.remove(&header.producer_id);
         let producer =
             self.by_id.get_or_insert(header.producer_id, Producer::new(header.producer_epoch, now));
         producer.set_epoch(header.producer_epoch);
@@ -284,7 +285,7 @@ impl Producers {
         producer.batches.push_back(batch_metadata(header, header.max_timestamp));
         if header.is_transactional() && producer.transaction_start.is_none() {
             producer.transaction_start = Some(header.base_offset);
-            producer.transaction_opened = now;
+            producer.transaction_opened_at = now;
             self.open.insert(header.base_offset, header.producer_id);
         }
         None

@@ -40,17 +40,17 @@ pub(super) fn pack(producer: &Producer, out: &mut Vec<u8>) {
         saw_epoch_begin,
         aborted_upto,
         last_seen,
-        transaction_opened,
-        ended_at,
+        transaction_opened_at,
+        last_unbumped_marker,
     } = producer;
     put(last_seen.0, 0);
     put(timestamp.0, last_seen.0);
-    put(transaction_opened.0, last_seen.0);
+    put(transaction_opened_at.0, last_seen.0);
     put(epoch.0.into(), 0);
     put((*coordinator_epoch).into(), 0);
     put(transaction_start.unwrap_or(Offset::NONE).0, 0);
     put(aborted_upto.0, 0);
-    put(ended_at.0, 0);
+    put(last_unbumped_marker.0, 0);
     put((*saw_epoch_begin).into(), 0);
     put(batches.len() as i64, 0);
     let mut sequence = 0;
@@ -76,12 +76,12 @@ pub(super) fn unpack(bytes: &[u8]) -> Producer {
     Producer {
         last_seen: TimestampMs(last_seen),
         timestamp: TimestampMs(timestamp),
-        transaction_opened: TimestampMs(take(last_seen)),
+        transaction_opened_at: TimestampMs(take(last_seen)),
         epoch: ProducerEpoch(take(0) as i16),
         coordinator_epoch: take(0) as i32,
         transaction_start: Some(Offset(take(0))).filter(|offset| *offset != Offset::NONE),
         aborted_upto: Offset(take(0)),
-        ended_at: Offset(take(0)),
+        last_unbumped_marker: Offset(take(0)),
         saw_epoch_begin: take(0) != 0,
         batches: (0..take(0))
             .map(|_| {

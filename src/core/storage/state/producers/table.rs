@@ -55,7 +55,9 @@ impl Table {
 
     /// The table's estimated memory.
     pub(super) fn bytes(&self) -> usize {
-        self.unpacked.len() * UNPACKED_PRODUCER_BYTES + size_of_val(&*self.slots) + self.packed.len()
+        self.unpacked.len() * UNPACKED_PRODUCER_BYTES
+            + size_of_val(&*self.slots)
+            + self.packed.len()
     }
 
     fn slot_of(&self, id: &ProducerId) -> Option<usize> {
@@ -99,7 +101,11 @@ impl Table {
             match self.take_packed(&id) {
                 Some(known) => new = known,
                 // Packing copies every producer, so it gets rarer as their number grows.
-                None if self.added_since_packing >= CHANGES_BEFORE_PACKING_MIN.max(self.len() / 32) => self.pack_all(),
+                None if self.added_since_packing
+                    >= CHANGES_BEFORE_PACKING_MIN.max(self.len() / 32) =>
+                {
+                    self.pack_all()
+                }
                 None => self.added_since_packing += 1,
             }
         }
@@ -143,7 +149,8 @@ impl Table {
 
     /// Packs all producers, unless that would free little memory.
     pub(super) fn pack(&mut self) {
-        if self.unpacked.len() + self.vacant_slots >= CHANGES_BEFORE_PACKING_MIN || self.len() == 0 {
+        if self.unpacked.len() + self.vacant_slots >= CHANGES_BEFORE_PACKING_MIN || self.len() == 0
+        {
             self.pack_all();
         }
     }

@@ -91,7 +91,7 @@ fn a_producer_that_only_a_marker_names_continues_its_sequence() {
             let epoch = ProducerEpoch(0);
             let batch = |sequence| transactional(header(1, 0, sequence, 1, 11));
             assert_eq!(check(&producers, &batch(40)).expect("as a new producer"), None);
-            producers.await_batch(id, epoch, Sequence(40));
+            producers.note_batch_awaiting_verification(id, epoch, Sequence(40));
             let overtakes = producers.check_first_sequence(id, epoch, Sequence(41), false);
             assert!(overtakes.is_err(), "40 awaits its verification");
             let skips_zero = producers.check_first_sequence(id, epoch, Sequence(40), true);
@@ -273,8 +273,8 @@ fn the_table_behaves_as_a_map_whatever_is_packed() {
             saw_epoch_begin: any(7) >= 0,
             aborted_upto: Offset(any(12)),
             last_seen: TimestampMs(any(13)),
-            transaction_opened: TimestampMs(any(14)),
-            ended_at: Offset(any(15)),
+            transaction_opened_at: TimestampMs(any(14)),
+            last_unbumped_marker: Offset(any(15)),
         };
         assert_eq!(table.get(&id).as_deref(), map.get(&id));
         match step % 5 {

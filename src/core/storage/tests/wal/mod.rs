@@ -242,7 +242,7 @@ fn its_size_is_bounded_and_an_idle_one_is_removed() {
     let mut log = node.open(0);
     for _ in 0..300 {
         produce(&mut log, 1);
-        assert!(node.wal_files().len() <= node.bounds.reclaim_files + 1);
+        assert!(node.wal_files().len() <= node.bounds.reclaim_at_sealed_files + 1);
     }
     assert_eq!(node.shared.wal_stats().rejections, 0);
     node.shared.checkpoint_wal().expect("checkpoint");

@@ -13,7 +13,7 @@ use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::StartAt;
 use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::admin::positions::{partitions_to_reset, skip_ahead};
-use purlin_client_core::requests::or_no_group;
+use purlin_client_core::requests::default_if_no_group;
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ impl Target {
 async fn member_count(session: &Session, group: &str) -> Result<usize, Error> {
     // A group that does not exist has no members, so that its offsets can be set before it first
     // reads.
-    Ok(or_no_group(
+    Ok(default_if_no_group(
         session.admin.describe_group(group).await.map(|description| description.members.len()),
     )?)
 }

@@ -238,7 +238,7 @@ impl Instance {
     }
 
     /// Resolves when the group has changed this instance's partitions. It is safe to cancel.
-    pub(super) async fn rebalanced(&mut self) {
+    pub(super) async fn apply_next_rebalance(&mut self) {
         let Some(member) = self.member.as_mut().filter(|_| self.unconfirmed.is_empty()) else {
             return pending().await;
         };
@@ -354,7 +354,7 @@ impl Instance {
             let first = tokio::select! {
                 biased;
                 error = caller.ended(&rights) => return Err(error),
-                () = self.rebalanced() => continue,
+                () = self.apply_next_rebalance() => continue,
                 resolved = resolution => {
                     resolved?.read_positions().for_each(|read_position| self.positions.set(read_position.clone()));
                     continue;
@@ -362,8 +362,8 @@ impl Instance {
                 first = reader.peek(Wait::Until(until)) => first,
             };
             caller.check(&rights)?;
-            if let Some(lost) = reader.lost().filter(|_| reset.is_some()) {
-                self.reset_lost_position(caller, lost);
+            if let Some(gone_position) = reader.gone_position().filter(|_| reset.is_some()) {
+                self.reset_lost_position(caller, gone_position);
                 continue;
             }
             let decoder = decoder(session.registry.clone()).standard(dialect(self.port.host()));
@@ -402,7 +402,7 @@ impl Instance {
 
     /// Serves a commit while a poll's response is still undelivered. The positions are moved back
     /// to `starts`, where that poll began, and forward again after the commit.
-    pub(super) async fn serve_before_poll(
+    pub(super) async fn serve_with_poll_undone(
         &mut self,
         caller: &Caller,
         command: Command,
@@ -420,16 +420,19 @@ impl Instance {
     /// Resets a position that no longer exists in its partition, so that `auto.offset.reset`
     /// chooses the next one. If a subscribed topic was deleted or re-created, the partition is
     /// removed until the group assigns it again.
-    fn reset_lost_position(&mut self, caller: &Caller, lost: &ReadPosition) {
-        let is_same =
-            caller.port().host().topic(&lost.topic).is_some_and(|topic| topic.id == lost.topic_id);
+    fn reset_lost_position(&mut self, caller: &Caller, gone_position: &ReadPosition) {
+        let is_same = caller
+            .port()
+            .host()
+            .topic(&gone_position.topic)
+            .is_some_and(|topic| topic.id == gone_position.topic_id);
         if is_same || self.subscription.is_none() {
             self.positions.set(ReadPosition {
-                at: Position::new(lost.at.partition, Offset::NONE),
-                ..lost.clone()
+                at: Position::new(gone_position.at.partition, Offset::NONE),
+                ..gone_position.clone()
             });
         } else {
-            self.positions.remove(lost);
+            self.positions.remove(gone_position);
         }
     }
 }

@@ -202,7 +202,8 @@ impl Task {
             match (&command, &self.in_flight) {
                 (Command::Poll(_), _) => self.poll(&caller, command, reply).await,
                 (Command::Commit(_), Some(InFlightResponse { starts, .. })) => {
-                    let served = self.instance.serve_before_poll(&caller, command, starts.clone());
+                    let served =
+                        self.instance.serve_with_poll_undone(&caller, command, starts.clone());
                     _ = reply.send(Outcome::Served(served.boxed().await));
                 }
                 (Command::Delete, _) => {
@@ -234,7 +235,7 @@ impl Task {
                 () = self.port.stopping() => return None,
                 Some(request) = self.requests.recv() => return Some(request),
                 is_delivered = wait_for_delivery(&mut self.in_flight) => self.finish_delivery(is_delivered),
-                () = self.instance.rebalanced() => self.instance.try_auto_commit().await,
+                () = self.instance.apply_next_rebalance() => self.instance.try_auto_commit().await,
                 () = sleep(COORDINATOR_CHECK_INTERVAL) => {
                     let coordinator = self.instance.coordinator().await;
                     let has_moved = coordinator.is_ok_and(|node| node != self.port.host().node_id());

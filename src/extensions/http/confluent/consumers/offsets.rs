@@ -90,7 +90,7 @@ pub(super) async fn committed(
     partitions: &[AssignedPartition],
 ) -> Result<Vec<Commit>, Error> {
     let admin = Admin::new(Arc::clone(&session.cluster));
-    let mut group_offsets = requests::or_no_group(admin.committed(group).boxed().await)?;
+    let mut group_offsets = requests::default_if_no_group(admin.committed(group).boxed().await)?;
     let commits = partitions.iter().filter_map(|partition @ (topic, index)| {
         let committed_offset = group_offsets.remove(&(topic.to_string(), *index))?;
         let metadata = committed_offset.metadata.unwrap_or_default();

@@ -111,7 +111,11 @@ struct RecordParser<'a> {
 }
 
 impl RecordParser<'_> {
-    fn parse_record(&self, json: &RawValue, budget: &WorkBudget<'_>) -> Result<ProducerRecord, Error> {
+    fn parse_record(
+        &self,
+        json: &RawValue,
+        budget: &WorkBudget<'_>,
+    ) -> Result<ProducerRecord, Error> {
         let posted: PostedRecord<'_> = object(json.get().as_bytes()).map_err(invalid_body)?;
         let encode = |part: Part| {
             let Some(json) = part.pick(posted.key, posted.value) else { return Ok(None) };
@@ -146,7 +150,10 @@ impl RecordParser<'_> {
             let all: Vec<&RawValue> =
                 serde_json::from_str(list).map_err(|error| invalid_body(error.to_string()))?;
             all.iter().enumerate().try_for_each(|(index, json)| {
-                records.push(self.parse_record(json, budget).map_err(|error| with_record_index(error, index))?)
+                records.push(
+                    self.parse_record(json, budget)
+                        .map_err(|error| with_record_index(error, index))?,
+                )
             })
         };
         self.target.compute(self.schema_ids() != [None; 2], list.len(), &mut parse).await
@@ -196,8 +203,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let ids = parser.schema_ids();
     let reservation = records.reservation();
     let outcomes = target.write(records, key).await;
-    let outcomes =
-        outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, with_record_index))?;
+    let outcomes = outcomes
+        .map_err(|Fault { record, error }| record.into_iter().fold(error, with_record_index))?;
     let failure = Outcome::decisive_error(&outcomes);
     let text = reservation.attach(render(&outcomes, ids, failure));
     Ok(match failure {

@@ -124,9 +124,10 @@ impl Follower {
             .max_by_key(|(mark, _)| mark.offset);
         // A file that was empty when last seen has no content to be recognised by, so its position
         // is matched by the log's name, and removed.
-        let log = names::log_of(discovered.path());
+        let log = names::path_before_rotation(discovered.path());
         let was_empty = self.absent_positions.iter().find(|(_, (position, _))| {
-            position.mark.offset == 0 && names::log_of(Path::new(&position.path)) == log
+            position.mark.offset == 0
+                && names::path_before_rotation(Path::new(&position.path)) == log
         });
         if let Some(id) = was_empty.map(|(id, _)| *id).filter(|_| original.is_none()) {
             self.changes.insert(id.key(), None);

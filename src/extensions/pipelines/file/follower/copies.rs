@@ -32,11 +32,11 @@ impl Follower {
         let path = tail.path.clone();
         (tail.position.mark, tail.position.in_long_line) = (Mark::default(), false);
         (tail.is_waiting, tail.unreadable_cause) = (false, None);
-        self.changes.extend([tail.store()]);
+        self.changes.extend([tail.position_to_store()]);
         self.round.clear();
         self.report.raise_gauge("file_truncations", "Truncations since the instance started", 1);
         // The truncated file may have been renamed since.
-        let log = names::log_of(&path);
+        let log = names::path_before_rotation(&path);
         let is_copy = |discovered: &DiscoveredFile| {
             may_be_copy(discovered, &path) || may_be_copy(discovered, &log)
         };
@@ -163,7 +163,8 @@ impl Follower {
                     && i128::from(born_ns) < tail.stamp.modified_ns
             };
             tail.rotated_at.is_some()
-                && names::log_of(&tail.path) == names::log_of(discovered.path())
+                && names::path_before_rotation(&tail.path)
+                    == names::path_before_rotation(discovered.path())
                 && (self.copies.contains_key(&discovered.id())
                     || position::born_ns(&discovered.metadata).is_some_and(is_older))
         });

@@ -175,7 +175,7 @@ impl Follower {
                 && tail.position.set_name(entry)
             {
                 tail.path.clone_from(&entry.path);
-                self.changes.extend([tail.store()]);
+                self.changes.extend([tail.position_to_store()]);
                 if let Some(handle) = self.open_files.lock().followed.get_mut(&tail.id) {
                     handle.entry = entry.clone();
                 }

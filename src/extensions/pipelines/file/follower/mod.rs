@@ -229,11 +229,11 @@ impl Follower {
         let tail = &self.tails[&id];
         let mut chain = vec![tail];
         if tail.rotated_at.is_some() {
-            let log = names::log_of(&tail.path);
+            let log = names::path_before_rotation(&tail.path);
             chain.extend(self.tails.values().filter(|next| {
                 next.position.mark.offset == 0
                     && next.unread_bytes() > 0
-                    && names::log_of(&next.path) == log
+                    && names::path_before_rotation(&next.path) == log
                     && read_order(next) > read_order(tail)
             }));
             chain.sort_by_cached_key(|tail| read_order(tail));
@@ -254,7 +254,7 @@ impl Follower {
         for (id, buffer, count) in parts {
             let tail = self.tails.get_mut(&id).expect("invariant: the part was read from it");
             tail.advance(&buffer, count);
-            positions.extend([tail.store()]);
+            positions.extend([tail.position_to_store()]);
         }
         let positions_before = Box::new(|_: &Record| PositionChanges::new());
         Ok(Some(Batch {
@@ -333,7 +333,7 @@ impl Follower {
             if is_truncated.map_err(|error| failure("read", &tail.path, &error))? {
                 has_changes |= truncated.insert(tail.id);
             } else if tail.position.crc != crc {
-                self.changes.extend([tail.store()]);
+                self.changes.extend([tail.position_to_store()]);
             }
             has_changes |= tail.head_mark != head_mark;
         }
@@ -348,7 +348,7 @@ impl Follower {
             // This is a rotated file beside a link's target. Release 1691147 has already read it
             // through the link, unless it is newer than the last file that was read that way.
             SkippedHistory::Unlisted if target.is_some() && !is_match => {
-                let link = names::log_of(path).display().to_string();
+                let link = names::path_before_rotation(path).display().to_string();
                 let stored = self.committed.borrow();
                 let of_link = stored.values().filter(|position| position["path"] == *link);
                 let last_ns = of_link.filter_map(|position| position["born_ns"].as_u64()).max();
@@ -356,7 +356,7 @@ impl Follower {
                 born_ns.zip(last_ns).is_none_or(|(born_ns, last_ns)| born_ns < last_ns)
             }
             SkippedHistory::Unlisted => {
-                !is_match && !names::was_followed(&self.options.globs, path)
+                !is_match && !names::was_followed_before_upgrade(&self.options.globs, path)
             }
             SkippedHistory::None => false,
         }
@@ -371,7 +371,7 @@ impl Follower {
             self.open_files.lock().followed.insert(discovered.id(), discovered.handle.clone());
         }
         let mut tail = Tail::new(discovered, position);
-        let (key, json) = tail.store();
+        let (key, json) = tail.position_to_store();
         if self.committed.borrow().get(&key) != json.as_ref() || self.changes.contains_key(&key) {
             self.changes.insert(key, json);
         }
@@ -402,7 +402,7 @@ impl Follower {
                 self.changes.insert(id.key(), None);
             } else {
                 tail.position.is_closed = true;
-                self.changes.extend([tail.store()]);
+                self.changes.extend([tail.position_to_store()]);
                 self.absent_positions.insert(id, (tail.position, Instant::now()));
             }
         }
@@ -469,7 +469,7 @@ impl Follower {
         let paths = self.absent_positions.values().map(|(position, _)| Path::new(&position.path));
         let live = paths.filter(|path| names::base_of(path).is_none());
         let open = self.tails.values().map(|tail| tail.path.as_path());
-        let logs: BTreeSet<PathBuf> = live.chain(open).map(names::log_of).collect();
+        let logs: BTreeSet<PathBuf> = live.chain(open).map(names::path_before_rotation).collect();
         let mut reported = Vec::new();
         for (id, (position, _)) in &self.absent_positions {
             // A fully read file needs no warning if a copy has replaced it, or if it is a rotated
@@ -515,7 +515,7 @@ impl Follower {
         let note = |tail: &Tail| {
             format!("{} has {} unread bytes: {what}", tail.path.display(), tail.unread_bytes())
         };
-        self.report.set_unfinished(held.map(note).collect());
+        self.report.set_held_input_warnings(held.map(note).collect());
     }
 }
 

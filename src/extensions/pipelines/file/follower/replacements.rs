@@ -117,7 +117,7 @@ impl Follower {
             };
         }
         tail.position.is_replaced = true;
-        self.changes.extend([tail.store()]);
+        self.changes.extend([tail.position_to_store()]);
         Ok(Some(inherited))
     }
 
@@ -152,7 +152,7 @@ impl Follower {
 fn may_replace(copy: &DiscoveredFile, original: &Position, listed: &Listed) -> bool {
     let entry = &copy.handle.entry;
     let is_rotation_of = |log: &Path| {
-        log == names::log_of(Path::new(&original.path))
+        log == names::path_before_rotation(Path::new(&original.path))
             && (!entry.is_match || listed.values().any(|live| live.path == log))
     };
     !copy.is_unpacked

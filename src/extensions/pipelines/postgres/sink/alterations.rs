@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::events::Object;
 use crate::postgres::catalog::{Table, list, quote};
 use crate::postgres::database::OrCannot;
-use crate::postgres::values::{Kind, numeric_size};
+use crate::postgres::values::{Kind, numeric_precision_and_scale};
 use crate::record::Record;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -205,7 +205,7 @@ pub(super) fn narrow_column_advice(
             return false;
         };
         if column.format.kind == Kind::Decimal {
-            let (precision, scale) = numeric_size(modifier);
+            let (precision, scale) = numeric_precision_and_scale(modifier);
             let whole = text.trim_start_matches(['-', '0']).bytes().take_while(u8::is_ascii_digit);
             return whole.count() as i64 > i64::from(precision - scale);
         }

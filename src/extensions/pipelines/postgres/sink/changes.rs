@@ -89,11 +89,11 @@ pub(super) struct Change<'a> {
     pub(super) is_followed_by_rows: bool,
     /// Whether the record's Kafka key differs from the row's primary key. A tombstone with that
     /// Kafka key would then not delete the row.
-    pub(super) has_other_key: bool,
+    pub(super) has_mismatched_record_key: bool,
     /// Whether the stored key must have the same text as this change's key. Keys such as 1.0 and
     /// 1.00 are equal, but go to different partitions. A row with the other text may therefore come
     /// from a later change that has overtaken this one.
-    pub(super) needs_spelling: bool,
+    pub(super) needs_same_key_text: bool,
     /// How many decimal places the key's numbers have. A column may store 1.0 and 1.00 alike, so
     /// the stored text cannot show that a later change has overtaken this one. These counts show it
     /// instead.
@@ -222,8 +222,8 @@ impl Decoder {
             is_partial: false,
             needs_row: false,
             is_followed_by_rows: event.as_ref().is_some_and(Event::is_followed_by_rows),
-            has_other_key: false,
-            needs_spelling: false,
+            has_mismatched_record_key: false,
+            needs_same_key_text: false,
             scales: Scales::default(),
         };
         let has_key = matches!(action, Action::Upsert | Action::Delete);
@@ -270,7 +270,14 @@ impl Decoder {
             }
         }
         let key_only = is_deletion && keyless_event.is_none();
-        fill_cells(table, fields.into_iter(), json_column_form, producer, key_only, &mut change.cells)?;
+        fill_cells(
+            table,
+            fields.into_iter(),
+            json_column_form,
+            producer,
+            key_only,
+            &mut change.cells,
+        )?;
         // A change that omits values needs an existing row to keep them from. The exception is the
         // insert with which Purlin's source completes a change of key: it omits values only if a
         // later event removes the row.
@@ -451,9 +458,10 @@ where
         let column = &table.columns[index];
         if !column.is_generated {
             let text = producer.convert(column, json, 0).and_then(|converted| match converted {
-                Some(json) => {
-                    Ok(column.format.text(&json, json_column_form)?.map(|text| text.into_owned().into()))
-                }
+                Some(json) => Ok(column
+                    .format
+                    .text(&json, json_column_form)?
+                    .map(|text| text.into_owned().into())),
                 None => column.format.text(json, json_column_form),
             });
             let text = text.map_err(|cause| format!("column {name}: {cause}"))?;

@@ -8,7 +8,7 @@
 use crate::events::string;
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
 use crate::postgres::catalog::Column;
-use crate::postgres::values::{Kind, numeric_size};
+use crate::postgres::values::{Kind, numeric_precision_and_scale};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bigdecimal::num_bigint::BigInt;
@@ -159,7 +159,10 @@ impl Producer {
             );
         }
         let Some(text) = string(json).filter(|_| self != Self::Other) else { return Ok(None) };
-        match (digits(&text), column.modifier.map(|modifier| numeric_size(modifier).1)) {
+        match (
+            digits(&text),
+            column.modifier.map(|modifier| numeric_precision_and_scale(modifier).1),
+        ) {
             (Some(digits), Some(scale)) if self == Self::DeclaredDebezium => {
                 Ok(Some(scaled(digits, scale)))
             }

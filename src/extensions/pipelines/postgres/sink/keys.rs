@@ -19,7 +19,7 @@ const COMPARED_MAX: usize = 100;
 /// The index of a change, and the cells of a row, of which only the key columns are compared.
 type IndexedRow<'a> = (usize, &'a [Cell<'a>]);
 
-/// Sets [`Change::has_other_key`] on each table's first row whose Kafka key is not its primary key.
+/// Sets [`Change::has_mismatched_record_key`] on each table's first row whose Kafka key is not its primary key.
 /// Also gives a deletion and the rows with an equal key the same spelling, because changes are
 /// later merged by their keys' text. No transaction may be open, because a failed comparison would
 /// abort it.
@@ -67,7 +67,7 @@ pub(super) async fn compare<'a>(
             if deletions.is_empty() { deletions } else { [&deletions[..], &rows[..]].concat() };
         let equal = join(client, table, [&all, &rows], "a.key = b.key").await?;
         if let Some((index, _)) = unequal.first() {
-            changes[*index].has_other_key = true;
+            changes[*index].has_mismatched_record_key = true;
         }
         for (change, row) in equal {
             for &column in &table.key {

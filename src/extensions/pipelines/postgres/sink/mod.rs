@@ -393,7 +393,7 @@ impl Writer {
             let record = &records[change.record];
             let checks_spelling =
                 self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;
-            change.needs_spelling = checks_spelling
+            change.needs_same_key_text = checks_spelling
                 && change.is_replicated
                 && record.has_other_partitions
                 && table.key_columns().any(Column::has_several_spellings);
@@ -416,7 +416,8 @@ impl Writer {
         let mut rejected = Vec::new();
         for change in changes.iter_mut().filter(|change| is_replicated_and_checked(change)) {
             if let Some((topic, index)) = records[change.record].origin.partition() {
-                let first = self.first_checked_partition.get_or_insert_with(|| (topic.clone(), index));
+                let first =
+                    self.first_checked_partition.get_or_insert_with(|| (topic.clone(), index));
                 if (&first.0, first.1) != (topic, index) {
                     self.rules.refuse_several_partitions(bypass)?;
                 }
@@ -466,7 +467,8 @@ impl Writer {
                     continue;
                 }
                 Failure::Server(error) => {
-                    rejected.push((change.record, self.rejection_reason(change, error.as_db_error())));
+                    rejected
+                        .push((change.record, self.rejection_reason(change, error.as_db_error())));
                     continue;
                 }
             };

@@ -42,7 +42,9 @@ impl Step<'_> {
     pub(super) fn conflict(&self, affected: u64) -> Option<Conflict> {
         let given = self.parameters.first().map_or(0, Vec::len) as u64;
         match self.operation {
-            Operation::Update | Operation::DeleteEqualRow if affected < given => Some(Conflict::MissingRow),
+            Operation::Update | Operation::DeleteEqualRow if affected < given => {
+                Some(Conflict::MissingRow)
+            }
             Operation::FindOtherIdentity if affected > 0 => Some(Conflict::Identity),
             Operation::FindOtherSpelling if affected > 0 => Some(Conflict::Spelling),
             _ => None,
@@ -77,7 +79,7 @@ struct Effect<'a> {
     /// The row that is written after any deletion, and how.
     written: Option<(Operation, Vec<&'a Cell<'a>>)>,
     /// Whether the stored key must have the same spelling as the change's key.
-    needs_spelling: bool,
+    needs_same_key_text: bool,
 }
 
 /// A table's index, and the texts of a key or a row.
@@ -97,7 +99,10 @@ pub(super) fn steps<'a>(
     let may_merge = |a: &Change<'_>, b: &Change<'_>| {
         a.action != Action::Move && b.action != Action::Move && (!keeps_order || are_alike(a, b))
     };
-    changes.chunk_by(may_merge).flat_map(|run| merged_steps(tables, run, truncate_condition)).collect()
+    changes
+        .chunk_by(may_merge)
+        .flat_map(|run| merged_steps(tables, run, truncate_condition))
+        .collect()
 }
 
 /// Merges `changes` into one effect for each row, and returns the statements for those effects. A
@@ -113,7 +118,8 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     for change in changes {
         let table = change.table;
         let cells = &change.cells;
-        let untouched = || Effect { table, deleted: None, written: None, needs_spelling: false };
+        let untouched =
+            || Effect { table, deleted: None, written: None, needs_same_key_text: false };
         let row = |cells: &'a [Cell<'a>]| (table, Vec::from_iter(cells.iter().map(Cell::text)));
         match change.action {
             Action::Move => builder.steps.push(move_step(&tables[table], change)),
@@ -149,9 +155,9 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                     effects.len() - 1
                 });
                 let effect = &mut effects[index];
-                effect.needs_spelling |= change.needs_spelling;
+                effect.needs_same_key_text |= change.needs_same_key_text;
                 if change.action == Action::Delete {
-                    let operation = if effect.needs_spelling {
+                    let operation = if effect.needs_same_key_text {
                         Operation::DeleteSameSpelling
                     } else {
                         Operation::Delete
@@ -187,7 +193,8 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     for effect in &effects {
         if let Some((Operation::DeleteSameSpelling, row)) = effect.deleted {
             let key = tables[effect.table].key.clone();
-            builder.add(effect.table, Operation::FindOtherSpelling, key, |column| row[column].text());
+            builder
+                .add(effect.table, Operation::FindOtherSpelling, key, |column| row[column].text());
         }
     }
     // The statements so far are closed to new rows, so that the spelling searches after the writes
@@ -217,7 +224,7 @@ fn truncate_step<'a>(tables: &[Table], truncated: &[usize], condition: &str) -> 
 }
 
 pub(super) fn truncate_sql(table: &Table, condition: &str) -> String {
-    format!("DELETE FROM {} WHERE ({condition}\n)", table.only_sql())
+    format!("DELETE FROM {} WHERE ({condition}\n)", table.sql_without_inheritors())
 }
 
 /// Returns the statement that changes a row's key from the one in `before` to the one in `cells`.
@@ -226,7 +233,7 @@ fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
         |cells: &'a [Cell<'a>]| table.key.iter().map(|&column| cells[column].text()).collect();
     let given =
         |parameter: usize| table.key_from(|part| format!("(${parameter}::text[])[{}]", part + 1));
-    let only = table.only_sql();
+    let only = table.sql_without_inheritors();
     let columns = table.key_sql();
     let sql =
         format!("UPDATE {only} SET ({columns}) = ROW{} WHERE ({columns}) = {}", given(1), given(2));
@@ -253,7 +260,7 @@ impl<'a> StepBuilder<'a, '_> {
         let Some((Operation::Upsert | Operation::Update, row)) = &effect.written else { return };
         let table = &self.tables[effect.table];
         let value = |column: usize| row[column].text();
-        if effect.needs_spelling {
+        if effect.needs_same_key_text {
             self.add(effect.table, Operation::FindOtherSpelling, table.key.clone(), value);
         }
         let mut columns =
@@ -305,7 +312,7 @@ fn statement(table: &Table, operation: Operation, columns: &[usize]) -> String {
         .collect();
     let matches = matches.join(" AND ");
     let target = table.sql();
-    let only = table.only_sql();
+    let only = table.sql_without_inheritors();
     let names = list(columns.iter().map(name));
     let insert = format!("INSERT INTO {target} ({names}) OVERRIDING SYSTEM VALUE");
     let updated: Vec<&usize> = columns

@@ -11,7 +11,7 @@
 use super::changes::{Action, Change};
 use crate::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
 use crate::error::Error;
-use crate::events::{Scales, Tombstones, Truncations, advance_truncations};
+use crate::events::{Scales, Tombstones, Truncations, move_truncations_before_later_events};
 use crate::origin::Origin;
 use crate::postgres::catalog::Table;
 use crate::postgres::database::OrCannot;
@@ -346,12 +346,12 @@ impl State {
             ON CONFLICT (pipeline, target, generation)
             DO UPDATE SET commit_lsn = excluded.commit_lsn, change = excluded.change";
         let mut rejected = Vec::new();
-        // `sequenced` has what orders a record relative to truncations. `has_other_key` says that
+        // `sequenced` has what orders a record relative to truncations. `has_mismatched_record_key` says that
         // its Kafka key is not the row's primary key. `scales` has the decimal places of the key's
         // numbers, for columns that store 1.0 and 1.00 alike.
         let needs_marks = |change: &Change<'_>| {
             change.sequenced.needs_order()
-                || change.has_other_key
+                || change.has_mismatched_record_key
                 || change.action == Action::Delete
                 || !change.scales.is_empty()
         };
@@ -370,7 +370,7 @@ impl State {
         }
         let last = self.marks(client, &self.pipeline, tables).await?;
         let mut next = last.clone();
-        advance_truncations(changes, |change| (change.table, &change.sequenced));
+        move_truncations_before_later_events(changes, |change| (change.table, &change.sequenced));
         changes.retain(|change| {
             let table = &tables[change.table];
             let record = &records[change.record];
@@ -412,7 +412,7 @@ pub(super) fn admit(
         tombstones().note_deletion(marks, record);
     }
     let is_admitted = marks.admit(&change.sequenced)?;
-    if change.has_other_key {
+    if change.has_mismatched_record_key {
         tombstones().note_other_key(marks, record);
     }
     if is_admitted {

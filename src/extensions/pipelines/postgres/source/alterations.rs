@@ -117,7 +117,7 @@ impl Alterations {
     /// Maps each former column name to its new name, or to `None` if the column was dropped. Names
     /// that are still in `columns` are left out. The map is empty if a new copy has already told
     /// the sinks about all alterations.
-    pub(super) fn unreported_names(
+    pub(super) fn unreported_former_names(
         &self,
         label: &str,
         columns: &Description,
@@ -137,7 +137,8 @@ impl Alterations {
     /// Records that a copy of the table begins, or that its changes are published from now on.
     /// `now` is the table's current definition. The `empty` partitions have no rows now.
     pub(super) fn begin(&mut self, label: &str, now: &Definition, empty: Vec<u32>) {
-        let is_altered = self.0.get(label).is_some_and(|entry| entry.why_rows_may_be_wrong(now).is_some());
+        let is_altered =
+            self.0.get(label).is_some_and(|entry| entry.why_rows_may_be_wrong(now).is_some());
         if let Some(entry) = self.entry(label) {
             entry.was_altered |= is_altered || entry.is_stale;
             entry.is_stale = false;
@@ -145,7 +146,7 @@ impl Alterations {
             let has_new_columns = !now.has_columns_of(&entry.definition);
             entry.adopt(now, None);
             if has_new_columns {
-                entry.doubts.change_columns(&now.tree);
+                entry.doubts.note_column_change(&now.tree);
             }
             return entry.doubts.begin_copy(empty);
         }
@@ -172,13 +173,13 @@ impl Alterations {
 
     /// Sets the LSN that identifies a copy which replaces the table's earlier rows. If an
     /// unfinished copy has already set an LSN, that one is kept.
-    pub(super) fn name_copy(&mut self, label: &str, lsn: Lsn) {
+    pub(super) fn set_copy_lsn(&mut self, label: &str, lsn: Lsn) {
         if let Some(entry) = self.entry(label) {
             entry.copy.get_or_insert(lsn);
         }
     }
 
-    /// Returns the LSN that `name_copy` has set, while that copy is in progress.
+    /// Returns the LSN that `set_copy_lsn` has set, while that copy is in progress.
     pub(super) fn copy(&self, label: &str) -> Option<Lsn> {
         self.0.get(label)?.copy
     }
@@ -259,7 +260,9 @@ impl Alterations {
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
         let known = self.0.get(label).filter(|entry| !entry.is_stale && entry.definition != *now);
-        let Some(cause) = known.map(|entry| entry.why_rows_may_be_wrong(now)) else { return Ok(None) };
+        let Some(cause) = known.map(|entry| entry.why_rows_may_be_wrong(now)) else {
+            return Ok(None);
+        };
         let is_altered = cause.is_some();
         let cause =
             cause.map(|cause| self.apply_policy(label, &cause, policy)).transpose()?.flatten();

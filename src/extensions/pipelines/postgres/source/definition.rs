@@ -227,8 +227,11 @@ impl Definition {
     }
 
     /// Returns the stored column with the name and type of `sent`.
-    pub(super) fn column_like(&self, sent: &ColumnInfo) -> Option<&SourceColumn> {
-        self.columns.iter().find(|stored| stored.has_name_and_type_of(sent)).map(|stored| &stored.column)
+    pub(super) fn column_with_name_and_type_of(&self, sent: &ColumnInfo) -> Option<&SourceColumn> {
+        self.columns
+            .iter()
+            .find(|stored| stored.has_name_and_type_of(sent))
+            .map(|stored| &stored.column)
     }
 
     /// Says why rows that were published under `old` may now be wrong, if they may.
@@ -261,7 +264,9 @@ impl Definition {
                 return Some(format!("the type of column {name} has other attributes"));
             }
         }
-        for added in self.columns.iter().filter(|now| old.column_by_number(now.column.number).is_none()) {
+        for added in
+            self.columns.iter().filter(|now| old.column_by_number(now.column.number).is_none())
+        {
             let SourceColumn { number, name, .. } = &added.column;
             if was_column_name(name) {
                 return Some(format!("column {name} was added again"));
@@ -287,7 +292,8 @@ impl Definition {
             sent.iter().filter(|sent| !self.generated.iter().any(|stored| *stored == *sent.name))
         {
             let name = &column.name;
-            let Some(stored) = stored.next().filter(|stored| stored.has_name_and_type_of(column)) else {
+            let Some(stored) = stored.next().filter(|stored| stored.has_name_and_type_of(column))
+            else {
                 return Some(format!("some changes were made with another column {name}"));
             };
             if !has_full_identity && column.is_key() != self.key.contains(&stored.column.number) {
@@ -301,7 +307,8 @@ impl Definition {
 impl Attribute {
     /// Whether the column that the stream has `sent` has this column's name and type.
     fn has_name_and_type_of(&self, sent: &ColumnInfo) -> bool {
-        self.column.name == *sent.name && varchar_as_text(self.type_oid) == varchar_as_text(sent.type_id)
+        self.column.name == *sent.name
+            && varchar_as_text(self.type_oid) == varchar_as_text(sent.type_id)
     }
 
     /// Whether the column's change of type is harmless. Old values must keep their text. A copy

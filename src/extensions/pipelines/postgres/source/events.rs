@@ -385,7 +385,8 @@ impl Events {
 
     /// Appends a tombstone for the key of the last event.
     pub(super) fn push_tombstone(&mut self) {
-        let last = self.buffered_records.last().expect("invariant: a tombstone follows its delete event");
+        let last =
+            self.buffered_records.last().expect("invariant: a tombstone follows its delete event");
         let key = last.key.clone();
         let origin = last.origin.clone();
         let table_header = last.table_header.clone();
@@ -430,10 +431,13 @@ impl Events {
         let buffer = Bytes::from(self.buffer.into_boxed_slice());
         let record = |buffered: BufferedRecord| {
             let value = buffered.value.map(|value| buffer.slice(value));
-            let mut record = Record::new(buffered.key.map(|key| buffer.slice(key)), value, buffered.origin);
+            let mut record =
+                Record::new(buffered.key.map(|key| buffer.slice(key)), value, buffered.origin);
             (record.headers, record.numbers) = (vec![buffered.table_header], buffered.numbers);
             if buffered.unchanged.is_some() {
-                record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: buffered.unchanged });
+                record
+                    .headers
+                    .push(Header { key: UNCHANGED_HEADER.into(), value: buffered.unchanged });
             }
             record.headers.extend(buffered.alteration_header);
             record.headers.extend(buffered.repetition.map(Repetition::to_header));
@@ -442,6 +446,10 @@ impl Events {
             record.broadcast = buffered.is_truncate;
             record
         };
-        self.buffered_records.into_iter().filter(|buffered| !buffered.is_discarded).map(record).collect()
+        self.buffered_records
+            .into_iter()
+            .filter(|buffered| !buffered.is_discarded)
+            .map(record)
+            .collect()
     }
 }

@@ -198,7 +198,7 @@ impl Connector {
             Some(slot) if !slot.is_usable => return Err(foreign_slot(&name)),
             Some(slot) => {
                 let confirmed = slot.confirmed;
-                let slot = Slot::resumable(Some(slot), &name, confirmed, &context.pipeline)?;
+                let slot = Slot::check_resumable(Some(slot), &name, confirmed, &context.pipeline)?;
                 let state = if slot.holder.is_some() { "in use" } else { "idle" };
                 let bytes = slot.retained_bytes;
                 format!("replication slot {name} is {state}, and retains {bytes} bytes of WAL")
@@ -242,7 +242,7 @@ impl Connector {
         let requests = RecopyRequests::among(&committed.borrow());
         let stored_alterations = position.alterations.clone();
         if let Some(lsn) = position.lsn
-            && let Err(loss) = Slot::resumable(slot, &name, lsn, &context.pipeline)
+            && let Err(loss) = Slot::check_resumable(slot, &name, lsn, &context.pipeline)
         {
             if !requests.is_for_all() {
                 // Before failing, the source records which tables it has captured. The user may now
@@ -717,7 +717,7 @@ impl Reader {
         let lsn = self.position.lsn.expect("invariant: set when the slot was created");
         let slot = Slot::load_idle(&self.source_context.connection, name, true).await?;
         self.backlog_end =
-            Slot::resumable(slot, name, lsn, &self.source_context.identity.pipeline)?.wal_end;
+            Slot::check_resumable(slot, name, lsn, &self.source_context.identity.pipeline)?.wal_end;
         let database = &self.settings.database;
         let slot_reader =
             SlotReader::start(database, name, &self.publication, lsn, self.committed.clone());

@@ -78,7 +78,11 @@ impl Probe {
         source_context: &SourceContext,
         position: &mut Position,
     ) -> Result<Option<String>, Error> {
-        if !self.begin_round_and_check_due(source_context, position).await.or_cannot("read the end of the WAL")? {
+        if !self
+            .begin_round_and_check_due(source_context, position)
+            .await
+            .or_cannot("read the end of the WAL")?
+        {
             return Ok(None);
         }
         let connection = database.connect().await?;
@@ -369,7 +373,8 @@ impl TableCheck<'_> {
             let row = row.map_or("false".to_owned(), |row| {
                 self.source_context.salt.rows_sql(self.table, row)
             });
-            let sentinel = format!("tableoid = {oid} AND {} AND {row}", self.pending.ended_rows_sql());
+            let sentinel =
+                format!("tableoid = {oid} AND {} AND {row}", self.pending.ended_rows_sql());
             if !self.has_row(&partition, &sentinel).await? {
                 let name = partition.name;
                 return Ok(Some(format!(

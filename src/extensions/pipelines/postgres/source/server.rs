@@ -204,7 +204,7 @@ impl Publication {
         tables: &[Table],
     ) -> Result<(), Error> {
         let quoted = quote(name);
-        let tables = list(tables.iter().map(Table::only_sql));
+        let tables = list(tables.iter().map(Table::sql_without_inheritors));
         let statement = if exists {
             format!("ALTER PUBLICATION {quoted} SET TABLE {tables}")
         } else {
@@ -294,7 +294,7 @@ impl Slot {
     }
 
     /// Fails unless the slot still has every change from `lsn` on.
-    pub(super) fn resumable(
+    pub(super) fn check_resumable(
         slot: Option<Self>,
         name: &str,
         lsn: Lsn,

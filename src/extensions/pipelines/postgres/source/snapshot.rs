@@ -80,7 +80,7 @@ impl Snapshot {
             "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT '{}'; \
              SET LOCAL row_security = off; LOCK TABLE {} IN ACCESS SHARE MODE",
             export.name,
-            list(tables.iter().map(|table| table.only_sql()))
+            list(tables.iter().map(|table| table.sql_without_inheritors()))
         );
         connection.batch_execute(&begin).await.or_cannot(action)?;
         let lsn = export.lsn;
@@ -88,7 +88,11 @@ impl Snapshot {
         // The attempt fails if a table was altered between the snapshot and the lock. A table that
         // was rewritten then would look empty.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
-        if connection.query_opt(FIND_REWRITTEN_TABLE_SQL, &[&oids]).await.or_cannot(action)?.is_some()
+        if connection
+            .query_opt(FIND_REWRITTEN_TABLE_SQL, &[&oids])
+            .await
+            .or_cannot(action)?
+            .is_some()
             || source_context.definitions(&oids).await? != definitions
         {
             return Err(changed());
@@ -166,7 +170,7 @@ impl Snapshot {
                 };
                 if replaces_rows {
                     // A copy that replaces earlier rows is identified by its snapshot's LSN.
-                    position.alterations.name_copy(&label, self.metadata.sequence.commit);
+                    position.alterations.set_copy_lsn(&label, self.metadata.sequence.commit);
                 }
                 scan.layout.set_copy(position.alterations.copy(&label));
                 let all_copied = self.definitions.len() == source_context.tables.len();
@@ -302,7 +306,7 @@ impl Scan {
         let statement = format!(
             "COPY (SELECT {} FROM {} {filter} ORDER BY {order}) TO STDOUT",
             list(columns.iter().map(|column| quote(&column.name)).chain(was_sent)),
-            table.only_sql(),
+            table.sql_without_inheritors(),
         );
         let fields = (columns.iter().enumerate())
             .map(|(column_index, column)| {
@@ -314,7 +318,9 @@ impl Scan {
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
             duplicates: is_keyless.then(|| {
-                DuplicateCounter::new(resume_from.and_then(|resume_from| CopyCursor::from_key(&resume_from.key)))
+                DuplicateCounter::new(
+                    resume_from.and_then(|resume_from| CopyCursor::from_key(&resume_from.key)),
+                )
             }),
             is_repeat,
             is_doubtful: false,

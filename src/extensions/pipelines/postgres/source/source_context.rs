@@ -170,7 +170,7 @@ impl SourceContext {
             layout.supersede();
             return Ok(());
         }
-        let unreported = position.alterations.unreported_names(label, &table);
+        let unreported = position.alterations.unreported_former_names(label, &table);
         if let Some(history) = position.alterations.history(label) {
             layout.set_alteration(history, (!self.transforms).then_some(table), is_copy);
         }

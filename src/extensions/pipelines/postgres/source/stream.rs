@@ -398,7 +398,8 @@ impl Relation {
             std::iter::zip(&columns, types).enumerate()
         {
             fields.push(Field::new(&column.name, format, is_key(column_index)));
-            let known = definition.and_then(|definition| definition.column_like(column));
+            let known =
+                definition.and_then(|definition| definition.column_with_name_and_type_of(column));
             description.columns.push(known.cloned().unwrap_or_else(|| {
                 let iceberg = format.iceberg(Some(column.type_modifier).filter(|size| *size >= 0));
                 let kind = ColumnType { postgres, iceberg };
@@ -516,7 +517,7 @@ impl Relation {
         // before it is visible, and the row then still has its old key.
         let query = format!(
             "SELECT {values} FROM {} WHERE {new} OR {old} ORDER BY {new} DESC LIMIT 1",
-            table.only_sql(),
+            table.sql_without_inheritors(),
             new = has_key(1),
             old = has_key(2),
         );
@@ -569,7 +570,8 @@ impl Output<'_> {
         if let (Some(row), Some(copying)) = (row, self.position.copying(relation.table.oid)) {
             let key = relation.key.as_ref().filter(|key| key.len() == copying.key.len());
             let key = key.ok_or_else(|| super::key_changed(&relation.table))?;
-            self.records_awaiting_key_check.push((first..self.events.count(), super::texts(row, key)));
+            self.records_awaiting_key_check
+                .push((first..self.events.count(), super::texts(row, key)));
         }
         Ok(())
     }
@@ -675,7 +677,9 @@ impl Output<'_> {
             return self.push(relation, metadata, Change::Update { before, after: new });
         }
         if !relation.is_stale {
-            relation.fetch_unchanged_toast_values(&self.source_context.connection, old, new).await?;
+            relation
+                .fetch_unchanged_toast_values(&self.source_context.connection, old, new)
+                .await?;
         }
         self.push(relation, metadata, Change::Delete { row: old, key_only, is_rekeyed: true })?;
         self.push(relation, metadata, Change::Create(new))
@@ -685,7 +689,8 @@ impl Output<'_> {
     /// by the copy if that is a repeat. The server compares the keys, since only it knows their
     /// order.
     async fn discard_uncopied(self) -> Result<(), Error> {
-        let Some(copying) = self.position.copying.as_ref().filter(|_| !self.records_awaiting_key_check.is_empty())
+        let Some(copying) =
+            self.position.copying.as_ref().filter(|_| !self.records_awaiting_key_check.is_empty())
         else {
             return Ok(());
         };
@@ -702,9 +707,12 @@ impl Output<'_> {
             })),
         );
         let parts: Vec<&str> = (0..width)
-            .flat_map(|part| self.records_awaiting_key_check.iter().map(move |(_, key)| key[part].as_str()))
+            .flat_map(|part| {
+                self.records_awaiting_key_check.iter().map(move |(_, key)| key[part].as_str())
+            })
             .collect();
-        let count = i32::try_from(self.records_awaiting_key_check.len()).expect("invariant: a batch is small");
+        let count = i32::try_from(self.records_awaiting_key_check.len())
+            .expect("invariant: a batch is small");
         let rows =
             self.source_context.connection.query(&query, &[&parts, &copying.key, &count]).await;
         let rows = rows.or_cannot(&format!("compare keys of table {}", table.label()))?;

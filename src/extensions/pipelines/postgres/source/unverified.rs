@@ -279,7 +279,7 @@ impl UnverifiedPartitions {
     }
 
     /// Records a change of the columns, which rewrites all partitions or none.
-    pub(super) fn change_columns(&mut self, now: &PartitionTree) {
+    pub(super) fn note_column_change(&mut self, now: &PartitionTree) {
         let open = &mut self.open;
         let is_rewritten =
             |oid| open.rewritten.iter().any(|rewrite| rewrite.oid == oid && !rewrite.is_plain);

@@ -95,7 +95,9 @@ impl KeyOrder {
     pub(super) fn topics_to_reread(&mut self, input: &VecDeque<Record>) -> Vec<String> {
         let mut closed = Vec::new();
         for (topic, order) in &mut self.topics {
-            if order.closes_at(input.iter().filter(|record| record.origin.name() == topic)) {
+            if order.close_window_if_displaced(
+                input.iter().filter(|record| record.origin.name() == topic),
+            ) {
                 closed.push(topic.clone());
             }
         }

@@ -95,7 +95,10 @@ impl Runs {
             None => {
                 self.bytes += size_of::<Run>();
                 runs.reserve_exact(1);
-                runs.push(Run { first_unapplied: (!is_applied).then_some(order_info), last: order_info });
+                runs.push(Run {
+                    first_unapplied: (!is_applied).then_some(order_info),
+                    last: order_info,
+                });
             }
         }
     }
@@ -149,7 +152,9 @@ impl Rules<'_> {
     ) -> Option<Ordering> {
         let decided = |order: Ordering| Some(order).filter(|order| order.is_ne());
         let by_sequence = a.sequence.zip(b.sequence).and_then(|(a, b)| a.order(b));
-        let layouts = self.placing_count_index(key, a.partition).zip(self.placing_count_index(key, b.partition));
+        let layouts = self
+            .placing_count_index(key, a.partition)
+            .zip(self.placing_count_index(key, b.partition));
         let by_layout = layouts.and_then(|(a, b)| decided(a.cmp(&b)));
         // After a mirror's failover, new records may lie below a recorded end. So the ends are
         // ignored if the partition counts that placed the two records give the opposite order.
@@ -206,7 +211,8 @@ impl MovedKeyOrder {
             Some(_) => (b, a),
             None => {
                 let is_late = |late: Run, applied: Run| {
-                    late.first_unapplied.is_some() && late.last.timestamp_ms < applied.last.timestamp_ms
+                    late.first_unapplied.is_some()
+                        && late.last.timestamp_ms < applied.last.timestamp_ms
                 };
                 let are_alike = a.last.deletes && b.last.deletes;
                 if !are_alike && (are_both_unapplied || is_late(a, b) || is_late(b, a)) {

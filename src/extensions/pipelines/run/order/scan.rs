@@ -99,10 +99,11 @@ pub(super) struct KeyHashScan {
 
 impl KeyHashScan {
     /// The partitioner that fits best, and whether it fits every record.
-    pub(super) fn best(&self, current: Partitioner) -> (Partitioner, bool) {
+    pub(super) fn best_partitioner(&self, current: Partitioner) -> (Partitioner, bool) {
         let all = PARTITIONERS.into_iter().zip(self.displaced);
-        let best = all.min_by_key(|(partitioner, count)| (*count, *partitioner != current));
-        best.map_or((current, true), |(partitioner, count)| (partitioner, count == 0))
+        let best_partitioner =
+            all.min_by_key(|(partitioner, count)| (*count, *partitioner != current));
+        best_partitioner.map_or((current, true), |(partitioner, count)| (partitioner, count == 0))
     }
 
     pub(super) fn has_suspects(&self) -> bool {
@@ -161,7 +162,9 @@ impl KeyHashScan {
 
     /// Whether the key with this hash may be in several partitions.
     fn is_suspect_hash(&self, hash: usize) -> bool {
-        self.suspects.get(hash / 64 % SUSPECT_SET_WORDS).is_some_and(|word| word >> (hash % 64) & 1 == 1)
+        self.suspects
+            .get(hash / 64 % SUSPECT_SET_WORDS)
+            .is_some_and(|word| word >> (hash % 64) & 1 == 1)
     }
 }
 
@@ -206,7 +209,8 @@ impl Scanner<'_, '_> {
         let mut moves = MovedKeyOrder::default();
         let mut passes = vec![(0, 1)];
         'passes: while let Some((remainder, modulus)) = passes.pop() {
-            let is_wanted = |hash: usize| hash % modulus == remainder && key_scan.is_suspect_hash(hash);
+            let is_wanted =
+                |hash: usize| hash % modulus == remainder && key_scan.is_suspect_hash(hash);
             let mut consumer = self.open(ranges).await?;
             let mut runs = Runs::default();
             while let Some(mut batch) = self.next(&mut consumer).await? {
@@ -228,7 +232,7 @@ impl Scanner<'_, '_> {
     /// Makes each table's events wait for an earlier truncation that their partition lacks. Each
     /// entry that is added to `gates` holds a partition at an offset until another partition has
     /// been read past the truncation.
-    pub(super) async fn follow_truncations(
+    pub(super) async fn add_truncation_gates(
         &mut self,
         ranges: &[Range<Offset>],
         key_scan: &KeyHashScan,

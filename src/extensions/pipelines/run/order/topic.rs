@@ -132,13 +132,17 @@ impl TopicOrder {
     pub(super) fn limit(&self, index: usize) -> Offset {
         let position = self.positions[index].unwrap_or_default();
         let Some(window) = &self.window else { return position };
-        let gate = window.moves.as_ref().map(|moves| moves.gates.limit(index, &self.positions_or_zero()));
+        let gate =
+            window.moves.as_ref().map(|moves| moves.gates.limit(index, &self.positions_or_zero()));
         window.ends[index].min(gate.unwrap_or(NO_LIMIT)).max(position)
     }
 
     /// Closes a window that was not scanned, if one of `records` is displaced. Returns whether it
     /// did.
-    pub(super) fn closes_at<'a>(&mut self, mut records: impl Iterator<Item = &'a Record>) -> bool {
+    pub(super) fn close_window_if_displaced<'a>(
+        &mut self,
+        mut records: impl Iterator<Item = &'a Record>,
+    ) -> bool {
         let closes = self.policy != MovedKeys::Ignore
             && self.window.as_ref().is_some_and(|Window { moves, count, .. }| {
                 moves.is_none()
@@ -224,7 +228,8 @@ impl TopicOrder {
             let is_before_scan_until = period.ends.is_none() && Instant::now() < self.scan_until;
             let must_scan = self.must_scan || period.is_mixed || is_before_scan_until;
             if self.policy == MovedKeys::Ignore
-                || (!must_scan && self.first_records_fit_partitioner(scanner, &period, &from).await?)
+                || (!must_scan
+                    && self.first_records_fit_partitioner(scanner, &period, &from).await?)
             {
                 self.ordered_below = None;
                 let ends = period.ends.unwrap_or_else(|| vec![NO_LIMIT; from.len()]);
@@ -317,7 +322,7 @@ impl TopicOrder {
         else {
             return Ok(false);
         };
-        let (partitioner, fits) = key_scan.best(self.partitioner);
+        let (partitioner, fits) = key_scan.best_partitioner(self.partitioner);
         self.partitioner = partitioner;
         let may_have_moved = key_scan.has_keyless && self.partition_additions.has_grown();
         Ok(fits && !may_have_moved && !key_scan.has_partial_truncation(&ranges))
@@ -399,14 +404,14 @@ impl TopicOrder {
             }
         }
         if scanner
-            .follow_truncations(&up_to_ends(from), &key_scan, &mut moves.gates)
+            .add_truncation_gates(&up_to_ends(from), &key_scan, &mut moves.gates)
             .await?
             .is_none()
         {
             return Ok(None);
         }
         self.check_conflicts(scanner.topic, &mut moves, from)?;
-        let (partitioner, fits) = key_scan.best(self.partitioner);
+        let (partitioner, fits) = key_scan.best_partitioner(self.partitioner);
         if !fits && period.ends.is_none() {
             self.scan_until = Instant::now() + SCAN_DURATION;
         }

@@ -87,13 +87,19 @@ fn grouped(call: Call<'_>) -> ValXs<'_, Val> {
 /// `_down`, `_up` and `_nearest` round.
 pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
     let unary: [(&str, RunPtr<Data>); 12] = [
-        ("_all_numeric", |call| with_input(call, |rules, value| Ok(rules.all_numeric(value)))),
+        ("_all_numeric", |call| {
+            with_input(call, |rules, value| Ok(rules.all_declared_and_cells_as_numbers(value)))
+        }),
         ("_negated", |call| with_input(call, NumberRules::negate)),
         ("_sum", |call| with_input(call, NumberRules::sum)),
         ("_shown", |call| with_input(call, |rules, value| Ok(rules.declared_as_text(value)))),
-        ("_all_shown", |call| with_input(call, |rules, value| Ok(rules.all_as_text(value)))),
+        ("_all_shown", |call| {
+            with_input(call, |rules, value| Ok(rules.all_declared_as_text(value)))
+        }),
         ("_unquoted", |call| with_input(call, |rules, value| Ok(rules.declared_as_number(value)))),
-        ("_all_unquoted", |call| with_input(call, |rules, value| Ok(rules.all_as_numbers(value)))),
+        ("_all_unquoted", |call| {
+            with_input(call, |rules, value| Ok(rules.all_declared_as_numbers(value)))
+        }),
         ("_spelled", |call| {
             with_input(call, |rules, value| Ok(rules.number(&value).map_or(value, Val::Num)))
         }),

@@ -181,14 +181,18 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
     collect_names(term, names);
     children(term).into_iter().for_each(|child| rewrite(child, names));
     *term = match std::mem::take(term) {
-        Term::BinOp(left, BinaryOp::Cmp(test), right) => {
-            Term::Call(comparison_function_name(test, is_text(&left) || is_text(&right)), vec![*left, *right])
-        }
+        Term::BinOp(left, BinaryOp::Cmp(test), right) => Term::Call(
+            comparison_function_name(test, is_text(&left) || is_text(&right)),
+            vec![*left, *right],
+        ),
         Term::BinOp(left, BinaryOp::Math(operator), right) => {
             Term::Call(math_function_name(operator, &[&left, &right]), vec![*left, *right])
         }
         Term::BinOp(path, BinaryOp::UpdateMath(operator), right) => {
-            let call = Term::Call(math_function_name(operator, &[&right]), vec![Term::Id, Term::Var("$!")]);
+            let call = Term::Call(
+                math_function_name(operator, &[&right]),
+                vec![Term::Id, Term::Var("$!")],
+            );
             let update = binary(*path, BinaryOp::Update, call);
             binary(*right, BinaryOp::Pipe(Some(Pattern::Var("$!"))), update)
         }
@@ -228,7 +232,10 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
 /// Builds a path in which a declared number can index an array, by passing each computed index
 /// through `_key`. The computed indexes and bounds are first bound to variables, in jq's order,
 /// because they read the path's input, while `_key` needs the container.
-fn build_path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) -> Term<&'s str> {
+fn build_path<'s>(
+    start: Term<&'s str>,
+    mut parts: Vec<(Part<Term<&'s str>>, Opt)>,
+) -> Term<&'s str> {
     const VARIABLES: [&str; 8] = ["$!0", "$!1", "$!2", "$!3", "$!4", "$!5", "$!6", "$!7"];
     let pipe = |left, right| binary(left, BinaryOp::Pipe(None), right);
     let bind = |value, name, body| binary(value, BinaryOp::Pipe(Some(Pattern::Var(name))), body);

@@ -107,17 +107,17 @@ impl<'a> NumberRules<'a> {
     }
 
     /// Applies [`Self::declared_as_text`] at every depth.
-    pub(super) fn all_as_text(self, value: Val) -> Val {
+    pub(super) fn all_declared_as_text(self, value: Val) -> Val {
         self.map_recursively(value, Self::declared_as_text)
     }
 
     /// Applies [`Self::declared_as_number`] at every depth.
-    pub(super) fn all_as_numbers(self, value: Val) -> Val {
+    pub(super) fn all_declared_as_numbers(self, value: Val) -> Val {
         self.map_recursively(value, Self::declared_as_number)
     }
 
-    /// As [`Self::all_as_numbers`], and also turns numeric CSV cells into numbers.
-    pub(super) fn all_numeric(self, value: Val) -> Val {
+    /// As [`Self::all_declared_as_numbers`], and also turns numeric CSV cells into numbers.
+    pub(super) fn all_declared_and_cells_as_numbers(self, value: Val) -> Val {
         self.map_recursively(value, |rules, value| match &value {
             Val::TStr(text) if rules.is_numeric_cell(text) => {
                 rules.number(&value).map_or(value, Val::Num)
@@ -172,7 +172,9 @@ impl<'a> NumberRules<'a> {
     /// Whether arithmetic keeps every digit of a value.
     fn is_exact(self, value: &Val) -> bool {
         match self.operand(value) {
-            Operand::Plain(Num::Dec(digits)) => self.subject.exact_fractions.borrow().contains(digits),
+            Operand::Plain(Num::Dec(digits)) => {
+                self.subject.exact_fractions.borrow().contains(digits)
+            }
             Operand::Plain(_) | Operand::Other => false,
             Operand::Declared(_) | Operand::Text(_) => true,
         }
@@ -408,7 +410,8 @@ impl<'a> NumberRules<'a> {
         keys: Val,
         is_ordering: bool,
     ) -> Result<Vec<Vec<Val>>, Error> {
-        let (Val::Arr(items), Val::Arr(mut keys)) = (items, self.all_as_numbers(keys)) else {
+        let (Val::Arr(items), Val::Arr(mut keys)) = (items, self.all_declared_as_numbers(keys))
+        else {
             return Err(Error::typ(items.clone(), "array"));
         };
         if is_ordering {

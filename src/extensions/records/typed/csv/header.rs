@@ -108,7 +108,7 @@ pub(super) fn open(
             let may_be_index = first.cells[0].is_empty() && first.cells.len() == row.cells.len();
             let cause =
                 if may_be_index { &cause } else { cause.split("; ").next().unwrap_or_default() };
-            let option = syntax.bare("header_line", row.line);
+            let option = syntax.unquoted_option("header_line", row.line);
             (
                 Some(line),
                 ParseError::Other(format!(
@@ -288,7 +288,7 @@ impl Header {
             {
                 format!(
                     "it looks like a header; to replace its names, add {}",
-                    syntax.bare("header_line", first.line)
+                    syntax.unquoted_option("header_line", first.line)
                 )
             }
             None => return Ok(()),
@@ -311,7 +311,8 @@ impl Header {
         // a title, so no index is named. The exception is when both rows begin with a quote, as R's
         // do.
         let is_from_r = sample.rows[0].starts_with_quote && row.starts_with_quote;
-        let field = INDEX_COLUMN_NAMES.into_iter().find(|field| !others.iter().any(|name| name == field));
+        let field =
+            INDEX_COLUMN_NAMES.into_iter().find(|field| !others.iter().any(|name| name == field));
         if let Some(field) = field
             && is_index
             && (others.len() > 1 || row.looks_like_data() || is_from_r)
@@ -344,7 +345,7 @@ impl Header {
         } else {
             syntax.list("columns", &names)
         };
-        let both = syntax.both(&syntax.bare("header_line", self.line), &columns);
+        let both = syntax.both(&syntax.unquoted_option("header_line", self.line), &columns);
         let advice = format!("name the columns with {both}");
         if self.looks_like_data && self.is_line_assumed {
             format!("{}; otherwise {advice}", advise_no_header(options))
@@ -384,7 +385,7 @@ fn reject_data_as_header(sample: &Sample, options: &Options) -> Result<(), Parse
         "{} looks like a value, not like a name; {}; if this line is the header, add {}",
         quoted(name),
         advise_no_header(options),
-        options.format.syntax.bare("header_line", header.line)
+        options.format.syntax.unquoted_option("header_line", header.line)
     )))
 }
 
@@ -398,14 +399,14 @@ fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
         return (!header.looks_like_data() && below?.looks_like_data()).then(|| {
             format!(
                 "it is read as a row; if it is a header, add {}",
-                syntax.bare("header_line", header.line)
+                syntax.unquoted_option("header_line", header.line)
             )
         });
     }
     if sample.omits_row_names && sample.delimiter != b' ' && is_line_assumed {
         return Some(format!(
             "it has one cell less than the next row, whose first cell is read as its name; if it is a title, use {}; if it lacks a name, give all with {}",
-            syntax.bare("header_line", below?.line),
+            syntax.unquoted_option("header_line", below?.line),
             syntax.name("columns")
         ));
     }
@@ -418,7 +419,7 @@ fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
     (is_line_assumed && first.line > header.line + 1 && second.line == first.line + 1).then(|| {
         format!(
             "it is read as the header; if it is a title, use {}",
-            syntax.bare("header_line", first.line)
+            syntax.unquoted_option("header_line", first.line)
         )
     })
 }

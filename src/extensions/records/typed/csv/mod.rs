@@ -125,7 +125,7 @@ impl Reader {
 
     /// A reader that only checks rows. It leaves [`Row::json`] empty, unless the row's JSON might
     /// reach `bytes_min` bytes.
-    pub fn checking(options: Options, bytes_min: usize) -> Self {
+    pub fn for_checking_only(options: Options, bytes_min: usize) -> Self {
         Self { json_bytes_min: bytes_min, ..Self::new(options) }
     }
 

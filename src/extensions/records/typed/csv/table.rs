@@ -104,11 +104,14 @@ impl Table {
             if self.header.may_lack_delimiter && !raw.starts_with(b"\"") { raw } else { &[] };
         let backslashes = || match memchr::memmem::find(raw, b"\\\"") {
             Some(_) if !options.has_backslashes => {
-                format!("; if \\\" stands for a quote, use {}", syntax.switch("backslash_escapes"))
+                format!(
+                    "; if \\\" stands for a quote, use {}",
+                    syntax.enabled_option("backslash_escapes")
+                )
             }
             _ if *delimiter == b'\t' => format!(
                 "; if the file does not quote its cells, use {}",
-                syntax.switch("no_quoting")
+                syntax.enabled_option("no_quoting")
             ),
             _ => String::new(),
         };
@@ -137,12 +140,15 @@ impl Table {
                             && options.columns.is_empty() =>
                         format!(
                             "a cell that holds the delimiter needs quotes; if the first cell is a row number, add {}, and name it too with {}",
-                            syntax.switch("pad_rows"),
+                            syntax.enabled_option("pad_rows"),
                             syntax.name("columns")
                         ),
                     1 => "remove the line if it is a note".to_owned(),
                     count if count < columns.len() => {
-                        format!("if its last cells are empty, use {}", syntax.switch("pad_rows"))
+                        format!(
+                            "if its last cells are empty, use {}",
+                            syntax.enabled_option("pad_rows")
+                        )
                     }
                     _ => "a cell that holds the delimiter needs quotes".to_owned(),
                 }
@@ -200,9 +206,10 @@ impl Table {
         let key = self.header.key.map(|index| cell(index).map(|key| (index, key))).transpose()?;
         let key = key.filter(|(index, key)| !key.is_empty() && !is_null(*index, key));
         let key = key.map(|(_, key)| Bytes::copy_from_slice(key.as_bytes()));
-        let builds_json =
-            ESCAPED_BYTE_LEN_MAX * text.len() + self.json_keys_bytes + CELL_GROWTH_MAX * cells.len()
-                >= json_bytes_min;
+        let builds_json = ESCAPED_BYTE_LEN_MAX * text.len()
+            + self.json_keys_bytes
+            + CELL_GROWTH_MAX * cells.len()
+            >= json_bytes_min;
         let bytes = text.len() + self.json_keys_bytes + 4 * cells.len();
         json.clear();
         if builds_json && json.capacity() < bytes {
@@ -277,7 +284,7 @@ impl Table {
             format!(
                 "a quoted cell holds line ends and tabs, and is read as one; if the file does not \
                  quote its cells, use {}",
-                options.format.syntax.switch("no_quoting")
+                options.format.syntax.enabled_option("no_quoting")
             )
         })
     }
@@ -308,7 +315,8 @@ impl Table {
 
 fn advise_escapes(options: &Options) -> String {
     let syntax = options.format.syntax;
-    let both = syntax.both(&syntax.switch("no_quoting"), &syntax.switch("backslash_escapes"));
+    let both = syntax
+        .both(&syntax.enabled_option("no_quoting"), &syntax.enabled_option("backslash_escapes"));
     format!("if a backslash is an escape, as PostgreSQL and MySQL write it, use {both}")
 }
 

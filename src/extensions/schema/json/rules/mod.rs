@@ -389,8 +389,9 @@ impl<'a> Rules<'a> {
         let lists = reader.constraints.get("dependentRequired").and_then(Value::as_object);
         for (key, list) in lists.into_iter().flatten() {
             let reader_entries = strings_in(Some(list));
-            let written =
-                strings_in(writer.constraints.get("dependentRequired").and_then(|all| all.get(key)));
+            let written = strings_in(
+                writer.constraints.get("dependentRequired").and_then(|all| all.get(key)),
+            );
             self.comparison.spend(1 + reader_entries.len() + written.len());
             if let Some(name) = reader_entries.difference(&written).next() {
                 let key = quoted(key);

@@ -150,7 +150,11 @@ struct Extends {
 
 impl Printer<'_> {
     /// Prints the options as `option` statements.
-    fn option_statements(&self, resolved: &DynamicMessage, written: &[UninterpretedOption]) -> String {
+    fn option_statements(
+        &self,
+        resolved: &DynamicMessage,
+        written: &[UninterpretedOption],
+    ) -> String {
         let all = options(resolved, written, self.normalize);
         all.iter().flat_map(|option| ["option ", option, ";\n"]).collect()
     }
@@ -267,7 +271,8 @@ impl Printer<'_> {
             options.push(format!("json_name = {}", literal(written.json_name().as_bytes())));
         }
         let tail = format!("= {}{}", linked.number(), bracketed_options(&options));
-        let hidden = member.hidden_message().and_then(|m| Some((m, *scope.hidden.get(m.full_name())?)));
+        let hidden =
+            member.hidden_message().and_then(|m| Some((m, *scope.hidden.get(m.full_name())?)));
         let kind = match hidden {
             Some((entry, written)) if member.is_map => {
                 let part = |number: i32| {
@@ -345,8 +350,8 @@ impl Printer<'_> {
             body += &format!("{} = {}{options};\n", value.name(), value.number());
         }
         let ranges = written.reserved_range.iter().map(|range| (range.start(), range.end()));
-        let reserved =
-            self.range_statements("reserved", ranges, i32::MAX) + &self.reserved_names(&written.reserved_name);
+        let reserved = self.range_statements("reserved", ranges, i32::MAX)
+            + &self.reserved_names(&written.reserved_name);
         block(&format!("enum {}", linked.name()), [reserved, body])
     }
 
@@ -371,7 +376,12 @@ impl Printer<'_> {
     }
 
     /// One statement for each inclusive range.
-    fn range_statements(&self, keyword: &str, ranges: impl Iterator<Item = (i32, i32)>, max: i32) -> String {
+    fn range_statements(
+        &self,
+        keyword: &str,
+        ranges: impl Iterator<Item = (i32, i32)>,
+        max: i32,
+    ) -> String {
         let mut ranges: Vec<_> = ranges.collect();
         if self.normalize {
             ranges.sort_unstable();

@@ -84,7 +84,8 @@ impl ManifestListEntry {
             entry_count += 1;
             visit(Entry::read(record, snapshot_id, sequence)?)
         })?;
-        let expected: i128 = COUNT_FIELD_IDS.iter().map(|(files, _)| i128::from(self.number(*files))).sum();
+        let expected: i128 =
+            COUNT_FIELD_IDS.iter().map(|(files, _)| i128::from(self.number(*files))).sum();
         (!is_short || entry_count == expected).then_some(())
     }
 
@@ -180,7 +181,7 @@ impl Manifest {
 
     /// Returns this manifest, which must have only new files, with another sequence number. A
     /// commit needs that when it is retried.
-    pub(super) fn at_sequence(&self, sequence: i64) -> Self {
+    pub(super) fn with_sequence(&self, sequence: i64) -> Self {
         let mut list_entry = self.list_entry.clone();
         list_entry.0.set(SEQUENCE, Datum::Integer(sequence));
         let files =
@@ -358,7 +359,7 @@ mod tests {
                     .expect("it fits");
             }
             let (first, file) = writer.finish("first");
-            let first = first.at_sequence(3);
+            let first = first.with_sequence(3);
             let header = partitioned_by(narrow).container(false).finish();
             assert_eq!(first.list_entry.live_paths(header), None, "a file that lacks its blocks");
 
@@ -371,7 +372,10 @@ mod tests {
                 .expect("it reads")
                 .remove(0);
             assert_eq!(
-                (list_entry.number(SEQUENCE_MIN), COUNT_FIELD_IDS.map(|(id, _)| list_entry.number(id))),
+                (
+                    list_entry.number(SEQUENCE_MIN),
+                    COUNT_FIELD_IDS.map(|(id, _)| list_entry.number(id))
+                ),
                 (3, [1, 0, 1])
             );
             assert_eq!(list_entry.0.get(PARTITIONS).items()[0].get(UPPER_BOUND).bytes(), bound);

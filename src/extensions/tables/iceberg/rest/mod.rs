@@ -98,7 +98,8 @@ impl Rest {
             "" => format!("{root}/v1/namespaces"),
             prefix => format!("{root}/v1/{prefix}/namespaces"),
         };
-        let levels: Vec<String> = settings.namespace.iter().map(|level| percent_encode(level)).collect();
+        let levels: Vec<String> =
+            settings.namespace.iter().map(|level| percent_encode(level)).collect();
         let tables_url = format!(
             "{namespaces_url}/{}/tables",
             levels.join(get("namespace-separator").unwrap_or("%1F"))
@@ -147,7 +148,9 @@ impl Endpoint {
     /// `None` if the table does not exist.
     async fn load(&self) -> Result<Option<Response>, Error> {
         let response = self.session.send_for_table(&self.table_url, None).await?;
-        if response.status == StatusCode::NOT_FOUND && self.is_table_missing(&response.json()["error"]) {
+        if response.status == StatusCode::NOT_FOUND
+            && self.is_table_missing(&response.json()["error"])
+        {
             return Ok(None);
         }
         let response = response.require_success(&self.describe_action("load"))?;
@@ -181,7 +184,11 @@ impl Endpoint {
     }
 
     /// Parses and checks the table metadata in a response. `known` is an earlier version of it.
-    fn parse_metadata(&self, response: &Response, known: Option<&Metadata>) -> Result<Metadata, Error> {
+    fn parse_metadata(
+        &self,
+        response: &Response,
+        known: Option<&Metadata>,
+    ) -> Result<Metadata, Error> {
         let mut loaded = None;
         let read = Cursor::new(&response.body).object(&mut |key, cursor| {
             if key != "metadata" {
@@ -285,7 +292,7 @@ impl Catalog for Rest {
             // location below that of the namespace.
             let has_location = settings.location.is_some();
             if let Some(parent) =
-                namespace_location.filter(|_| response.is_refusal() && !has_location)
+                namespace_location.filter(|_| response.is_invalid_request() && !has_location)
             {
                 body["location"] =
                     format!("{}/{}", parent.trim_end_matches('/'), settings.table).into();
@@ -300,7 +307,10 @@ impl Catalog for Rest {
             } else {
                 "; if the catalog needs a location, as Glue does, set `location`"
             };
-            match (response.is_refusal(), response.require_success(&endpoint.describe_action("create"))) {
+            match (
+                response.is_invalid_request(),
+                response.require_success(&endpoint.describe_action("create")),
+            ) {
                 (true, Err(error)) => Err(Error::Fatal(format!("{error}{advice}"))),
                 (_, result) => result.map(drop),
             }
@@ -320,11 +330,13 @@ impl Catalog for Rest {
             if response.status == StatusCode::CONFLICT {
                 return Ok(CommitOutcome::Raced);
             }
-            let is_refusal = response.is_refusal();
-            let is_denial = response.is_denial();
+            let is_invalid_request = response.is_invalid_request();
+            let had_no_effect = response.had_no_effect();
             let next = match response.require_success(&endpoint.describe_action("commit to")) {
-                Err(error) if is_refusal => return Ok(CommitOutcome::Refused(error.to_string())),
-                Err(error) if is_denial => return Ok(CommitOutcome::Denied(error.to_string())),
+                Err(error) if is_invalid_request => {
+                    return Ok(CommitOutcome::Refused(error.to_string()));
+                }
+                Err(error) if had_no_effect => return Ok(CommitOutcome::Denied(error.to_string())),
                 response => endpoint.parse_metadata(&response?, Some(base))?,
             };
             if self.obsolete_metadata.len() < OBSOLETE_METADATA_MAX {

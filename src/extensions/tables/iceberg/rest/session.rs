@@ -67,8 +67,8 @@ impl Response {
     }
 
     /// Whether the catalog calls the request itself invalid, so that repeating it is of no use.
-    /// Unlike `is_denial`, this excludes failed logins and throttling.
-    pub(super) fn is_refusal(&self) -> bool {
+    /// Unlike `had_no_effect`, this excludes failed logins and throttling.
+    pub(super) fn is_invalid_request(&self) -> bool {
         matches!(self.status.as_u16(), 400 | 406 | 413 | 422) && {
             let body = self.body.to_lowercase();
             !TRANSIENT_ERROR_PHRASES.iter().any(|cause| body.contains(cause))
@@ -77,7 +77,7 @@ impl Response {
 
     /// Whether the request certainly had no effect, because it was malformed, unauthorised or
     /// throttled.
-    pub(super) fn is_denial(&self) -> bool {
+    pub(super) fn had_no_effect(&self) -> bool {
         matches!(self.status.as_u16(), 400 | 401 | 403 | 419 | 429)
     }
 
@@ -159,7 +159,7 @@ impl Session {
         if requests_credentials.is_none() && response.status.is_success() {
             *self.requests_credentials.lock() = Some(true);
         }
-        if requests_credentials.is_some() || !response.is_refusal() {
+        if requests_credentials.is_some() || !response.is_invalid_request() {
             return Ok(response);
         }
         let plain = self.send(url, body).await?;

@@ -59,7 +59,11 @@ impl CredentialVendor for Faults {
             // The first request for a version's file is the commit itself, which gets more faults.
             let is_commit = url.ends_with("json") && self.versions.lock().insert(url.to_owned());
             self.delay_or_fail(if is_commit { 15 } else { 1 }).await?;
-            Ok(if self.below(1000) < 5 * self.failure_rate { faulty_client_settings() } else { Vec::new() })
+            Ok(if self.below(1000) < 5 * self.failure_rate {
+                faulty_client_settings()
+            } else {
+                Vec::new()
+            })
         })
     }
 }
@@ -217,7 +221,9 @@ impl World {
         if self.is_faulty {
             self.faults.delay_or_fail(3).await?;
             let mut state = catalog.lock();
-            if let Some((request, updates)) = state.late_commits.pop_if(|_| self.faults.below(3) == 0) {
+            if let Some((request, updates)) =
+                state.late_commits.pop_if(|_| self.faults.below(3) == 0)
+            {
                 state.commit(&request, &updates);
             }
         }

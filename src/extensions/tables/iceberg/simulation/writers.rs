@@ -154,7 +154,7 @@ impl Run {
             let change =
                 Change { added, advances: advance(table.position(), to), ..Change::default() };
             self.commit(&mut table, change, json!({})).await?;
-            table.abandon_orphans().await?;
+            table.end_epoch_if_orphans_possible().await?;
             self.pause(100).await;
         }
     }

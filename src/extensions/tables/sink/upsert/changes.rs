@@ -12,7 +12,7 @@ use crate::types::Type;
 use bytes::Bytes;
 use purlin_pipelines::events::{
     Action, DELETED, Object, REMEDY, Scales, SourcePosition, Tombstones, Truncations,
-    advance_truncations,
+    move_truncations_before_later_events,
 };
 use purlin_pipelines::{KeyHistory, Origin, Record, WriteError};
 use serde::{Deserialize, Serialize};
@@ -139,7 +139,7 @@ impl Changes {
                 Err(cause) => rejected.push((index, cause)),
             }
         }
-        advance_truncations(&mut messages, |(_, message)| (0, &message.sequenced));
+        move_truncations_before_later_events(&mut messages, |(_, message)| (0, &message.sequenced));
         for (index, message) in messages {
             rejected.extend(batch.add(&records[index], &message).err().map(|cause| (index, cause)));
         }
@@ -219,7 +219,8 @@ impl<'a> Batch<'a> {
                     &join(&message.members(record, self.format.key_columns())?),
                 )?;
                 if message.source_position.is_some() {
-                    self.last_deletion = message.source_position.clone().zip(self.current_row(hash));
+                    self.last_deletion =
+                        message.source_position.clone().zip(self.current_row(hash));
                 }
                 self.new_changes.rows.insert(hash, None);
                 if record.value.is_some() {
@@ -285,7 +286,10 @@ impl<'a> Batch<'a> {
                 .map(|(_, base)| base.clone())
                 .or_else(|| self.current_row(old_hash.unwrap_or(hash)))
             {
-                Some(base) => partial = inherit_unchanged_values(&base, &message.unchanged, record, &mut members),
+                Some(base) => {
+                    partial =
+                        inherit_unchanged_values(&base, &message.unchanged, record, &mut members)
+                }
                 None if message.needs_row() => {
                     return Err(format!(
                         "it lacks an unchanged value, and the table has no row to keep that from; {REMEDY}"

@@ -159,7 +159,12 @@ impl DeliveryChecker {
     }
 
     /// Checks that a leader was right to report the holder's receipt as lost.
-    pub(super) fn may_be_lost(&self, holder: usize, offset: i64, now_ms: i64) -> CheckResult {
+    pub(super) fn check_receipt_lost(
+        &self,
+        holder: usize,
+        offset: i64,
+        now_ms: i64,
+    ) -> CheckResult {
         if self.live_receipt(offset, now_ms).is_some_and(|receipt| receipt.holder == holder) {
             return Err(format!("the receipt of {offset} was lost before its time"));
         }
@@ -167,7 +172,7 @@ impl DeliveryChecker {
     }
 
     /// Checks that the receipt that ended a lock was the record's latest.
-    pub(super) fn may_end_lock(&self, holder: usize, offset: i64) -> CheckResult {
+    pub(super) fn check_receipt_is_latest(&self, holder: usize, offset: i64) -> CheckResult {
         if self.receipts[&offset].holder != holder {
             return Err(format!("a stale receipt ended a lock on {offset}"));
         }

@@ -162,7 +162,7 @@ impl Redrives {
         let is_fenced = run.epoch < self.epoch;
         let mut valid = BTreeMap::from_iter(present_letters(letters));
         valid.retain(|at, _| {
-            run.done.next_open(*at) == *at && (run.sends_invalid || !self.invalid.contains(at))
+            run.done.next_not_done(*at) == *at && (run.sends_invalid || !self.invalid.contains(at))
         });
         run.phase = match run.phase {
             Phase::ReadIntent => {
@@ -227,7 +227,7 @@ impl Redrives {
             }
             Step::Write => attempt.wrote(self.write(attempt.intent())?, done),
             Step::Save => {
-                self.done.add(Offset::ZERO..done.next_open(Offset::ZERO));
+                self.done.add(Offset::ZERO..done.next_not_done(Offset::ZERO));
                 done.later().iter().for_each(|[first, last]| self.done.add(*first..last.next()));
                 return Ok(Phase::Choose);
             }

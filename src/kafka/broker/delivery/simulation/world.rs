@@ -329,7 +329,7 @@ impl World {
         let id = *self.leaders.keys().nth(index).unwrap();
         let now_ms = self.now_ms;
         let log_start = Offset(self.log_start);
-        self.leader(id).state.set_time(TimestampMs(now_ms));
+        self.leader(id).state.set_wall_time(TimestampMs(now_ms));
         self.leader(id).state.advance(now_ms, log_start);
         let member = self.below(MEMBERS);
         let has_receipts = self.has_receipts && member == 0;
@@ -562,7 +562,9 @@ impl World {
 
     /// Lets leader `id` acquire records for one fetch whose call to the store has succeeded.
     fn acquire_for_fetch(&mut self, id: usize) -> CheckResult {
-        let Some((member, requested_in)) = self.leader(id).confirmed_fetches.pop() else { return Ok(()) };
+        let Some((member, requested_in)) = self.leader(id).confirmed_fetches.pop() else {
+            return Ok(());
+        };
         let count = 1 + self.below(8) as i64;
         let is_exact = self.random.chance(50);
         let mut acquisition =
@@ -572,7 +574,7 @@ impl World {
         self.leader(id).state.begin(&mut acquisition);
         if self.has_faults && self.step.is_multiple_of(11) {
             let state = &mut self.leader(id).state;
-            state.resume_fetch_at(&mut acquisition, state.first_unknown());
+            state.resume_fetch_at(&mut acquisition, state.next_offset_to_read());
             self.reach("a fetch passes unreadable jobs");
         }
         while let Some(scan) =
@@ -679,8 +681,11 @@ impl World {
             Some(changes) => {
                 leader.sequence += 1;
                 let write = stored::to_write(changes, key(), leader.token, leader.sequence);
-                let pages =
-                    leader.state.take_pages().into_iter().map(|page| pages::encode(&page, &PAGE_METADATA));
+                let pages = leader
+                    .state
+                    .take_pages()
+                    .into_iter()
+                    .map(|page| pages::encode(&page, &PAGE_METADATA));
                 Operation::WriteIndex(write, ExpiredCount::default(), pages.collect())
             }
             None if leader.tickets.is_empty() => return,
@@ -782,7 +787,8 @@ impl World {
                 let Ok(Outcome::Holds(holds)) = self.apply(Operation::Holds) else { panic!() };
                 let mark = holds.get(&PartitionId::new(topic, PartitionIndex(0)));
                 let mark = mark.filter(|_| self.omitted != Some(Safeguard::Hold));
-                self.dead_letter_log(topic).deletable_below = mark.map_or(end, |at| end.min(at.0 as usize));
+                self.dead_letter_log(topic).deletable_below =
+                    mark.map_or(end, |at| end.min(at.0 as usize));
                 if self.dead_letter_log(topic).deletable_below < end {
                     self.reach("a deletion is held back");
                 }
@@ -849,7 +855,12 @@ impl World {
         let mut finished = BTreeSet::new();
         if to < end {
             let searched_to = Offset(to as i64);
-            return Ok(Message::Deposited { written, finished, searched_to, was_last_search: false });
+            return Ok(Message::Deposited {
+                written,
+                finished,
+                searched_to,
+                was_last_search: false,
+            });
         }
         let query = Operation::DueLettersIn {
             key: key(),
@@ -877,7 +888,12 @@ impl World {
             }
         }
         let searched_to = Offset(self.dead_letter_log(topic).letters.len() as i64);
-        Ok(Message::Deposited { written, finished, searched_to, was_last_search: letters.is_empty() })
+        Ok(Message::Deposited {
+            written,
+            finished,
+            searched_to,
+            was_last_search: letters.is_empty(),
+        })
     }
 
     fn receive(&mut self, index: usize) -> CheckResult {

@@ -61,14 +61,19 @@ pub(crate) struct Acquisition {
     /// Whether the fetch has a suspected poison record on its last allowed delivery.
     is_last_attempt: bool,
     /// Whether the fetch skips the repeats, so that fresh records get a turn.
-    skips_repeats: bool,
+    skips_retries_and_next_of_key: bool,
     /// Whether the fetch got a fresh record.
     has_fresh: bool,
     acquired: Vec<Acquired>,
 }
 
 impl Acquisition {
-    pub(crate) fn new(owner: Owner, records_max: i64, is_exact: bool, is_first_in_response: bool) -> Self {
+    pub(crate) fn new(
+        owner: Owner,
+        records_max: i64,
+        is_exact: bool,
+        is_first_in_response: bool,
+    ) -> Self {
         Self {
             owner,
             records_left: records_max,
@@ -78,7 +83,7 @@ impl Acquisition {
             readable_from: Offset::ZERO,
             suspect_delivery_count: None,
             is_last_attempt: false,
-            skips_repeats: false,
+            skips_retries_and_next_of_key: false,
             has_fresh: false,
             acquired: Vec::new(),
         }
@@ -106,10 +111,10 @@ impl Acquisition {
 
     /// Restarts the fetch if it got nothing because it skipped repeats. Returns whether it
     /// restarted.
-    pub(crate) fn try_again(&mut self) -> bool {
-        let should_restart = self.skips_repeats && self.acquired.is_empty();
+    pub(crate) fn restart_if_all_skipped(&mut self) -> bool {
+        let should_restart = self.skips_retries_and_next_of_key && self.acquired.is_empty();
         if should_restart {
-            (self.skips_repeats, self.cursor) = (false, self.readable_from);
+            (self.skips_retries_and_next_of_key, self.cursor) = (false, self.readable_from);
         }
         should_restart
     }
@@ -123,7 +128,7 @@ impl Acquisition {
         offsets: Range<Offset>,
         picks: &mut Vec<(Range<Offset>, ())>,
     ) {
-        for (ready, run) in runs.ready(offsets, self.skips_repeats) {
+        for (ready, run) in runs.ready(offsets, self.skips_retries_and_next_of_key) {
             if !self.try_admit(policy, run) {
                 self.records_left = 0;
                 return;
@@ -137,7 +142,7 @@ impl Acquisition {
             let picked = ready.start..ready.start.plus(count);
             self.add(picked.clone(), run.deliveries.saturating_add(1));
             capacity.locks -= count;
-            self.has_fresh |= !run.readiness.is_repeat(run.deliveries);
+            self.has_fresh |= !run.readiness.is_retry_or_next_of_key(run.deliveries);
             picks.push((picked, ()));
         }
     }
@@ -211,17 +216,22 @@ impl Capacity {
 const OFFSET_MAX: Offset = Offset(i64::MAX);
 
 /// The classes of waiting records that a fetch may take.
-fn ready_classes(skips_repeats: bool) -> &'static [WaitClass] {
-    if skips_repeats { &[WaitClass::Fetch] } else { &[WaitClass::Fetch, WaitClass::Repeat] }
+fn ready_classes(skips_retries_and_next_of_key: bool) -> &'static [WaitClass] {
+    if skips_retries_and_next_of_key {
+        &[WaitClass::Fetch]
+    } else {
+        &[WaitClass::Fetch, WaitClass::Repeat]
+    }
 }
 
 impl SharePartition {
     /// Makes records ready for a fetch.
     pub(crate) fn begin(&mut self, acquisition: &mut Acquisition) {
-        acquisition.skips_repeats =
-            self.repeat_fetches >= FETCHES_WITHOUT_FRESH_RECORDS_MAX && self.policy.lets_records_wait();
-        if acquisition.skips_repeats {
-            self.repeat_fetches = 0;
+        acquisition.skips_retries_and_next_of_key = self.fetches_without_fresh_records
+            >= FETCHES_WITHOUT_FRESH_RECORDS_MAX
+            && self.policy.lets_records_wait();
+        if acquisition.skips_retries_and_next_of_key {
+            self.fetches_without_fresh_records = 0;
         }
         self.activate_for(acquisition);
     }
@@ -239,8 +249,11 @@ impl SharePartition {
         if acquisition.acquired.is_empty() {
             return false;
         }
-        self.repeat_fetches =
-            if acquisition.has_fresh { 0 } else { self.repeat_fetches.saturating_add(1) };
+        self.fetches_without_fresh_records = if acquisition.has_fresh {
+            0
+        } else {
+            self.fetches_without_fresh_records.saturating_add(1)
+        };
         let mut runs = acquisition
             .acquired
             .iter()
@@ -265,7 +278,7 @@ impl SharePartition {
     pub(super) fn activate_for(&mut self, acquisition: &Acquisition) {
         let count = acquisition.records_left.min(self.policy.locks_max);
         self.activate(acquisition.readable_from, count, false);
-        if acquisition.skips_repeats {
+        if acquisition.skips_retries_and_next_of_key {
             self.activate(acquisition.readable_from, count, true);
         }
     }
@@ -281,10 +294,10 @@ impl SharePartition {
     }
 
     /// Activates waiting records from `from` on, until `count` and a few spare ones are ready.
-    fn activate(&mut self, from: Offset, count: i64, skips_repeats: bool) {
-        let classes = ready_classes(skips_repeats);
+    fn activate(&mut self, from: Offset, count: i64, skips_retries_and_next_of_key: bool) {
+        let classes = ready_classes(skips_retries_and_next_of_key);
         if self.waiting.total(classes) > 0 {
-            let ready = self.runs.ready_records(from, skips_repeats);
+            let ready = self.runs.ready_count(from, skips_retries_and_next_of_key);
             self.runs.insert(self.waiting.take(classes, from, count + READY_RECORDS_SPARE - ready));
             self.compact_runs();
         }
@@ -296,11 +309,12 @@ impl SharePartition {
         // total includes unreadable ones. Those that the fetch can use are active already.
         let is_total_usable = acquisition.readable_from == Offset::ZERO;
         let waiting = if is_total_usable {
-            self.waiting.total(ready_classes(acquisition.skips_repeats))
+            self.waiting.total(ready_classes(acquisition.skips_retries_and_next_of_key))
         } else {
             0
         };
-        self.runs.ready_records(acquisition.readable_from, acquisition.skips_repeats) + waiting
+        self.runs.ready_count(acquisition.readable_from, acquisition.skips_retries_and_next_of_key)
+            + waiting
             < acquisition.records_left.min(self.capacity(acquisition).locks)
     }
 
@@ -328,10 +342,18 @@ impl SharePartition {
             (ACTIVE_RECORDS_MAX - active).min(self.tracking_capacity())
         };
         if self.policy.lets_records_wait() {
-            Capacity { locks: self.policy.locks_max - busy, trackable: trackable_if_rounding_up, trackable_if_rounding_up }
+            Capacity {
+                locks: self.policy.locks_max - busy,
+                trackable: trackable_if_rounding_up,
+                trackable_if_rounding_up,
+            }
         } else {
             let trackable = self.policy.locks_max - self.runs.end().since(first);
-            Capacity { locks: i64::MAX, trackable: trackable.min(trackable_if_rounding_up), trackable_if_rounding_up }
+            Capacity {
+                locks: i64::MAX,
+                trackable: trackable.min(trackable_if_rounding_up),
+                trackable_if_rounding_up,
+            }
         }
     }
 
@@ -347,8 +369,10 @@ impl SharePartition {
         let untracked = (count > 0 && acquisition.cursor <= untracked)
             .then(|| untracked..untracked.plus(count));
         let from = acquisition.cursor.max(self.log_start);
-        let ready =
-            self.runs.ready(from..OFFSET_MAX, acquisition.skips_repeats).map(|(offsets, _)| offsets);
+        let ready = self
+            .runs
+            .ready(from..OFFSET_MAX, acquisition.skips_retries_and_next_of_key)
+            .map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
         for offsets in ready.chain(untracked) {
             let is_far =
@@ -420,7 +444,7 @@ impl SharePartition {
         if offsets.is_empty() {
             return;
         }
-        self.runs.extend_gone(offsets.end);
+        self.runs.extend_over_gap(offsets.end);
         self.runs.update(&[(offsets, ())], |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
                 run.readiness = if is_gap {

@@ -104,7 +104,8 @@ impl<T: Entry> Blocks<T> {
         if block.entries.len() > BLOCK_ENTRIES_MAX {
             let (lower, upper) = block.entries.split_at(BLOCK_ENTRIES_MAX / 2);
             let halves = [(lower[lower.len() - 1].sort_key(), lower), (block.upper_bound, upper)];
-            let halves = halves.map(|(upper_bound, entries)| Block::new(upper_bound, entries.to_vec()));
+            let halves =
+                halves.map(|(upper_bound, entries)| Block::new(upper_bound, entries.to_vec()));
             self.0.splice(block_index..=block_index, halves);
         }
         None

@@ -128,7 +128,7 @@ impl Index {
     }
 
     /// Notes that the store had no space for the pages of the write in flight.
-    pub(crate) fn postpone(&mut self) {
+    pub(crate) fn note_store_full(&mut self) {
         self.end_write(false);
         (self.is_due, self.refreshes_to_skip) = (false, REFRESHES_SKIPPED_WHEN_FULL);
     }
@@ -187,7 +187,7 @@ impl<P: Iterator<Item = Page>> IndexLookup<P> {
     /// Returns the next `PREFETCH_JOBS` jobs of the page, so that the caller can prefetch their
     /// keys together. The slice is empty unless the number of jobs left in the page is a multiple
     /// of `PREFETCH_JOBS`.
-    pub(super) fn upcoming(&self) -> &[ScannedRecord] {
+    pub(super) fn jobs_to_prefetch(&self) -> &[ScannedRecord] {
         let rest = self.jobs.as_ref().map(std::vec::IntoIter::as_slice).unwrap_or_default();
         rest.get(..PREFETCH_JOBS)
             .filter(|_| rest.len().is_multiple_of(PREFETCH_JOBS))

@@ -228,10 +228,10 @@ pub(crate) struct SharePartition {
     /// `VerificationScope`, this is the offset at which `next_to_verify` continues.
     verified: [Offset; 2],
     /// How often the log cleaner had run when the last [`VerificationScope::All`] began.
-    verified_compactions: Option<u64>,
+    cleaner_runs_at_last_verification: Option<u64>,
     /// The number of fetches in a row that got no fresh record. A record is not fresh if it is a
     /// retry, or has waited behind an earlier record of its key.
-    repeat_fetches: u8,
+    fetches_without_fresh_records: u8,
     now: Time,
     log_start: Offset,
     /// The offset in the dead-letter partition from which to search for letters that were already
@@ -259,7 +259,7 @@ impl SharePartition {
     }
 
     /// Sets the wall-clock time by which the next [`Self::advance`] releases delayed records.
-    pub(crate) fn set_time(&mut self, time: TimestampMs) {
+    pub(crate) fn set_wall_time(&mut self, time: TimestampMs) {
         self.now.wall_ms = time.0;
     }
 
@@ -280,7 +280,7 @@ impl SharePartition {
     pub(crate) fn advance(&mut self, now_ms: i64, log_start: Offset) -> bool {
         self.now.monotonic_ms = now_ms;
         if log_start > self.log_start {
-            self.runs.extend_gone(log_start);
+            self.runs.extend_over_gap(log_start);
             self.mark_gone(&[(self.log_start..log_start, ())]);
             self.log_start = log_start;
         }

@@ -75,8 +75,8 @@ impl SharePartition {
             scanned: Offset::ZERO,
             index: Index::default(),
             verified: [Offset::ZERO; 2],
-            verified_compactions: None,
-            repeat_fetches: 0,
+            cleaner_runs_at_last_verification: None,
+            fetches_without_fresh_records: 0,
             now: Time { monotonic_ms: now_ms, wall_ms: 0 },
             log_start: Offset::ZERO,
             mark: MarkState::load(stored.mark),
@@ -138,7 +138,7 @@ impl SharePartition {
             && let Some(ScannedRecord { offset, key, deliver_at }) =
                 lookup.take(run.offsets.start, matches!(run.state, State::Archiving(_)))
         {
-            self.keys.prefetch(lookup.upcoming().iter().filter_map(|job| job.key));
+            self.keys.prefetch(lookup.jobs_to_prefetch().iter().filter_map(|job| job.key));
             let readiness = key.map_or(Readiness::Free, |key| self.keys.push(key, offset));
             let state = match (run.state, deliver_at) {
                 // The index may still have the delivery time of a job that was delivered since, so

@@ -81,7 +81,7 @@ impl SharePartition {
         };
         if run.lock_of(owner).is_some() {
             ReceiptAckResult::Done
-        } else if run.undo.is_some_and(|undo| undo.lock.is_of(owner))
+        } else if run.undo.is_some_and(|undo| undo.lock.is_held_by(owner))
             || (is_accept && run.state == State::Finished)
         {
             ReceiptAckResult::Undecided

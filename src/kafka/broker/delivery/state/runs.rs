@@ -60,7 +60,7 @@ impl Lock {
     }
 
     /// Whether `owner` holds this lock. An inherited lock matches any session of its member.
-    pub(super) fn is_of(&self, owner: Owner) -> bool {
+    pub(super) fn is_held_by(&self, owner: Owner) -> bool {
         self.owner == owner
             || (self.is_inherited()
                 && self.owner.member == owner.member
@@ -91,7 +91,7 @@ impl Readiness {
     }
 
     /// Whether a delivery would be a retry, or would follow the previous record of the same key.
-    pub(super) fn is_repeat(self, deliveries: u16) -> bool {
+    pub(super) fn is_retry_or_next_of_key(self, deliveries: u16) -> bool {
         self == Self::Next || deliveries > 0
     }
 }
@@ -185,7 +185,7 @@ impl Run {
 
     pub(super) fn lock_of(&self, owner: Owner) -> Option<Lock> {
         match self.state {
-            State::Acquired(lock) if lock.is_of(owner) => Some(lock),
+            State::Acquired(lock) if lock.is_held_by(owner) => Some(lock),
             _ => None,
         }
     }
@@ -317,7 +317,7 @@ impl Runs {
     }
 
     /// Moves the end over offsets that have no record.
-    pub(super) fn extend_gone(&mut self, end: Offset) {
+    pub(super) fn extend_over_gap(&mut self, end: Offset) {
         self.push(Run { readiness: Readiness::Gone, ..Run::fresh(self.end()..end) });
     }
 
@@ -335,23 +335,27 @@ impl Runs {
         &self.list[self.indexes(offsets)]
     }
 
-    /// The active records within `offsets` that may be delivered now. With `skips_repeats`, those
-    /// for which `Readiness::is_repeat` holds are left out.
+    /// The active records within `offsets` that may be delivered now. With `skips_retries_and_next_of_key`, those
+    /// for which `Readiness::is_retry_or_next_of_key` holds are left out.
     pub(super) fn ready(
         &self,
         offsets: Range<Offset>,
-        skips_repeats: bool,
+        skips_retries_and_next_of_key: bool,
     ) -> impl Iterator<Item = (Range<Offset>, &Run)> {
         let runs = self.overlapping(&offsets).iter();
         let runs = runs.filter(move |run| {
-            run.is_ready() && !(skips_repeats && run.readiness.is_repeat(run.deliveries))
+            run.is_ready()
+                && !(skips_retries_and_next_of_key
+                    && run.readiness.is_retry_or_next_of_key(run.deliveries))
         });
         runs.map(move |run| (overlap(&run.offsets, &offsets), run))
     }
 
     /// How many active records from `from` on may be delivered now.
-    pub(super) fn ready_records(&self, from: Offset, skips_repeats: bool) -> i64 {
-        self.ready(from..Offset(i64::MAX), skips_repeats).map(|(offsets, _)| len(&offsets)).sum()
+    pub(super) fn ready_count(&self, from: Offset, skips_retries_and_next_of_key: bool) -> i64 {
+        self.ready(from..Offset(i64::MAX), skips_retries_and_next_of_key)
+            .map(|(offsets, _)| len(&offsets))
+            .sum()
     }
 
     /// How many more ranges background work may add to the next write.

@@ -77,13 +77,13 @@ impl SharePartition {
 
     /// The first offset that still has to be read. It is the first unread offset if the policy
     /// needs scans, and otherwise the end of the tracked records.
-    pub(crate) fn first_unknown(&self) -> Offset {
+    pub(crate) fn next_offset_to_read(&self) -> Offset {
         if self.policy.scans() { self.first_unread() } else { self.runs.end() }
     }
 
     /// Whether too many jobs are waiting for the remaining records below `end` to be tracked.
     pub(crate) fn is_full(&self, end: Offset) -> bool {
-        self.first_unknown() < end && self.waiting.len() > 0 && !self.has_capacity_for_scan()
+        self.next_offset_to_read() < end && self.waiting.len() > 0 && !self.has_capacity_for_scan()
     }
 
     /// The offsets to scan next, if `acquisition` needs more records. They may lie beyond the log's
@@ -150,7 +150,7 @@ impl SharePartition {
             next = gap.end;
             if !gap.is_empty() {
                 let has_unknown_key = self.runs.overlapping(&gap).iter().any(holds_unknown_key);
-                self.runs.extend_gone(gap.end);
+                self.runs.extend_over_gap(gap.end);
                 gaps.push((gap, ()));
                 if has_unknown_key || gaps.len() >= gaps_max {
                     break;
@@ -219,7 +219,7 @@ impl SharePartition {
         let from = std::mem::replace(cursor, Offset::ZERO);
         if matches!(scope, VerificationScope::All)
             && from == Offset::ZERO
-            && self.verified_compactions.replace(compactions) == Some(compactions)
+            && self.cleaner_runs_at_last_verification.replace(compactions) == Some(compactions)
         {
             return None;
         }

@@ -97,7 +97,7 @@ impl Fixture {
             }
             self.state.acquire(&mut acquisition, wanted.start, &batches, self.now_ms);
         }
-        if acquisition.try_again() {
+        if acquisition.restart_if_all_skipped() {
             return self.take(acquisition);
         }
         self.state.end(&acquisition);
@@ -137,7 +137,7 @@ impl Fixture {
         let end = Offset(self.log.last().unwrap().end);
         self.state =
             SharePartition::load(stored, self.pages.values().cloned(), policy, end, self.now_ms);
-        self.state.first_unknown().0
+        self.state.next_offset_to_read().0
     }
 
     fn ack(&mut self, owner: Owner, range: Range<i64>, kind: AckKind) {
@@ -147,7 +147,7 @@ impl Fixture {
 
     fn wait(&mut self, ms: i64) {
         self.now_ms += ms;
-        self.state.set_time(TimestampMs(self.now_ms));
+        self.state.set_wall_time(TimestampMs(self.now_ms));
         self.state.advance(self.now_ms, Offset(0));
     }
 }
@@ -639,7 +639,7 @@ fn a_letter_that_has_forgotten_its_key_is_scanned_again_only_after_a_seek() {
     let stored = Stored { start: Offset(0), ranges: [letter], mark: None };
     let successor =
         SharePartition::load(stored, fixture.pages.values().cloned(), policy, Offset(2), 0);
-    assert_eq!(successor.first_unknown(), Offset(2));
+    assert_eq!(successor.next_offset_to_read(), Offset(2));
     assert_eq!((fixture.fail_over(policy), fixture.fetch(ANN, 9)), (0, vec![(0..1, 1)]));
 }
 
@@ -681,7 +681,7 @@ fn pages_that_had_no_space_are_written_again_after_a_pause() {
     fixture.state.refresh_index();
     fixture.state.begin_write();
     fixture.state.take_pages();
-    fixture.state.index.postpone();
+    fixture.state.index.note_store_full();
     fixture.state.end_write(true);
     assert_eq!((0..99).position(|_| fixture.store_index() == 5), Some(29));
 }

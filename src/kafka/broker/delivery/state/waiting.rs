@@ -64,7 +64,7 @@ pub(super) enum WaitClass {
     Scan,
     /// An earlier record of the job's key is unfinished.
     Key,
-    /// The job waits only for a fetch, and counts as a [repeat](Readiness::is_repeat).
+    /// The job waits only for a fetch, and counts as a [repeat](Readiness::is_retry_or_next_of_key).
     Repeat,
     /// The job waits only for a fetch. Unlike a `Repeat`, it is not a retry, and did not wait for
     /// the previous record of its key.
@@ -111,7 +111,9 @@ impl Job {
             (Wait::Backoff, _) => WaitClass::Backoff,
             (_, Readiness::Unread) => WaitClass::Scan,
             (_, Readiness::Behind) => WaitClass::Key,
-            (_, readiness) if readiness.is_repeat(self.deliveries) => WaitClass::Repeat,
+            (_, readiness) if readiness.is_retry_or_next_of_key(self.deliveries) => {
+                WaitClass::Repeat
+            }
             (_, Readiness::Free | Readiness::Next) => WaitClass::Fetch,
         }
     }

@@ -33,7 +33,8 @@ pub(in crate::kafka) async fn handle(
     )
     .await;
     for group in groups.iter_mut().filter(|group| group.error_code.is_ok()) {
-        group.authorized_operations = groups::operations(request.include_authorized_operations);
+        group.authorized_operations =
+            groups::authorized_operation_bits(request.include_authorized_operations);
     }
     ConsumerGroupDescribeResponse { groups, ..Default::default() }
 }

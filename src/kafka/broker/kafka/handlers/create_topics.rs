@@ -61,11 +61,13 @@ pub(in crate::kafka) async fn handle(
                     "this topic belongs to the cluster and cannot be created",
                 ))
             }
-            Some(_) if !request.validate_only && !charge_mutation_quota(broker, call, topic) => rows.push(error_row(
-                &topic.name,
-                ErrorCode::ThrottlingQuotaExceeded,
-                mutations::EXCEEDED,
-            )),
+            Some(_) if !request.validate_only && !charge_mutation_quota(broker, call, topic) => {
+                rows.push(error_row(
+                    &topic.name,
+                    ErrorCode::ThrottlingQuotaExceeded,
+                    mutations::EXCEEDED,
+                ))
+            }
             Some(_) => wanted.push(new_topic(topic)),
         }
     }
@@ -138,7 +140,8 @@ async fn create(
     match context.metadata.propose(command).await {
         Ok(Response::CreateTopics(results)) => {
             let image = context.metadata.image();
-            let described_max = broker.hooks.pools.responses.bytes() / POOL_BYTES_PER_DESCRIBED_TOPIC;
+            let described_max =
+                broker.hooks.pools.responses.bytes() / POOL_BYTES_PER_DESCRIBED_TOPIC;
             let rows =
                 results.into_iter().enumerate().map(|(index, result)| match result.outcome {
                     Ok(created) if index < described_max => {

@@ -23,9 +23,11 @@ use purlin_metadata::state::configs::{
 use purlin_settings::broker::KEPT_SETTINGS;
 use std::collections::HashMap;
 
-const OUTDATED_MESSAGE: &str = "this node restarted without a quorum, so its configs may be outdated";
+const OUTDATED_MESSAGE: &str =
+    "this node restarted without a quorum, so its configs may be outdated";
 
-const TOO_LARGE_MESSAGE: &str = "the response would not fit the node's memory; ask for fewer resources";
+const TOO_LARGE_MESSAGE: &str =
+    "the response would not fit the node's memory; ask for fewer resources";
 
 /// About the length of a config's documentation.
 const DOCUMENTATION_BYTES: usize = 160;
@@ -151,9 +153,12 @@ pub(super) fn resource_bytes(
 }
 
 /// Resolves the type and name of a requested resource.
-fn resolve_target(context: &Context, requested: &DescribeConfigsResource) -> Result<Target, ResourceError> {
+fn resolve_target(
+    context: &Context,
+    requested: &DescribeConfigsResource,
+) -> Result<Target, ResourceError> {
     let local_node = context.node_id;
-    let standard = |kind, name: &str| resources::described_resource(kind, name, local_node);
+    let standard = |kind, name: &str| resources::parse_resource_to_describe(kind, name, local_node);
     resources::target(requested.resource_type, &requested.resource_name, local_node, standard)
 }
 
@@ -194,7 +199,9 @@ fn entries(
             })?;
             let mut entries =
                 image.in_force(Some(topic), context.node_id, &statics, |all| all.describe_topic());
-            entries.extend(replicas_target_entry(topic).into_iter().chain(copy_synced_entry(image, topic)));
+            entries.extend(
+                replicas_target_entry(topic).into_iter().chain(copy_synced_entry(image, topic)),
+            );
             Ok(entries)
         }
         ConfigResource::Broker(_) => {

@@ -326,7 +326,7 @@ async fn fetch(
             None => ReaderKind::Consumer,
         },
         rack,
-        is_debugging: replica_id(call.version, request) == DEBUGGING_CONSUMER,
+        wants_this_replica: replica_id(call.version, request) == DEBUGGING_CONSUMER,
         watch: &watch,
         batch_limit: Arc::default(),
     };
@@ -338,7 +338,7 @@ async fn fetch(
     // Without a metadata quorum, a node serves reads only. A client that has waited at the end of
     // its log for `END_LINGER_MS` is then sent to another replica. A longer wait ends as soon as
     // the quorum is lost.
-    pass.refer_idle_partitions(&reader);
+    pass.redirect_idle_partitions(&reader);
     let is_long = u64::from(wait_ms) > limits::read_only::END_LINGER_MS;
     let ends_without_quorum = is_long && !read_only::is_without_quorum(broker);
     let load_deadline = Instant::now() + Duration::from_millis(tiered_storage::FETCH_WAIT_MS);

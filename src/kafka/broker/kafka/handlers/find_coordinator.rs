@@ -65,7 +65,8 @@ pub(in crate::kafka) async fn handle(
         };
     }
     let keys = request.coordinator_keys.into_iter();
-    let coordinators = keys.map(|key| coordinator_entry(broker, call, key_type, key, rotation)).collect();
+    let coordinators =
+        keys.map(|key| coordinator_entry(broker, call, key_type, key, rotation)).collect();
     FindCoordinatorResponse { coordinators, ..Default::default() }
 }
 
@@ -100,7 +101,8 @@ async fn wait_for_coordinator_metadata(
     let mut others = BTreeSet::new();
     for key in keys {
         others.extend(
-            coordinator_address(broker, call, request.key_type, key, None).map(|resolved| resolved.node_id),
+            coordinator_address(broker, call, request.key_type, key, None)
+                .map(|resolved| resolved.node_id),
         );
     }
     others.remove(&broker.context.node_id);

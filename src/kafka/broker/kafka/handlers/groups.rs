@@ -21,7 +21,7 @@ const GROUPS_PER_YIELD: usize = 64;
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// The authorised operations on a group if they were requested, and otherwise `i32::MIN`.
-pub(super) fn operations(included: bool) -> i32 {
+pub(super) fn authorized_operation_bits(included: bool) -> i32 {
     if included { GROUP_OPERATIONS } else { i32::MIN }
 }
 
@@ -73,7 +73,7 @@ pub(super) fn message(code: ErrorCode) -> Option<Str> {
 
 /// Estimates the state that a member's request adds to the coordinator, for `admit`. The estimate
 /// is the size of the request.
-pub(super) fn member(call: &Call, is_new: bool) -> Addition<'static> {
+pub(super) fn member_addition(call: &Call, is_new: bool) -> Addition<'static> {
     if is_new { Addition::Member(call.frame_bytes) } else { Addition::Update(call.frame_bytes) }
 }
 
@@ -91,10 +91,10 @@ pub(super) async fn send_request<T>(
         return Err(ErrorCode::NotCoordinator);
     }
     let addition = match &request {
-        Request::JoinGroup(join) => Some(member(call, join.member_id.is_empty())),
-        Request::SyncGroup(_) => Some(member(call, false)),
+        Request::JoinGroup(join) => Some(member_addition(call, join.member_id.is_empty())),
+        Request::SyncGroup(_) => Some(member_addition(call, false)),
         Request::ConsumerGroupHeartbeat(heartbeat) => {
-            Some(member(call, heartbeat.member_epoch == 0))
+            Some(member_addition(call, heartbeat.member_epoch == 0))
         }
         Request::OffsetCommit(commit) => Some(Addition::Offsets(&commit.topics)),
         _ => None,

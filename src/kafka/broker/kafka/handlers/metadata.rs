@@ -156,7 +156,10 @@ impl Lookup<'_> {
             }
         };
         if named.iter().any(|topic| self.is_malformed(topic)) {
-            return named.iter().map(|topic| failed_topic_row(topic, ErrorCode::InvalidRequest)).collect();
+            return named
+                .iter()
+                .map(|topic| failed_topic_row(topic, ErrorCode::InvalidRequest))
+                .collect();
         }
         let may_create = request.allow_auto_topic_creation
             && AUTO_CREATE_TOPICS_ENABLE.get(&self.broker.context.config);
@@ -348,7 +351,12 @@ impl Drop for PendingCreation {
     }
 }
 
-async fn auto_create_topics(broker: &Broker, names: &[TopicName], session: &Session, client_id: Option<&str>) {
+async fn auto_create_topics(
+    broker: &Broker,
+    names: &[TopicName],
+    session: &Session,
+    client_id: Option<&str>,
+) {
     let context = &broker.context;
     let topics = names.iter().map(|name| NewTopic {
         name: name.as_str().to_owned(),

@@ -190,7 +190,10 @@ async fn fetch_single_group(
     OffsetFetchResponse { topics, error_code: result.error_code, ..Default::default() }
 }
 
-fn failed_topic_result(topic: OffsetFetchGroupTopic, error_code: ErrorCode) -> OffsetFetchTopicResult {
+fn failed_topic_result(
+    topic: OffsetFetchGroupTopic,
+    error_code: ErrorCode,
+) -> OffsetFetchTopicResult {
     let partitions =
         topic.partition_indexes.into_iter().map(|partition_index| OffsetFetchPartitionResult {
             partition_index,

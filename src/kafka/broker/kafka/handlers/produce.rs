@@ -14,7 +14,7 @@ mod redirect;
 mod schemas;
 mod verify;
 
-use purlin_storage::{IncomingBatch, KeyError, Keys, batch_flushes, yield_for};
+use purlin_storage::{IncomingBatch, KeyError, Keys, batch_flushes, yield_for_bytes};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -237,7 +237,14 @@ async fn append_topic(
         let result = match (&target, acks) {
             (_, Err(code)) | (&Err(code), _) => Err(code.into()),
             (Ok(target), Ok(acks)) => {
-                let write = Write { target, index, batch, acks, sent: sent.as_ref(), senders_partition_count };
+                let write = Write {
+                    target,
+                    index,
+                    batch,
+                    acks,
+                    sent: sent.as_ref(),
+                    senders_partition_count,
+                };
                 append(broker, call, image, write, appends).await
             }
         };
@@ -303,7 +310,7 @@ async fn append(
     // other tasks and waits for its turn at the decoder.
     let _turn = match batch.is_slow() {
         true => {
-            yield_for(batch.bytes().len() * USUAL_COMPRESSION_RATIO).await;
+            yield_for_bytes(batch.bytes().len() * USUAL_COMPRESSION_RATIO).await;
             Some(Box::pin(decoder.turn()).await)
         }
         false => None,
@@ -323,8 +330,9 @@ async fn append(
     let batch =
         if is_most_of_request || parts.needs_no_copy(&batch) { batch } else { batch.detached() };
     let written = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
-        true => group
-            .append_keyed(&partition, batch, acks, || check_partition_count(broker, name, senders_partition_count))?,
+        true => group.append_keyed(&partition, batch, acks, || {
+            check_partition_count(broker, name, senders_partition_count)
+        })?,
         false => group.append(&partition, batch, acks, guard.as_ref()),
     };
     if let (Some(sent), Ok(_)) = (sent, &written) {

@@ -133,7 +133,7 @@ fn resource(kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
 
 /// As [`resource`], for DescribeConfigs. Only a broker itself knows its static configs, so it
 /// describes no other broker. Dynamic configs are in the metadata, so any node can alter them.
-pub(super) fn described_resource(
+pub(super) fn parse_resource_to_describe(
     kind: i8,
     name: &str,
     local_node: NodeId,
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn trap_9_describe_broker_resource() {
         let local_node = NodeId(3);
-        let described = |kind, name| described_resource(kind, name, local_node);
+        let described = |kind, name| parse_resource_to_describe(kind, name, local_node);
         assert_eq!(described(BROKER, "3"), Ok(ConfigResource::Broker(local_node)));
         assert_eq!(described(BROKER, ""), Ok(ConfigResource::BrokerDefault));
         for (kind, name) in [(BROKER, "4"), (BROKER, "x"), (8, "3"), (16, "client"), (0, "")] {

@@ -56,9 +56,13 @@ pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> O
     let pending = validate_request(broker, call, &request).and_then(|(partition, batches)| {
         match request.unknown_tagged_fields.get(ATTACH_TAG) {
             None => append(broker, call, partition, batches, deadline),
-            Some(json) => {
-                attach(broker, call, partition, parse_attachment(&request, json, batches)?, deadline)
-            }
+            Some(json) => attach(
+                broker,
+                call,
+                partition,
+                parse_attachment(&request, json, batches)?,
+                deadline,
+            ),
         }
     });
     let call = call.clone();
@@ -100,7 +104,7 @@ fn validate_request<'a>(
         return Err(failure(ErrorCode::PolicyViolation, message));
     }
     let name = TopicPartition::new(name.clone(), data.index);
-    let partition = topics::hosted(&broker.context, &image, &name)?;
+    let partition = topics::local_replica(&broker.context, &image, &name)?;
     let batches = data.records.as_deref().unwrap_or_default();
     broker.hooks.pools.batch_sizes.check_not_dropped(batches)?;
     Ok((partition, batches))

@@ -47,7 +47,7 @@ async fn acknowledge(
         admit(broker, call, request.group_id.as_ref(), request.member_id.as_ref(), &acks)?;
     let session = SessionRequest { group, member, epoch: request.share_session_epoch, fetch: None };
     let member = match receipts::mode(&request.unknown_tagged_fields)? {
-        Some(mode) => Member::with_receipts(group, mode, &[]),
+        Some(mode) => Member::for_http_caller(group, mode, &[]),
         None => delivery.begin_request(&call.shares, &session)?,
     };
     let scope = ShareRequest { broker, call, delivery, member };

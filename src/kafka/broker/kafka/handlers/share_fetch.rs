@@ -94,7 +94,7 @@ async fn fetch(
         if std::mem::take(&mut acks).values().any(|batches| !batches.is_empty()) {
             return Err(Refusal::invalid("a fetch with receipts cannot acknowledge records"));
         }
-        Ok(Member::with_receipts(group, mode, &named))
+        Ok(Member::for_http_caller(group, mode, &named))
     } else {
         let epoch = request.share_session_epoch;
         let fetch = Some((named, forgotten));

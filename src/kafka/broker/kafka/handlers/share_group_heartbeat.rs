@@ -19,7 +19,7 @@ pub(in crate::kafka) async fn handle(
             broker,
             call,
             &request.group_id,
-            groups::member(call, request.member_epoch == 0),
+            groups::member_addition(call, request.member_epoch == 0),
         )?;
         broker.context.coordinators.shares().heartbeat(groups::caller(call), request).await
     };

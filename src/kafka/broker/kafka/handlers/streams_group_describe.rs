@@ -14,7 +14,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: StreamsGroupDescribeRequest,
 ) -> StreamsGroupDescribeResponse {
-    let authorized_operations = groups::operations(request.include_authorized_operations);
+    let authorized_operations =
+        groups::authorized_operation_bits(request.include_authorized_operations);
     let describe = |name: Str| async move {
         let group = purlin_coordinator::streams::describe(
             &broker.context.coordinators,

@@ -55,7 +55,7 @@ async fn heartbeat(
         broker,
         call,
         &request.group_id,
-        groups::member(call, request.member_epoch == 0),
+        groups::member_addition(call, request.member_epoch == 0),
     )?;
     let context = &broker.context;
     let image = broker.context.metadata.image();

@@ -14,7 +14,7 @@ pub(in crate::kafka) async fn handle(broker: &Broker, call: &Call, request: Requ
     let update = async {
         // This refuses the request if the coordinator's memory is short and the caller has already
         // added much state. The graph counts like a new member of the request's size.
-        groups::admit(broker, call, &request.group_id, groups::member(call, true))?;
+        groups::admit(broker, call, &request.group_id, groups::member_addition(call, true))?;
         streams::set_graph(&broker.context.coordinators, request).await
     };
     // The update fails if this node is or becomes cut off from the metadata quorum.

@@ -188,7 +188,8 @@ pub(in crate::kafka) fn delete_groups(
     request: &mut DeleteGroupsRequest,
 ) -> AuthDecision<DeleteGroupsResponse> {
     let refused = take_refused(&mut request.groups_names, |group| {
-        denies(call, Operation::Delete, group).then(|| DeletedGroup::new(group.clone(), GROUP_DENIED))
+        denies(call, Operation::Delete, group)
+            .then(|| DeletedGroup::new(group.clone(), GROUP_DENIED))
     });
     AuthDecision::then(|response: &mut DeleteGroupsResponse| response.results.extend(refused))
 }

@@ -151,7 +151,10 @@ fn fetch_one_group(
 }
 
 /// Builds a result with the error for each partition.
-fn partition_errors(indexes: &[PartitionIndex], error_code: ErrorCode) -> Vec<OffsetFetchPartitionResult> {
+fn partition_errors(
+    indexes: &[PartitionIndex],
+    error_code: ErrorCode,
+) -> Vec<OffsetFetchPartitionResult> {
     let row = |index: &PartitionIndex| OffsetFetchPartitionResult {
         partition_index: *index,
         committed_offset: Offset::NONE,

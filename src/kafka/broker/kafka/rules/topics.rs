@@ -50,10 +50,12 @@ pub(in crate::kafka) fn list_offsets(
             error_code: DENIED,
             ..Default::default()
         });
-        denies_and_audits(call, Operation::Describe, &topic.name).then(|| ListOffsetsTopicResponse {
-            name: topic.name.clone(),
-            partitions: rows.collect(),
-            ..Default::default()
+        denies_and_audits(call, Operation::Describe, &topic.name).then(|| {
+            ListOffsetsTopicResponse {
+                name: topic.name.clone(),
+                partitions: rows.collect(),
+                ..Default::default()
+            }
         })
     });
     AuthDecision::then(|response: &mut ListOffsetsResponse| response.topics.extend(refused))
@@ -72,10 +74,12 @@ pub(in crate::kafka) fn offset_for_leader_epoch(
             error_code: DENIED,
             ..Default::default()
         });
-        denies_and_audits(call, Operation::Describe, &topic.topic).then(|| OffsetForLeaderTopicResult {
-            topic: topic.topic.clone(),
-            partitions: rows.collect(),
-            ..Default::default()
+        denies_and_audits(call, Operation::Describe, &topic.topic).then(|| {
+            OffsetForLeaderTopicResult {
+                topic: topic.topic.clone(),
+                partitions: rows.collect(),
+                ..Default::default()
+            }
         })
     });
     AuthDecision::then(|response: &mut OffsetForLeaderEpochResponse| {
@@ -137,11 +141,13 @@ pub(in crate::kafka) fn create_partitions(
     request: &mut CreatePartitionsRequest,
 ) -> AuthDecision<CreatePartitionsResponse> {
     let refused = take_refused(&mut request.topics, |topic| {
-        denies_and_audits(call, Operation::Alter, &topic.name).then(|| CreatePartitionsTopicResult {
-            name: topic.name.clone(),
-            error_code: DENIED,
-            error_message: message(DENIED),
-            ..Default::default()
+        denies_and_audits(call, Operation::Alter, &topic.name).then(|| {
+            CreatePartitionsTopicResult {
+                name: topic.name.clone(),
+                error_code: DENIED,
+                error_message: message(DENIED),
+                ..Default::default()
+            }
         })
     });
     AuthDecision::then(|response: &mut CreatePartitionsResponse| response.results.extend(refused))

@@ -153,7 +153,10 @@ pub(in crate::kafka) fn end(
     request: &mut EndTxnRequest,
 ) -> AuthDecision<EndTxnResponse> {
     type R = EndTxnRequest;
-    require!(may_write_transactional_id(call, &request.transactional_id), TransactionalIdAuthorizationFailed)
+    require!(
+        may_write_transactional_id(call, &request.transactional_id),
+        TransactionalIdAuthorizationFailed
+    )
 }
 
 pub(in crate::kafka) fn describe(

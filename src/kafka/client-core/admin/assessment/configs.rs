@@ -132,7 +132,8 @@ impl Assessor<'_> {
         resource: &Resource,
         changes: &[ConfigChange],
     ) -> Result<Vec<TopicConfigs>, Error> {
-        if losses::CONFIGS.into_iter().all(|row| find_change_for(row, resource, changes).is_none()) {
+        if losses::CONFIGS.into_iter().all(|row| find_change_for(row, resource, changes).is_none())
+        {
             return Ok(Vec::new());
         }
         if let Resource::Topic(name) = resource {
@@ -194,7 +195,11 @@ mod tests {
     use super::*;
     use ConfigChange::{Append, Delete, Set, Subtract};
 
-    fn after(layers: &[(i8, &str, &str)], changed_source: i8, change: &ConfigChange) -> Option<String> {
+    fn after(
+        layers: &[(i8, &str, &str)],
+        changed_source: i8,
+        change: &ConfigChange,
+    ) -> Option<String> {
         let own = |&(at, name, value): &(i8, &str, &str)| (at, name.to_owned(), value.to_owned());
         LayeredConfig { value: None, layers: layers.iter().map(own).collect() }
             .value_after(changed_source, change)

@@ -115,7 +115,13 @@ impl TransactionalProducer {
         let session = Arc::new(Session::open(cluster.clone(), &options).await?);
         let identity = session.init(previous.map(|(id, epoch)| Identity { id, epoch })).await?;
         let producer = Producer::start_transactional(cluster, options.producer, session.clone());
-        Ok(Self { producer, session, identity, phase: Phase::Idle, may_be_known_to_coordinator: false })
+        Ok(Self {
+            producer,
+            session,
+            identity,
+            phase: Phase::Idle,
+            may_be_known_to_coordinator: false,
+        })
     }
 
     /// Begins a transaction. Its timeout counts from the first record or offset.

@@ -75,8 +75,9 @@ impl Session {
             return Err(Error::Unsupported { address, what: ApiKey::EndTxn.name() });
         }
         let mut features = api_versions.finalized_features.iter();
-        let has_v2 =
-            features.any(|feature| &*feature.name == TRANSACTION_VERSION_FEATURE && feature.max_version_level >= 2);
+        let has_v2 = features.any(|feature| {
+            &*feature.name == TRANSACTION_VERSION_FEATURE && feature.max_version_level >= 2
+        });
         Ok(Self {
             version: if has_v2 { options.version_max } else { TransactionVersion::V1 },
             coordinator: Coordinator::of_transaction(cluster, &options.transactional_id),

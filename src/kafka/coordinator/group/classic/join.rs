@@ -86,7 +86,7 @@ impl ClassicGroups<'_> {
         } else {
             self.join_known_member(step, ticket, caller, &name, request)
         };
-        self.table.count_members(&name);
+        self.table.recount_member_bytes(&name);
         if is_new_group
             && classic_group(&mut self.table.groups, &name)
                 .is_some_and(|group| group.has_no_members_or_pending())

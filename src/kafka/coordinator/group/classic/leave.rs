@@ -43,7 +43,7 @@ impl ClassicGroups<'_> {
             } else {
                 self.maybe_complete_join(step, &name);
             }
-            self.table.count_members(&name);
+            self.table.recount_member_bytes(&name);
         }
         left
     }

@@ -134,7 +134,7 @@ impl Member {
 
     /// Estimates the memory of a member id that was handed out, and that its client has not joined
     /// with yet (KIP-394).
-    pub(super) fn id_bytes(id: &Str) -> usize {
+    pub(super) fn pending_id_bytes(id: &Str) -> usize {
         id.len() + MEMBER_BYTES / 2
     }
 }

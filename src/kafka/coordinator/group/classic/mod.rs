@@ -141,12 +141,12 @@ impl GroupTable {
         if let Some(group) = classic_group(&mut self.groups, &name) {
             group.restore(value);
         }
-        self.count_members(&name);
+        self.recount_member_bytes(&name);
     }
 
     /// Updates the shard's total of the bytes that members take, after a change to this group. The
     /// group's `counted_bytes` is its share of that total.
-    fn count_members(&mut self, name: &Str) {
+    fn recount_member_bytes(&mut self, name: &Str) {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         let bytes = group.members_bytes + group.assignments_bytes;
         self.members_bytes = self.members_bytes + bytes - group.counted_bytes;

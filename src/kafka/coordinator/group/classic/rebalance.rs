@@ -102,7 +102,7 @@ impl ClassicGroups<'_> {
             return self.timers.set(timer, step.now.monotonic_ms + delay_ms);
         }
         self.complete_join(step, name);
-        self.table.count_members(name);
+        self.table.recount_member_bytes(name);
     }
 
     /// Begins the next generation, with the members that have joined and all static members.
@@ -148,7 +148,7 @@ impl ClassicGroups<'_> {
             self.remove_classic_member(step, name, id);
         }
         self.prepare_rebalance(step, name);
-        self.table.count_members(name);
+        self.table.recount_member_bytes(name);
     }
 
     /// Handles the session timer of a member or a pending id.
@@ -164,7 +164,7 @@ impl ClassicGroups<'_> {
         let is_awaiting_response = |member: &Member| member.is_waiting() && !member.is_new;
         if !group.members().get(id).is_some_and(is_awaiting_response) {
             self.remove_member_and_rebalance(step, name, id);
-            self.table.count_members(name);
+            self.table.recount_member_bytes(name);
         }
     }
 

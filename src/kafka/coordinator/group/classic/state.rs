@@ -203,9 +203,9 @@ impl ClassicGroup {
 
     /// Records an id that was given to a client, which has yet to join with it.
     pub(super) fn add_pending(&mut self, id: Str) {
-        self.members_bytes += Member::id_bytes(&id);
+        self.members_bytes += Member::pending_id_bytes(&id);
         if let Some(id) = self.pending.replace(id) {
-            self.members_bytes -= Member::id_bytes(&id);
+            self.members_bytes -= Member::pending_id_bytes(&id);
         }
     }
 
@@ -215,7 +215,7 @@ impl ClassicGroup {
             // An emptied `BTreeSet` keeps one allocation, which `clear` frees.
             self.pending.clear();
         }
-        self.members_bytes -= removed.as_ref().map_or(0, Member::id_bytes);
+        self.members_bytes -= removed.as_ref().map_or(0, Member::pending_id_bytes);
         removed.is_some()
     }
 
@@ -495,7 +495,7 @@ impl ClassicGroup {
         self.instances.clear();
         self.member_count_by_protocol.clear();
         self.joining = 0;
-        self.members_bytes = self.pending.iter().map(Member::id_bytes).sum();
+        self.members_bytes = self.pending.iter().map(Member::pending_id_bytes).sum();
         self.assignments_bytes = value.members.iter().map(|member| member.assignment.len()).sum();
         let protocol_type = value.protocol_type;
         for stored in value.members {
@@ -545,7 +545,7 @@ impl ClassicGroup {
         assert!(self.pending.iter().all(|id| !self.members.contains_key(id)), "{self:?}");
         let leader = self.leader.as_ref().filter(|leader| self.members.contains_key(*leader));
         assert_eq!(leader.is_some(), !self.members.is_empty(), "{self:?}");
-        let pending: usize = self.pending.iter().map(Member::id_bytes).sum();
+        let pending: usize = self.pending.iter().map(Member::pending_id_bytes).sum();
         let bytes: usize = members().map(|(id, member)| member.bytes(id)).sum();
         assert_eq!(pending + bytes, self.members_bytes);
         assert!(self.members.is_empty() || self.choose_protocol().is_some(), "{self:?}");

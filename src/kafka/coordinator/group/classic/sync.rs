@@ -133,6 +133,6 @@ impl ClassicGroups<'_> {
         let waiting = group.take_syncs();
         self.refuse_syncs(step, name, waiting, ErrorCode::UnknownServerError);
         self.prepare_rebalance(step, name);
-        self.table.count_members(name);
+        self.table.recount_member_bytes(name);
     }
 }

@@ -81,7 +81,8 @@ impl ConsumerGroups<'_> {
         if let MemberIdentity::Replaces(other) = &identity {
             self.replace_member(step, &name, other, &id);
         }
-        let old = self.table.consumer_member(&name, &id).filter(|member| member.is_known);
+        let old =
+            self.table.consumer_member(&name, &id).filter(|member| member.has_metadata_record);
         let metadata =
             Some(metadata).filter(|metadata| old.is_none_or(|old| old.metadata != *metadata));
         self.update_member(step, &name, &id, metadata, Some(&owned));
@@ -144,7 +145,8 @@ impl ConsumerGroups<'_> {
             return Err((ErrorCode::MemberIdRequired, id));
         }
 
-        let identity = group.identify_joining_member(&id, is_new, request.group_instance_id.as_ref());
+        let identity =
+            group.identify_joining_member(&id, is_new, request.group_instance_id.as_ref());
         let identity = identity.map_err(fail)?;
         let old = match &identity {
             MemberIdentity::Replaces(other) => group.members.get(other),
@@ -282,7 +284,8 @@ impl ConsumerGroups<'_> {
         let mut members = Vec::with_capacity(leaving.len());
         let mut left = BTreeSet::new();
         for LeavingMember { member_id, group_instance_id, .. } in leaving {
-            let resolved_id = self.resolve_leaving_member(&name, &member_id, group_instance_id.as_ref());
+            let resolved_id =
+                self.resolve_leaving_member(&name, &member_id, group_instance_id.as_ref());
             left.extend(resolved_id.clone());
             let error_code = resolved_id.err().unwrap_or(ErrorCode::None);
             let row = LeftMember { member_id, group_instance_id, error_code, ..Default::default() };

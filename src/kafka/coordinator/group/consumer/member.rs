@@ -118,13 +118,13 @@ pub(super) struct Member {
     /// The current assignment, or `None` before the member's first response.
     pub(super) current: Option<CurrentAssignment>,
     /// Whether the record with [`Self::metadata`] exists. If not, that field holds defaults.
-    pub(super) is_known: bool,
+    pub(super) has_metadata_record: bool,
 }
 
 impl Member {
     /// Whether none of the member's stored records is left.
-    pub(super) fn is_gone(&self) -> bool {
-        !self.is_known && self.target.is_none() && self.current.is_none()
+    pub(super) fn has_no_records(&self) -> bool {
+        !self.has_metadata_record && self.target.is_none() && self.current.is_none()
     }
 
     /// The member epoch, or 0 before the first assignment.

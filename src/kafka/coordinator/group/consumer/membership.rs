@@ -30,8 +30,9 @@ impl ConsumerGroups<'_> {
     ) -> bool {
         let mut is_resubscribed = false;
         if let Some(metadata) = metadata {
-            // `is_known` says that the member's metadata has been stored before.
-            let old = self.table.consumer_member(group, id).filter(|member| member.is_known);
+            // `has_metadata_record` says that the member's metadata has been stored before.
+            let old =
+                self.table.consumer_member(group, id).filter(|member| member.has_metadata_record);
             let had_pattern = old.is_some_and(|old| old.metadata.pattern.is_some());
             let is_other_pattern = old.is_none_or(|old| old.metadata.pattern != metadata.pattern);
             let is_other_subscription =

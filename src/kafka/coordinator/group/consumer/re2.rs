@@ -11,7 +11,8 @@ const EMPTY_CLASS: &str = r"[^\x00-\xFF]";
 /// Translates an RE2 pattern into the engine's syntax. Returns `None` if an escape or a character
 /// class is not valid.
 pub(super) fn to_rust(pattern: &str) -> Option<String> {
-    let mut translator = Translator { rest: pattern, translation: String::with_capacity(pattern.len()) };
+    let mut translator =
+        Translator { rest: pattern, translation: String::with_capacity(pattern.len()) };
     while !translator.rest.is_empty() {
         translator.translate_token()?;
     }
@@ -116,7 +117,10 @@ impl<'a> Translator<'a> {
             return char_from_code(self.take(octal_digits)?, 8);
         }
         match self.next_char()? {
-            'x' => char_from_code(if self.skip("{") { self.take_until("}") } else { self.take(2) }?, 16),
+            'x' => char_from_code(
+                if self.skip("{") { self.take_until("}") } else { self.take(2) }?,
+                16,
+            ),
             'a' => Some('\x07'),
             'f' => Some('\x0C'),
             'n' => Some('\n'),

@@ -197,9 +197,9 @@ impl ConsumerGroup {
     /// Applies the record with a member's subscription and client details. `None` is a tombstone.
     pub(super) fn set_metadata(&mut self, id: &Str, metadata: Option<MemberValue>) {
         let member = self.members.entry(id.clone()).or_default();
-        let is_known = metadata.is_some();
+        let has_metadata_record = metadata.is_some();
         let old = std::mem::replace(&mut member.metadata, metadata.unwrap_or_default());
-        if std::mem::replace(&mut member.is_known, is_known) {
+        if std::mem::replace(&mut member.has_metadata_record, has_metadata_record) {
             self.bytes -= metadata_bytes(&old);
             old.topics.iter().for_each(|name| adjust_count(&mut self.topics, name, false));
             if let Some(instance) = &old.instance
@@ -208,7 +208,7 @@ impl ConsumerGroup {
                 self.static_members.remove(instance);
             }
         }
-        if is_known {
+        if has_metadata_record {
             let metadata = &member.metadata;
             self.bytes += metadata_bytes(metadata);
             metadata.topics.iter().for_each(|name| adjust_count(&mut self.topics, name, true));
@@ -241,7 +241,7 @@ impl ConsumerGroup {
 
     /// Removes a member once its metadata, target and current assignment have all been deleted.
     fn remove_member_if_deleted(&mut self, id: &Str) {
-        if self.members.get(id).is_some_and(Member::is_gone) {
+        if self.members.get(id).is_some_and(Member::has_no_records) {
             self.members.remove(id);
             self.resends.forget(id);
             free_if_empty(&mut self.members);

@@ -41,7 +41,8 @@ impl Groups {
         transaction: Option<ProducerId>,
         request: OffsetCommitRequest,
     ) -> Response {
-        let by_id = version >= if transaction.is_some() { TXN_TOPIC_ID_VERSION_MIN } else { TOPIC_ID_VERSION_MIN };
+        let by_id = version
+            >= if transaction.is_some() { TXN_TOPIC_ID_VERSION_MIN } else { TOPIC_ID_VERSION_MIN };
         let topics: Vec<Option<Topic>> = request
             .topics
             .iter()
@@ -70,7 +71,7 @@ impl Groups {
         let is_from_source_member = group_error == Some(ErrorCode::UnknownMemberId)
             && transaction.is_none()
             && request.generation_id_or_member_epoch > 0
-            && self.is_handed_over(step, &request.group_id);
+            && self.is_in_handover(step, &request.group_id);
         let committer =
             match (request.generation_id_or_member_epoch, self.table.groups.get(&request.group_id))
             {

@@ -195,7 +195,12 @@ impl Offsets {
     /// Adds Purlin's tagged field with lag details to each partition: how many offsets were deleted
     /// before the group read them. The field's `age_ms` stays empty, because only the partition's
     /// leader knows the age of records.
-    fn add_lag_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
+    fn add_lag_details(
+        &self,
+        step: &Step<'_>,
+        group: &str,
+        topic: &mut OffsetFetchGroupTopicResult,
+    ) {
         let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
         for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
             if let Some(stored) = self.store.get(group, &topic.name, row.partition_index) {

@@ -96,7 +96,10 @@ impl Simulation {
         if self.exists(topic) {
             assert_eq!(codes, [ErrorCode::None]);
             let expires_ms = self.now_ms() + retention_ms;
-            self.model.insert(row, ExpectedOffset { offset: self.last_offset, expires_ms, lacks_topic_id });
+            self.model.insert(
+                row,
+                ExpectedOffset { offset: self.last_offset, expires_ms, lacks_topic_id },
+            );
         } else {
             assert_eq!(codes, [ErrorCode::UnknownTopicOrPartition]);
         }

@@ -9,7 +9,7 @@ use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::Step;
 use super::super::{Effects, Groups, Now, Topics};
 use super::store::Author;
-use crate::group::handover::{Origin, RECENT_MS};
+use crate::group::handover::{Origin, RESUMABLE_AGE_MS_MAX};
 use crate::group::table::Group;
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use crate::machine::Topic;
@@ -77,7 +77,8 @@ impl super::Offsets {
                 Author::Client => Origin::Local,
                 _ if !step.topics.is_cut_over(commit.topic_id()) => Origin::Local,
                 Author::SourceMember
-                    if step.now.time.since(commit.commit_time).0.saturating_abs() < RECENT_MS =>
+                    if step.now.time.since(commit.commit_time).0.saturating_abs()
+                        < RESUMABLE_AGE_MS_MAX =>
                 {
                     Origin::Handover
                 }

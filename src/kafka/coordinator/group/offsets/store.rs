@@ -264,7 +264,8 @@ impl Store {
         let partition = key.partition;
         let details = self.intern_details(value);
         let committed = StoredOffset { offset, leader_epoch, commit_time, partition, details };
-        let block_key = BlockKey::new(self.intern_name(&key.group), self.intern_name(&key.topic), partition);
+        let block_key =
+            BlockKey::new(self.intern_name(&key.group), self.intern_name(&key.topic), partition);
         let block = self.offsets.entry(block_key).or_default();
         match search(block, partition) {
             Ok(index) => {

@@ -184,7 +184,9 @@ impl Groups {
                 });
             // A group that is "empty and convertible" has no members. `recreated` remembers the
             // offsets of deleted topics to which members still subscribe.
-            if state.is_of_deleted_topic(committed) && state.is_subscribed && !group.is_empty_and_convertible()
+            if state.is_of_deleted_topic(committed)
+                && state.is_subscribed
+                && !group.is_empty_and_convertible()
             {
                 self.table.offsets.recreated.note(
                     step.now,

@@ -107,8 +107,12 @@ impl ShareRecord {
             Self::Group(stored) => (GROUP_KEY_VERSION, None, value(stored.as_ref())),
             Self::Target(stored) => (TARGET_KEY_VERSION, None, value(stored.as_ref())),
             Self::Member(id, stored) => (MEMBER_KEY_VERSION, Some(id), value(stored.as_ref())),
-            Self::TargetMember(id, stored) => (TARGET_MEMBER_KEY_VERSION, Some(id), value(stored.as_ref())),
-            Self::CurrentMember(id, stored) => (CURRENT_MEMBER_KEY_VERSION, Some(id), value(stored.as_ref())),
+            Self::TargetMember(id, stored) => {
+                (TARGET_MEMBER_KEY_VERSION, Some(id), value(stored.as_ref()))
+            }
+            Self::CurrentMember(id, stored) => {
+                (CURRENT_MEMBER_KEY_VERSION, Some(id), value(stored.as_ref()))
+            }
         };
         EncodedRecord { key: key(kind, group, member), value }
     }
@@ -121,8 +125,12 @@ impl ShareRecord {
         let mut reader = Reader::new(key);
         let kind = i16::from_be_bytes(reader.array()?);
         Ok(Some(match kind {
-            GROUP_KEY_VERSION => (GroupKey::decode(&mut reader, kind)?.group, Self::Group(read(value)?)),
-            TARGET_KEY_VERSION => (GroupKey::decode(&mut reader, kind)?.group, Self::Target(read(value)?)),
+            GROUP_KEY_VERSION => {
+                (GroupKey::decode(&mut reader, kind)?.group, Self::Group(read(value)?))
+            }
+            TARGET_KEY_VERSION => {
+                (GroupKey::decode(&mut reader, kind)?.group, Self::Target(read(value)?))
+            }
             MEMBER_KEY_VERSION | TARGET_MEMBER_KEY_VERSION | CURRENT_MEMBER_KEY_VERSION => {
                 let GroupMemberKey { group, member, .. } =
                     GroupMemberKey::decode(&mut reader, kind)?;

@@ -148,7 +148,12 @@ impl ShareGroups<'_> {
     }
 
     /// Raises the group epoch if the members or their topics have changed.
-    fn raise_share_epoch_if_changed(&mut self, step: &mut Step<'_>, name: &Str, members_changed: bool) {
+    fn raise_share_epoch_if_changed(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        members_changed: bool,
+    ) {
         let Some(group) = self.table.share_group(name) else { return };
         let topics_hash = group.hash_topics(step.topics);
         if members_changed || topics_hash != group.topics_hash {
@@ -159,7 +164,12 @@ impl ShareGroups<'_> {
     }
 
     /// Computes new targets if they are outdated. Returns the delay, if it is too early for that.
-    fn reassign_if_due(&mut self, step: &mut Step<'_>, name: &Str, limits: MemberLimits) -> Option<i32> {
+    fn reassign_if_due(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        limits: MemberLimits,
+    ) -> Option<i32> {
         let group = self
             .table
             .share_group_mut(name)

@@ -171,7 +171,9 @@ impl Groups {
                 self.share().share_heartbeat(&mut step, &caller, &request, limits, &backlogs)
             }
             ShareRequest::Describe(name) => self.table.describe_share_group(&step, &name),
-            ShareRequest::Hold { group, creates } => self.share().add_hold(&mut step, &group, creates),
+            ShareRequest::Hold { group, creates } => {
+                self.share().add_hold(&mut step, &group, creates)
+            }
             ShareRequest::Release(name) => {
                 if let Some(group) = self.table.share_group_mut(&name) {
                     let others = group.holds.filter(|(count, _)| *count > 1);
@@ -208,7 +210,8 @@ impl GroupTable {
 
     fn describe_share_group(&self, step: &Step<'_>, name: &Str) -> Result<ShareResponse, Refusal> {
         let group = self.find_share_group(name)?;
-        let members = group.members.iter().map(|(id, member)| describe_member(step.topics, id, member));
+        let members =
+            group.members.iter().map(|(id, member)| describe_member(step.topics, id, member));
         Ok(ShareResponse::Described(DescribedShareGroup {
             group_id: name.clone(),
             group_state: Str::from_static(group.state_name()),

@@ -10,7 +10,7 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A stage and a holder, by position.
-pub(super) type Cell = (usize, usize);
+pub(super) type StageAndHolder = (usize, usize);
 
 /// An instance or a thread that receives tasks, in proportion to its weight.
 #[derive(Debug, Clone, Copy)]
@@ -34,8 +34,8 @@ pub(super) struct Affinity {
 pub(super) fn divide(
     sizes: &[usize],
     holders: &[Holder],
-    affinities: &BTreeMap<Cell, Affinity>,
-) -> BTreeMap<Cell, usize> {
+    affinities: &BTreeMap<StageAndHolder, Affinity>,
+) -> BTreeMap<StageAndHolder, usize> {
     let mut matching = Matching::new(sizes, holders, affinities);
     let mut remainders: Vec<_> = (0..sizes.len()).map(|stage| matching.remainder(stage)).collect();
     for counts_warm in [false, true] {
@@ -64,7 +64,7 @@ struct Matching<'a> {
     /// The number of tasks in each stage.
     sizes: &'a [usize],
     holders: &'a [Holder],
-    affinities: &'a BTreeMap<Cell, Affinity>,
+    affinities: &'a BTreeMap<StageAndHolder, Affinity>,
     /// The sum of all holders' weights.
     weight: usize,
     /// All tasks, including those that earlier calls of `divide` assigned.
@@ -81,7 +81,7 @@ impl<'a> Matching<'a> {
     fn new(
         sizes: &'a [usize],
         holders: &'a [Holder],
-        affinities: &'a BTreeMap<Cell, Affinity>,
+        affinities: &'a BTreeMap<StageAndHolder, Affinity>,
     ) -> Self {
         let mut loads: Vec<_> = holders.iter().map(|holder| holder.load).collect();
         let total = loads.iter().chain(sizes).sum::<usize>();
@@ -95,11 +95,20 @@ impl<'a> Matching<'a> {
             .map(|(holder, load)| (total * holder.weight / weight).max(*load));
         let total_roundups_left = total.saturating_sub(minimum_loads.sum());
         let rounded_up_stages = vec![BTreeSet::new(); holders.len()];
-        Self { sizes, holders, affinities, weight, total, loads, rounded_up_stages, total_roundups_left }
+        Self {
+            sizes,
+            holders,
+            affinities,
+            weight,
+            total,
+            loads,
+            rounded_up_stages,
+            total_roundups_left,
+        }
     }
 
     /// The holder's share of the stage, rounded down.
-    fn base(&self, (stage, holder): Cell) -> usize {
+    fn base(&self, (stage, holder): StageAndHolder) -> usize {
         self.sizes[stage] * self.holders[holder].weight / self.weight
     }
 
@@ -110,12 +119,12 @@ impl<'a> Matching<'a> {
     }
 
     /// How many of the stage's tasks the holder has so far.
-    fn count(&self, cell: Cell) -> usize {
+    fn count(&self, cell: StageAndHolder) -> usize {
         self.base(cell) + usize::from(self.rounded_up_stages[cell.1].contains(&cell.0))
     }
 
     /// Whether the holder's share of the stage can still be rounded up.
-    fn can_round_up(&self, cell: Cell) -> bool {
+    fn can_round_up(&self, cell: StageAndHolder) -> bool {
         self.count(cell) * self.weight < self.sizes[cell.0] * self.holders[cell.1].weight
     }
 
@@ -136,7 +145,7 @@ impl<'a> Matching<'a> {
     }
 
     /// Gives the holder one task of the stage's remainder.
-    fn add(&mut self, (stage, holder): Cell) {
+    fn add(&mut self, (stage, holder): StageAndHolder) {
         self.total_roundups_left =
             self.total_roundups_left.saturating_sub(usize::from(!self.needs_more(holder)));
         self.rounded_up_stages[holder].insert(stage);
@@ -148,7 +157,7 @@ impl<'a> Matching<'a> {
     fn augment(&mut self, first: usize) {
         // Maps each stage that the search has reached to the holder that would give up its extra
         // task of that stage, and to the stage whose task that holder would take instead.
-        let mut replaced_by: BTreeMap<usize, Cell> = BTreeMap::new();
+        let mut replaced_by: BTreeMap<usize, StageAndHolder> = BTreeMap::new();
         let mut is_seen = vec![false; self.holders.len()];
         let mut queue = VecDeque::from([first]);
         while let Some(stage) = queue.pop_front() {

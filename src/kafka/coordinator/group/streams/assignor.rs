@@ -12,10 +12,10 @@
 //!   numbers of threads, the balance of all tasks can be off by one more.
 //!
 //! A member is *warm* for a task if it has the task's state. A *load* is the number of copies that
-//! a member or process has been given so far. A `Cell` is the index of a stage, paired with the
+//! a member or process has been given so far. A `StageAndHolder` is the index of a stage, paired with the
 //! index of a member or process.
 
-use super::apportion::{Affinity, Cell, Holder, divide};
+use super::apportion::{Affinity, Holder, StageAndHolder, divide};
 use super::tasks::{Role, Task, Tasks};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::btree_map::Entry;
@@ -65,7 +65,7 @@ struct Loads {
     member_loads: Vec<usize>,
     process_loads: Vec<usize>,
     /// The active tasks that a member may still take, by stage and member.
-    vacancies: BTreeMap<Cell, usize>,
+    vacancies: BTreeMap<StageAndHolder, usize>,
     /// Each member's share of all copies, rounded down.
     quota: usize,
     /// How many members may still take one copy more than `quota`.
@@ -130,7 +130,8 @@ impl Loads {
 
     /// Whether the member is below its quota, or may take one of the `extra_slots`.
     fn has_capacity(&self, member: usize) -> bool {
-        let quota = self.reserved_extra_slots[self.process_of[member]] + isize::from(self.unreserved_extra_slots > 0);
+        let quota = self.reserved_extra_slots[self.process_of[member]]
+            + isize::from(self.unreserved_extra_slots > 0);
         self.member_loads[member] < self.quota + usize::from(self.extra_slots > 0 && quota > 0)
     }
 
@@ -166,12 +167,13 @@ impl Loads {
 
     /// Divides the stages among the processes, and each process's part among its threads. Returns
     /// each pair of a stage and a process in which the process gets more tasks than it runs now.
-    fn compute_vacancies(&mut self, placements: &[Placement<'_>]) -> BTreeSet<Cell> {
+    fn compute_vacancies(&mut self, placements: &[Placement<'_>]) -> BTreeSet<StageAndHolder> {
         let sizes: Vec<_> =
             placements.chunk_by(|a, b| a.stage == b.stage).map(<[_]>::len).collect();
         // An `Affinity` counts a stage's tasks that a process or thread can take without a restore.
-        let mut process_affinities: BTreeMap<Cell, Affinity> = BTreeMap::new();
-        let mut thread_affinities = vec![BTreeMap::<Cell, Affinity>::new(); self.threads.len()];
+        let mut process_affinities: BTreeMap<StageAndHolder, Affinity> = BTreeMap::new();
+        let mut thread_affinities =
+            vec![BTreeMap::<StageAndHolder, Affinity>::new(); self.threads.len()];
         for Placement { stage, warm, .. } in placements {
             let is_running =
                 warm.first().is_some_and(|(freshness, _)| *freshness == StateFreshness::Active);
@@ -205,8 +207,9 @@ impl Loads {
                 self.vacancies.insert((stage, members[thread]), count);
             }
         }
-        let running =
-            |cell: &Cell| process_affinities.get(cell).map_or(0, |affinity| affinity.running);
+        let running = |cell: &StageAndHolder| {
+            process_affinities.get(cell).map_or(0, |affinity| affinity.running)
+        };
         parts
             .into_iter()
             .filter(|(cell, count)| *count > running(cell))

@@ -38,12 +38,12 @@ pub(super) fn describe(
         state_changelog_topics: subtopology
             .state_changelog_topics
             .iter()
-            .map(|topic| group.layout.sized(topic))
+            .map(|topic| group.layout.with_partition_count(topic))
             .collect(),
         repartition_source_topics: subtopology
             .repartition_source_topics
             .iter()
-            .map(|topic| group.layout.sized(topic))
+            .map(|topic| group.layout.with_partition_count(topic))
             .collect(),
         ..Default::default()
     };

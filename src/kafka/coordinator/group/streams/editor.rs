@@ -216,8 +216,8 @@ impl<'a, 's> GroupEditor<'a, 's> {
     pub(super) fn assign(&mut self, settings: &StreamsSettings) -> Option<i64> {
         let group =
             Some(&*self.group).filter(|group| group.target.epoch != group.group_value.epoch)?;
-        if group.assign_at_ms > self.now_ms() {
-            return Some(group.assign_at_ms - self.now_ms());
+        if group.next_assignment_at_ms > self.now_ms() {
+            return Some(group.next_assignment_at_ms - self.now_ms());
         }
         let changed = self.compute_changed_targets(settings);
         for (id, target) in &changed {
@@ -225,7 +225,7 @@ impl<'a, 's> GroupEditor<'a, 's> {
         }
         self.write_target_epoch();
         if !changed.is_empty() {
-            self.group.assign_at_ms = self.now_ms() + settings.assignment_interval_ms;
+            self.group.next_assignment_at_ms = self.now_ms() + settings.assignment_interval_ms;
             self.group.balance_check_at_ms = Some(self.now_ms() + BALANCE_CHECK_DELAY_MS);
         }
         None

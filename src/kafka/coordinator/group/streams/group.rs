@@ -39,7 +39,7 @@ pub(in crate::group) struct StreamsGroup {
     /// The hash of the topic ids and partition counts from which `layout` was derived.
     layout_hash: Option<u64>,
     /// The earliest time at which the next target assignment may be computed.
-    pub(super) assign_at_ms: i64,
+    pub(super) next_assignment_at_ms: i64,
     /// When to check that the members' target assignments are balanced.
     pub(super) balance_check_at_ms: Option<i64>,
     /// A cache of the members' endpoints, with its epoch.
@@ -129,7 +129,10 @@ impl StreamsGroup {
         topic: &Topic,
         partition: PartitionIndex,
     ) -> Option<(Task, Role)> {
-        Some(((self.subtopology_reading(&topic.name)?.subtopology_id.clone(), partition), Role::Active))
+        Some((
+            (self.subtopology_reading(&topic.name)?.subtopology_id.clone(), partition),
+            Role::Active,
+        ))
     }
 
     /// Derives the layout again if the topology's topics have changed, and returns their hash.

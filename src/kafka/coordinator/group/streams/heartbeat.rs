@@ -130,8 +130,10 @@ impl Heartbeat {
             .zip(request.standby_tasks.as_ref())
             .map(|(active, standby)| from_wire(active, standby));
         let this = Self { caller, request, settings, topology, owned };
-        if value_bytes(&StreamsRecord::Member(Str::EMPTY, Some(this.metadata(&MemberValue::default()))))
-            > MEMBER_BYTES_MAX
+        if value_bytes(&StreamsRecord::Member(
+            Str::EMPTY,
+            Some(this.metadata(&MemberValue::default())),
+        )) > MEMBER_BYTES_MAX
         {
             return Err(invalid(format!(
                 "a member's ids and tags have at most {MEMBER_BYTES_MAX} bytes"
@@ -293,7 +295,7 @@ impl Heartbeat {
                 editor.write(&StreamsRecord::Topology(self.topology.clone()));
                 editor.write(&StreamsRecord::Graph(None));
             }
-            editor.group.assign_at_ms = editor.now_ms() + self.settings.initial_delay_ms;
+            editor.group.next_assignment_at_ms = editor.now_ms() + self.settings.initial_delay_ms;
         }
         if let Some(old) = known.filter(|known| known != id) {
             editor.replace(&old, id);

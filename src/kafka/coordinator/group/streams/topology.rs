@@ -143,7 +143,11 @@ fn max_input_partitions(part: &Subtopology, counts: &Counts) -> Option<i32> {
 /// task count of the subtopology that writes it, but at least `min_partitions`. A subtopology is
 /// resolved as soon as the count of one of its inputs is known, because a foreign-key join makes
 /// the inputs depend on each other in a cycle.
-fn derive_repartition_counts(parts: &[Subtopology], counts: &mut Counts, min_partitions: &dyn Fn(&Str) -> i32) {
+fn derive_repartition_counts(
+    parts: &[Subtopology],
+    counts: &mut Counts,
+    min_partitions: &dyn Fn(&Str) -> i32,
+) {
     let fixed = parts
         .iter()
         .flat_map(|subtopology| &subtopology.repartition_source_topics)
@@ -245,7 +249,7 @@ impl Layout {
             subtopology.state_changelog_topics.iter().chain(&subtopology.repartition_source_topics)
         });
         for (name, topic) in internal
-            .map(|topic| (&topic.name, layout.sized(topic)))
+            .map(|topic| (&topic.name, layout.with_partition_count(topic)))
             .collect_tree::<BTreeMap<_, _>>()
         {
             match topics.by_name(name).map(|existing| existing.partition_count) {
@@ -290,7 +294,7 @@ impl Layout {
     }
 
     /// Copies an internal topic, and fills in its partition count if that is known.
-    pub(super) fn sized(&self, topic: &InternalTopic) -> InternalTopic {
+    pub(super) fn with_partition_count(&self, topic: &InternalTopic) -> InternalTopic {
         InternalTopic {
             partitions: self.partitions(&topic.name).max(topic.partitions),
             ..topic.clone()

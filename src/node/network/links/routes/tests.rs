@@ -146,11 +146,11 @@ fn routes_follow_one_pattern_after_another_and_return_at_last() {
     let mut chance = purlin_base::env::rng::Seeded::new(1);
     for _ in 0..300 {
         mesh.cut = chance.below(1 << 25) as u32;
-        mesh.run(RELAY_TRIAL_PINGS + BROKEN_PINGS);
+        mesh.run(RELAY_SILENT_PINGS_MAX + BROKEN_PINGS);
         mesh.assert_routed();
     }
     mesh.cut = 0;
-    mesh.run(RETURN_PINGS + 2);
+    mesh.run(RETURN_TO_DIRECT_PINGS + 2);
     assert!(mesh.routes().iter().all(Option::is_none));
     assert!(mesh.nodes.iter().all(|node| node.links() == Links::default()));
 }
@@ -164,7 +164,7 @@ fn a_link_that_flaps_keeps_its_relay() {
         assert_eq!(mesh.nodes[0].detours(), [(id(1), id(2))]);
         assert!(mesh.nodes[2].links().is_cut(id(1), id(0)), "the relay knows it too");
         mesh.cut = 0;
-        mesh.run(RETURN_PINGS - 1);
+        mesh.run(RETURN_TO_DIRECT_PINGS - 1);
         assert_eq!((mesh.nodes[0].via(id(1)), mesh.nodes[0].detours()), (Some(id(2)), vec![]));
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn read(
                 Ok(())
             }
             Ok(Row { key, json }) => pass.add(lines, origin(), Frame { key, value: Some(json) }),
-            Err(cause) => pass.refuse(format!("{}: {cause}", origin())),
+            Err(cause) => pass.deliver_and_fail(format!("{}: {cause}", origin())),
         };
         outcome.is_ok()
     };

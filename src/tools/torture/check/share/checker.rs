@@ -385,8 +385,9 @@ impl History {
             if current.count > queue.delivery_limit {
                 report(Kind::BadRetry, None, "was delivered more often than the limit");
             }
-            if let Some(other) =
-                deliveries[..index].iter().find(|delivery| self.locks_overlap(queue, delivery, current))
+            if let Some(other) = deliveries[..index]
+                .iter()
+                .find(|delivery| self.locks_overlap(queue, delivery, current))
             {
                 report(Kind::TwoOwners, Some(other.entry), "was locked twice at once");
             }
@@ -397,7 +398,8 @@ impl History {
                 if ack.confirmed.is_none_or(|confirmed| confirmed >= current.requested) {
                     continue;
                 }
-                let is_early = current.received + TIMER_SLACK_US < ack.sent + queue.backoff_ms * 1_000
+                let is_early = current.received + TIMER_SLACK_US
+                    < ack.sent + queue.backoff_ms * 1_000
                     && self.had_stable_leader(at, current.node, ack.sent, current.received);
                 let (kind, what) = match ack.ack {
                     Ack::Accept => (Kind::Returned, "was delivered after a confirmed accept"),
@@ -513,7 +515,12 @@ impl History {
                         && self.held_until(queue, current) == ack.sent
                         && confirmed + TIMER_SLACK_US < current.requested + queue.lock_ms * 1_000
                         && (self.has_receipt(current)
-                            || self.had_stable_leader(*at, current.node, current.requested, confirmed))
+                            || self.had_stable_leader(
+                                *at,
+                                current.node,
+                                current.requested,
+                                confirmed,
+                            ))
                 })
             };
             if self.acks_of(*at).any(|ack| ack.ack == Ack::Accept && is_in_time(ack)) {
@@ -554,7 +561,10 @@ impl History {
             };
             let overlapping_entries = self.deliveries_of(at).find_map(|current| {
                 Some([
-                    earlier.clone().find(|delivery| self.locks_overlap(queue, delivery, current))?.entry,
+                    earlier
+                        .clone()
+                        .find(|delivery| self.locks_overlap(queue, delivery, current))?
+                        .entry,
                     current.entry,
                 ])
             });

@@ -114,7 +114,7 @@ impl Worker {
             let by_chance = if self.rng.chance(6) { Ack::Release } else { Ack::Accept };
             acks.push((
                 received_job,
-                super::fixed_failure(received_job.job, received_job.is_original)
+                super::planned_failure_ack(received_job.job, received_job.is_original)
                     .unwrap_or(by_chance),
             ));
         }

@@ -135,7 +135,7 @@ impl Member<'_> {
         if is_original && record.headers.len() > 1 {
             self.run.record_reached("delayed job delivered");
         }
-        match super::fixed_failure(self.run.job(record), is_original) {
+        match super::planned_failure_ack(self.run.job(record), is_original) {
             Some(ack) => Some(ack),
             _ if self.misbehaves(3) => None,
             _ if self.misbehaves(60) => Some(Ack::Release),

@@ -140,7 +140,8 @@ impl QueueWorkload {
             running.push(spawn::spawn("torture jobs", self.clone().transact()));
         }
         for partition in 0..PARTITIONS {
-            running.push(spawn::spawn("torture epochs", self.clone().watch_leader_epoch(partition)));
+            running
+                .push(spawn::spawn("torture epochs", self.clone().watch_leader_epoch(partition)));
         }
         if self.is_tiered() {
             running.push(spawn::spawn("torture tiers", self.clone().watch_tier()));
@@ -259,7 +260,7 @@ impl QueueWorkload {
 /// Some job ids are planned to fail on every worker. Returns the acknowledgement that fails such a
 /// job, and `None` for other jobs. A redriven copy (`is_original` is false) never fails this way.
 /// Many jobs fail, so that crashes often coincide with the writing of dead letters.
-fn fixed_failure((_, id, _): Job, is_original: bool) -> Option<Ack> {
+fn planned_failure_ack((_, id, _): Job, is_original: bool) -> Option<Ack> {
     match id % 50 {
         0 if is_original => Some(Ack::Release),
         1..=6 if is_original => Some(Ack::Reject),

@@ -72,8 +72,12 @@ impl ReplicaReader {
 
     /// Reads every replica of a healthy cluster. The error names one that stays unreadable.
     pub(crate) async fn read_all_replicas(&self, timeout: Duration) -> Result<(), String> {
-        self.read_topics_with_retries(self.context.permanent_topics(), false, Instant::now() + timeout)
-            .await
+        self.read_topics_with_retries(
+            self.context.permanent_topics(),
+            false,
+            Instant::now() + timeout,
+        )
+        .await
     }
 
     /// Reads every replica to the end of its partition, and every group.

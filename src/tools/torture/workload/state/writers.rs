@@ -139,7 +139,9 @@ impl Writer {
         }
         let mut offsets = Vec::new();
         for (index, write, delivery) in in_flight {
-            offsets.push(self.await_acknowledgement(write, delivery).await.map(|offset| (index, offset)));
+            offsets.push(
+                self.await_acknowledgement(write, delivery).await.map(|offset| (index, offset)),
+            );
         }
         offsets.into_iter().collect()
     }
@@ -148,7 +150,8 @@ impl Writer {
     /// the run is over.
     async fn wait_for_next_burst(&self, periods: u64) -> bool {
         let period_ms =
-            (1_000_000 / BURSTS_PER_THOUSAND_RECORDS / self.context.world.load.rate.max(1)).min(1_000);
+            (1_000_000 / BURSTS_PER_THOUSAND_RECORDS / self.context.world.load.rate.max(1))
+                .min(1_000);
         while self.context.sleep_unless_over(periods * period_ms).await {
             if self.context.now() >= self.context.known().paused_until {
                 return true;
@@ -314,7 +317,8 @@ impl Writer {
             let topic = self.context.topic(role)?;
             let index = random_partition(rng);
             let (write, record) = self.draw_and_note_record(&topic, index, Some(transaction), rng);
-            let offset = self.await_acknowledgement(write, producer.send(record).await.ok()?).await?;
+            let offset =
+                self.await_acknowledgement(write, producer.send(record).await.ok()?).await?;
             if role == Role::Log && index == 0 && self.context.has(Feature::Offsets) {
                 let id = self.context.next_id();
                 let group = self.group_name(&format!("slot{slot}"));

@@ -20,8 +20,9 @@ impl World {
         let is_barred = self.bars(id, other);
         let progress = &mut self.process_mut(id).progress;
         let held = progress.held(other);
-        let report =
-            poll::read(&response, is_barred, || progress.check(other, held, response.last_log_id));
+        let report = poll::read(&response, is_barred, || {
+            progress.detect_rollback(other, held, response.last_log_id)
+        });
         if report.is_some_and(|report| report.rolled_back) {
             self.checker.note(Rare::RollbackDetected);
         }
@@ -287,7 +288,7 @@ impl World {
                 self.request_vote(successor, voter, false);
             }
         }
-        if let Some(vote) = release.fallback() {
+        if let Some(vote) = release.step_down_vote() {
             self.adopt(id, vote);
         }
         if self.leads(id) {

@@ -305,7 +305,7 @@ impl Cluster {
             members: NODES.into_iter().map(|id| (id, member(id))).collect(),
             voters: members.joint_config(),
         };
-        view.with_silent(silent)
+        view.with_silent_as_dead(silent)
     }
 
     /// Returns whether the leader wrote a change.

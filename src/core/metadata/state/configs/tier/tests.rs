@@ -27,7 +27,7 @@ fn references_are_resolved_over_the_defaults_that_keep_more() {
         &mut script,
         ["log.local.retention.ms=5", "log.local.retention.ms=7", "log.local.retention.ms=6"],
     );
-    let of = |words| defaults::in_cluster(&script.state, &map(words), config);
+    let of = |words| defaults::with_cluster_wide_layers(&script.state, &map(words), config);
     let limit = |ms, bytes| Retention { ms, bytes };
     assert_eq!(of("retention.bytes=9").local, limit(7, 9));
     assert_eq!(of("retention.ms=3").local, limit(3, -1));

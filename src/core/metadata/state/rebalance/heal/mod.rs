@@ -207,7 +207,12 @@ impl Healer {
     }
 
     /// Advances the timers of offline replicas. Visits every partition.
-    pub(crate) fn note_failed(&mut self, now_ms: u64, state: &State, setting: Option<i64>) {
+    pub(crate) fn update_offline_replica_timers(
+        &mut self,
+        now_ms: u64,
+        state: &State,
+        setting: Option<i64>,
+    ) {
         self.failed.update(now_ms, state, setting);
     }
 
@@ -217,7 +222,7 @@ impl Healer {
     }
 
     /// The partitions that should use more racks, as of the latest scan or plan.
-    pub(crate) fn shared_racks(&self) -> Progress {
+    pub(crate) fn rack_repair_progress(&self) -> Progress {
         self.rack_repair.progress().clone()
     }
 
@@ -280,7 +285,7 @@ impl Healer {
             let progress = self.progress.get(&node).filter(|_| state.sheds(node));
             Some(FullDisk {
                 node,
-                used_percent: disk.used_bytes() / disk.percent_bytes(1).max(1),
+                used_percent: disk.used_bytes() / disk.bytes_at_percent(1).max(1),
                 threshold_percent: disk.threshold_percent,
                 sheds: disk.sheds,
                 progress: progress.cloned().unwrap_or_default(),

@@ -71,7 +71,7 @@ pub(super) struct Planner<'a> {
     copies: BTreeMap<NodeId, usize>,
     /// The number of replicas on each node by topic, and under `None` for all topics together.
     counts: BTreeMap<(Option<TopicId>, NodeId), u64>,
-    /// Preferred leaders by topic, once [`Self::prepare_to_spread`] has counted them.
+    /// Preferred leaders by topic, once [`Self::prepare_rack_moves`] has counted them.
     leaders: BTreeMap<(TopicId, NodeId), u64>,
     /// Whether the disks of all usable nodes are nearly full.
     are_all_nearly_full: bool,
@@ -239,7 +239,7 @@ impl<'a> Planner<'a> {
         };
         // The goal is one percent below the low watermark, because the reported size of the disk's
         // other files may be out of date.
-        let goal = disk.low_watermark_bytes().saturating_sub(disk.percent_bytes(1));
+        let goal = disk.low_watermark_bytes().saturating_sub(disk.bytes_at_percent(1));
         let mut excess = self.usage.used_bytes(node).saturating_sub(goal);
         let held = partition_views(self.state).filter(|view| {
             view.partition.replicas.contains(&node)
@@ -305,7 +305,7 @@ impl<'a> Planner<'a> {
 
     /// Counts copies and leaders for [`Self::spread`]. Moves between racks are not urgent, so for
     /// them every copy in flight occupies a slot, not only those of self-healing.
-    pub(super) fn prepare_to_spread(&mut self) {
+    pub(super) fn prepare_rack_moves(&mut self) {
         self.copies.clear();
         for PartitionView { topic, partition, .. } in partition_views(self.state) {
             for id in partition.adding.iter().filter(|id| !partition.isr.contains(id)) {

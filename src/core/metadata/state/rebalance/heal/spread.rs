@@ -91,7 +91,7 @@ impl RackRepair {
 
     /// Adds a move to `planner` for each partition that may move now.
     pub(super) fn plan(&mut self, state: &State, planner: &mut Planner<'_>) {
-        planner.prepare_to_spread();
+        planner.prepare_rack_moves();
         self.progress = self.start_and_count_moves(state, &mut |view, racks| {
             let all = racks.improvements(&view.partition.replicas);
             planner.spread(view, all.filter(|option| self.is_move_allowed(*option)))

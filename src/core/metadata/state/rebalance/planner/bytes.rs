@@ -75,7 +75,9 @@ impl WorkingLayout<'_> {
         // group, and also in the group `None` if moving it keeps its topic evenly spread.
         let groups = |item: usize, from, to| {
             let topic = self.items[item].topic;
-            [Some(topic)].into_iter().chain(self.held.can_spare(topic, from, to).then_some(None))
+            [Some(topic)]
+                .into_iter()
+                .chain(self.held.topic_stays_even(topic, from, to).then_some(None))
         };
         let returning: BTreeSet<(Option<usize>, u64, usize)> = (self.movable(light, heavy))
             .flat_map(|item| groups(item, light, heavy).map(move |group| (group, size(item), item)))

@@ -104,7 +104,7 @@ impl CountBalancer for LeaderBalancer<'_> {
         let topics = self.led.by_topic.len();
         (0..topics).any(|_| {
             self.next_topic = (self.next_topic + 1) % topics;
-            self.led.can_spare(self.next_topic, from, to)
+            self.led.topic_stays_even(self.next_topic, from, to)
                 && self.transfer_along_chain(self.next_topic, from, to)
         })
     }

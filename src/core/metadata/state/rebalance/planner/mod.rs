@@ -54,7 +54,7 @@ pub(super) fn balance(
     for _ in 0..ROUNDS_MAX {
         let moves = layout.moves;
         layout.spread_over_racks();
-        layout.even_counts();
+        layout.even_out_counts();
         if balance_bytes {
             layout.even_bytes();
         }
@@ -148,7 +148,7 @@ impl ItemsByNode {
     }
 
     /// Whether moving one item of the topic keeps the topic as even as it is.
-    fn can_spare(&self, topic: usize, from: NodeId, to: NodeId) -> bool {
+    fn topic_stays_even(&self, topic: usize, from: NodeId, to: NodeId) -> bool {
         self.stays_even(Some(topic), from, to)
     }
 

@@ -97,7 +97,10 @@ impl<'a> WorkingLayout<'a> {
             && !self.replicas[item].contains(&to)
             && self.replicas_in_rack(item, to, from) <= self.replicas_in_rack(item, from, from)
             && (self.items[item].replicas.contains(&to)
-                || self.free_bytes.get(&to).is_none_or(|free| *free >= Some(self.items[item].bytes)))
+                || self
+                    .free_bytes
+                    .get(&to)
+                    .is_none_or(|free| *free >= Some(self.items[item].bytes)))
     }
 
     /// How a move changes the number of replicas that the plan has to copy: 1 if the replica leaves
@@ -153,7 +156,7 @@ impl<'a> WorkingLayout<'a> {
     }
 
     /// Moves replicas until each node has its share of them.
-    pub(super) fn even_counts(&mut self) {
+    pub(super) fn even_out_counts(&mut self) {
         self.even_out(&self.nodes.clone());
     }
 
@@ -192,7 +195,7 @@ impl CountBalancer for WorkingLayout<'_> {
             let topics = self.held.by_topic.len();
             for _ in 0..topics {
                 self.last_tried_topic = (self.last_tried_topic + 1) % topics;
-                if self.held.can_spare(self.last_tried_topic, from, to) {
+                if self.held.topic_stays_even(self.last_tried_topic, from, to) {
                     self.add_candidates(self.last_tried_topic, from, to, &mut candidates);
                 }
                 if candidates.len() >= CANDIDATES_MAX {

@@ -66,8 +66,10 @@ fn down_rack_findings(state: &State, racks: &Racks<'_>, healing: &HealingStatus)
         .iter()
         .filter(|(_, ids)| ids.iter().all(is_fenced) && !ids.iter().all(is_replaced));
     down.map(|(rack, ids)| {
-        codes::RACK_DOWN
-            .finding(format!("rack {rack} is down ({}); check its power and network", describe_nodes(ids)))
+        codes::RACK_DOWN.finding(format!(
+            "rack {rack} is down ({}); check its power and network",
+            describe_nodes(ids)
+        ))
     })
     .collect()
 }

@@ -190,7 +190,8 @@ impl Scan {
                 } else if !query.criteria.matches(&record, false) {
                     false
                 } else if let Some(filter) = &mut self.filter {
-                    filter.offer(record, Numbers::default()) && sink.send_filter_matches(filter).await?
+                    filter.offer(record, Numbers::default())
+                        && sink.send_filter_matches(filter).await?
                 } else {
                     sink.send_match(&record).await?
                 };
@@ -215,7 +216,11 @@ impl Scan {
         }
         // Every partition is marked as searched to its end, because its last offsets may hold
         // transaction markers or aborted records, which the consumer does not return.
-        search_progress.borrow_mut().by_partition.values_mut().for_each(|offsets| offsets.next = offsets.end);
+        search_progress
+            .borrow_mut()
+            .by_partition
+            .values_mut()
+            .for_each(|offsets| offsets.next = offsets.end);
         Ok("complete")
     }
 }

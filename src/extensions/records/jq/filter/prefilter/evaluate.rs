@@ -198,7 +198,9 @@ impl<'a> Evaluation<'a> {
             (E::Integer(number), _) => emit(Value::Integer(*number)),
             (E::Float(bits), _) => emit(Value::Float(f64::from_bits(*bits))),
             (E::Text(text), _) => emit(Value::Text(text.as_bytes())),
-            (E::Find(needles), Value::Text(text)) => emit(Value::Bool(self.contains_any(needles, text)?)),
+            (E::Find(needles), Value::Text(text)) => {
+                emit(Value::Bool(self.contains_any(needles, text)?))
+            }
             (E::Has(name), Value::Headers) => emit(Value::Bool(self.header(name)?.is_some())),
             (E::Has(name), Value::Object(text)) => {
                 emit(Value::Bool(json::member(text, name.as_bytes())?.is_some()))

@@ -131,7 +131,8 @@ impl Expression {
     ) -> Option<Self> {
         let inner = |term| Self::of_child(term, depth);
         let both_sides = || Box::new([inner(left), inner(right)]);
-        let chain = || flatten_operands(vec![right, left], operator).into_iter().map(inner).collect();
+        let chain =
+            || flatten_operands(vec![right, left], operator).into_iter().map(inner).collect();
         Some(match operator {
             BinaryOp::Pipe(None) => inner(left).pipe(inner(right)),
             BinaryOp::Comma => Self::Sequence(chain()),

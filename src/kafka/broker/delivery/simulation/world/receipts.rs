@@ -60,8 +60,8 @@ impl World {
         let result = state.acknowledge_receipts(&[ack], now_ms).unwrap()[0];
         let ends_lock = state.counts(Offset::ZERO).acquired < locks;
         let outcome = match result {
-            ReceiptAckResult::Lost => self.checker.may_be_lost(holder, offset, now_ms),
-            _ if ends_lock => self.checker.may_end_lock(holder, offset),
+            ReceiptAckResult::Lost => self.checker.check_receipt_lost(holder, offset, now_ms),
+            _ if ends_lock => self.checker.check_receipt_is_latest(holder, offset),
             _ => Ok(()),
         };
         if ends_lock {

@@ -58,8 +58,8 @@ impl<'a> FetchPass<'a> {
 
     /// In read-only mode (without a metadata quorum), sends the client to another replica for each
     /// partition in which it has read to the end and then waited for a while.
-    pub(super) fn refer_idle_partitions(&mut self, reader: &Reader<'_>) {
-        reader.refer_idle_partitions(&self.plan.wanted, &mut self.rows);
+    pub(super) fn redirect_idle_partitions(&mut self, reader: &Reader<'_>) {
+        reader.redirect_idle_partitions(&self.plan.wanted, &mut self.rows);
     }
 
     /// Whether the response must go now, because it has enough records, or a row with an error, a

@@ -113,7 +113,7 @@ pub(super) struct Reader<'a> {
     /// The client's rack; empty if it names none, as before [`FOLLOWER_FETCH_SINCE`].
     pub(super) rack: &'a str,
     /// Whether the client wants this particular replica, even if it is behind.
-    pub(super) is_debugging: bool,
+    pub(super) wants_this_replica: bool,
     /// The partitions that the fetch waits on. It remembers their topics' names.
     pub(super) watch: &'a Watch,
     /// Keeps a read from loading a batch that is larger than the reserved memory, and remembers the
@@ -137,7 +137,7 @@ impl Reader<'_> {
     /// In read-only mode, fails or redirects a partition once the client has waited at its end for
     /// a while. The client then looks for a replica with more records. It is called once per
     /// request.
-    pub(super) fn refer_idle_partitions(
+    pub(super) fn redirect_idle_partitions(
         &self,
         wanted: &[(PartitionKey, PartitionRequest)],
         rows: &mut [Option<Row>],
@@ -293,14 +293,22 @@ impl Reader<'_> {
         }
         let read = match mode {
             Some(mode) if mode.covers(&partition) => {
-                Box::pin(self.read_in_read_only_mode(image, mode, &partition, wanted, request)).await
+                Box::pin(self.read_in_read_only_mode(image, mode, &partition, wanted, request))
+                    .await
             }
             _ => {
                 let preferred_follower = state
                     .and_then(|state| self.choose_follower(image, state, key, &partition, wanted));
                 let allows_disk = fetch_budget.allows_disk(limit);
-                self.read_in_normal_mode(&partition, key, wanted, request, preferred_follower, allows_disk)
-                    .await
+                self.read_in_normal_mode(
+                    &partition,
+                    key,
+                    wanted,
+                    request,
+                    preferred_follower,
+                    allows_disk,
+                )
+                .await
             }
         };
         match read {
@@ -353,7 +361,7 @@ impl Reader<'_> {
                 if diverges {
                     Err(Error::NotLeader)
                 } else {
-                    self.reads(partition).read_known(request)
+                    self.reads(partition).read_committed_prefix(request)
                 }
             });
         let response = read.map_err(|error| {
@@ -513,7 +521,7 @@ impl Reader<'_> {
         partition: &Partition,
     ) -> bool {
         let context = &self.broker.context;
-        if self.is_debugging || state.leader.is_none_or(|leader| leader == context.node_id) {
+        if self.wants_this_replica || state.leader.is_none_or(|leader| leader == context.node_id) {
             return false;
         }
         // The client is sent back to the leader only once the metadata version has the feature

@@ -102,7 +102,7 @@ pub(super) async fn alter(
             let (resource, change) = &changes[index];
             let checked = async {
                 let mut update = named::validate(image.state(), &broker, resource, change)?;
-                if update.is_first() && !validate_only && call.access.is_restricted() {
+                if update.creates_resource() && !validate_only && call.access.is_restricted() {
                     check_may_add_resource(node, call, count + updates.len())?;
                 }
                 // A share group can have a topic for dead letters, the records that it gives up on.

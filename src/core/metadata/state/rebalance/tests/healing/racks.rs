@@ -50,7 +50,7 @@ impl Cluster {
     fn findings(&self, voters: &[i32]) -> Vec<Finding> {
         let healing = HealingStatus {
             down: self.healer.down_nodes(self.state()),
-            racks: self.healer.shared_racks(),
+            racks: self.healer.rack_repair_progress(),
             ..HealingStatus::default()
         };
         rack_findings(self.state(), &ids(voters), &healing)
@@ -89,7 +89,7 @@ fn a_topic_created_while_a_rack_is_down_is_reported_and_then_repaired() {
     );
     cluster.fail_over();
     cluster.stall(MINUTE);
-    assert_eq!((cluster.healer.shared_racks().moving, cluster.copies), (6, 6));
+    assert_eq!((cluster.healer.rack_repair_progress().moving, cluster.copies), (6, 6));
     assert!(cluster.partitions().all(|one| one.isr.len() == 3), "the old replica stays until then");
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies, cluster.world.status().run), (0, 6, 0));
@@ -115,7 +115,11 @@ fn a_rack_that_flaps_gets_no_copy_twice() {
     assert_eq!(cluster.copies, 0);
     flap(&mut cluster, 2 * RACK_SETTLE_MS);
     assert!((1..=100).contains(&cluster.copies));
-    assert_eq!(cluster.healer.shared_racks().moving, 0, "a copy to a node that is down is blocked");
+    assert_eq!(
+        cluster.healer.rack_repair_progress().moving,
+        0,
+        "a copy to a node that is down is blocked"
+    );
     cluster.set_rack_c(true);
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies), (0, 100));
@@ -155,10 +159,10 @@ fn pins_and_full_disks_stop_the_repair_until_they_go() {
     cluster.set_rack_c(true);
     cluster.disks = [(5, (100, 79)), (6, (100, 79))].into();
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::Pinned, 6)]);
+    assert_eq!(obstacles(&cluster.healer.rack_repair_progress()), [(BlockReason::Pinned, 6)]);
     cluster.world.change(Change::Pin { topic: "new".to_owned(), pinned: false });
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::NoSpace, 6)]);
+    assert_eq!(obstacles(&cluster.healer.rack_repair_progress()), [(BlockReason::NoSpace, 6)]);
     cluster.disks.clear();
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies), (0, 6));
@@ -171,7 +175,7 @@ fn if_all_disks_are_tight_only_small_replicas_move() {
     cluster.disks.extend([(5, (20, 13)), (6, (20, 13))]);
     cluster.set_rack_c(true);
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::NoSpace, 6)]);
+    assert_eq!(obstacles(&cluster.healer.rack_repair_progress()), [(BlockReason::NoSpace, 6)]);
     cluster.disks.extend([(5, (1_000, 820)), (6, (1_000, 820))]);
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies), (0, 6));
@@ -196,7 +200,7 @@ fn a_cancelled_rebalance_stays_cancelled_until_the_advised_command() {
     added.run(MINUTE);
     added.fail_over();
     added.run(MINUTE);
-    assert_eq!(obstacles(&added.healer.shared_racks()), [(BlockReason::NotAutomatic, 12)]);
+    assert_eq!(obstacles(&added.healer.rack_repair_progress()), [(BlockReason::NotAutomatic, 12)]);
     added.world.change(START);
     added.run(MINUTE);
     assert_eq!((added.sharing(), added.held(5), added.copies), (0, 12, 0));
@@ -247,7 +251,7 @@ fn the_repair_waits_for_metadata_version_12() {
     cluster.world.topic("t", 6, 3);
     cluster.set_rack_c(true);
     cluster.run(MINUTE);
-    assert_eq!(obstacles(&cluster.healer.shared_racks()), [(BlockReason::NotAutomatic, 6)]);
+    assert_eq!(obstacles(&cluster.healer.rack_repair_progress()), [(BlockReason::NotAutomatic, 6)]);
     cluster.world.finalize();
     cluster.run(MINUTE);
     assert_eq!((cluster.sharing(), cluster.copies), (0, 6));
