@@ -52,7 +52,8 @@ impl Reclaim<'_> {
     /// Removes the segments below the log start, and forgets expired producers. May wait for the
     /// disk.
     ///
-    /// # Errors [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if a write or a
+    /// # Errors
+    /// [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if a write or a
     /// removal failed.
     pub fn remove_deleted(&self) -> Result<Vec<RemovedSegment>, Error> {
         let now = self.0.clock.now();

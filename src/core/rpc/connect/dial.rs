@@ -81,7 +81,8 @@ pub(crate) fn anonymous_hello(incarnation: IncarnationId, rpc: &str) -> Hello {
 
 /// Connects and shakes hands, within `RPC_CONNECT_MS_MAX`.
 ///
-/// # Errors Every error means that nothing was sent but the hello.
+/// # Errors
+/// Every error means that nothing was sent but the hello.
 pub(crate) async fn dial(
     address: &str,
     class: Class,

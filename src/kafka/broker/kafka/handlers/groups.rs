@@ -164,7 +164,8 @@ impl ResponseBudget {
 
     /// Checks that the response has room for another group.
     ///
-    /// # Errors If the response is full, the error is one that makes clients request the group
+    /// # Errors
+    /// If the response is full, the error is one that makes clients request the group
     /// again.
     pub(super) fn check(&self) -> Result<(), ErrorCode> {
         if self.left > 0 { Ok(()) } else { Err(ErrorCode::CoordinatorLoadInProgress) }
