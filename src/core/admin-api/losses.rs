@@ -1,6 +1,5 @@
-//! Determines which changes of a topic's configs can lose records. The controller uses this to
-//! refuse them for a topic with deletion protection, and the commands and the console to warn of
-//! them.
+//! Determines which changes of a topic's configs can lose records. The controller refuses such
+//! changes for a topic with deletion protection. The commands and the console warn of them.
 
 use super::risks::{self, Risk};
 

@@ -62,8 +62,9 @@ pub struct Waits {
     pub unreadable: Option<String>,
 }
 
-/// The name prefix of the share groups that track redrives. The group named by this prefix and
-/// another group's name records which of that group's dead letters were sent back to their source.
+/// The name prefix of the share groups that track redrives. A redrive sends a group's dead letters
+/// back to their source. For a group `G`, the group `purlin-redrive-G` keeps track of the letters
+/// that were sent back.
 pub const REDRIVE_PREFIX: &str = "purlin-redrive-";
 
 /// The figures of all leaders.

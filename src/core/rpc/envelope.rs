@@ -7,8 +7,8 @@ use purlin_base::binary::{self, FIXINT};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What one call, or its response, carries: an encoded value behind its version byte, and behind
-/// that raw bytes that are never encoded or copied.
+/// What one call, or its response, carries. It consists of a version byte, an encoded value, and
+/// optional raw bytes, in that order. The raw bytes are never encoded or copied.
 ///
 /// ```text
 /// 0  version  u8

@@ -17,8 +17,8 @@ pub(crate) const MANIFEST_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// committed before the backup.
 pub(crate) const COMMIT_WAIT_MS: u64 = 10_000;
 
-/// How long a backup waits for running redrives, which return a share group's dead letters to it
-/// for another delivery.
+/// How long a backup waits for running redrives to end. A redrive returns the records that a share
+/// group gave up on (its dead letters) to that group for another delivery.
 pub(crate) const REDRIVE_WAIT: std::time::Duration = std::time::Duration::from_secs(120);
 /// The pause between two checks of whether a redrive still runs.
 pub(crate) const REDRIVE_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);

@@ -1,8 +1,9 @@
 //! The files of a backup in a bucket.
 //!
-//! A backup run locks the prefix with a lease, which it can lose while its process is suspended. A
-//! run therefore first looks at the objects that it will replace or remove, and then checks the
-//! lease. If it still holds the lease, the objects that it saw cannot belong to a later run.
+//! A backup run locks the prefix with a lease, which it can lose while its process is suspended.
+//! Another run may then write there. So before a run replaces or removes objects, it first reads
+//! their versions or lists their names, and only then checks the lease. If the run still holds the
+//! lease, no later run can have written those objects.
 
 use super::Error;
 use super::format::layout::{LOCK, PENDING, RECORDS, SNAPSHOTS, is_chunk, is_manifest};

@@ -49,14 +49,15 @@ impl Caller {
         self.port.sessions().open(self.port.host(), self.identity()).await
     }
 
-    /// A Kafka client for reading `topic`, which thousands of browsers may share. The shared client
-    /// uses one address for a whole network, so brokers cannot apply this caller's per-address
-    /// ACLs. The reader must keep checking them itself with [`Self::ended`]. `decodes` says that
-    /// records will be decoded with their schemas.
+    /// A Kafka client for reading `topic`, which thousands of browsers may share. Brokers see the
+    /// shared client under the address of the caller's whole network, so they would miss a later
+    /// ACL for the caller's own address. The reader must therefore keep checking the caller's
+    /// rights with [`Self::ended`]. `decodes` says that records will be decoded with their schemas.
     pub async fn reading_session(&self, topic: &str, decodes: bool) -> Result<Arc<Session>, Error> {
         self.require(Operation::Read, Resource::topic(topic))?;
         // A caller that decodes records and is subject to ACLs does not share a client, because
-        // only the brokers check the rights to schemas, and so must see its own address.
+        // only the brokers check the rights to schemas. For that check they need the caller's real
+        // address.
         let may_share = !(decodes && self.port.policy().restricts(self.principal()));
         let rules = self.port.host().rules().filter(|_| may_share);
         let shared = rules.map(|rules| network::representative(&rules, self.identity(), topic));

@@ -1,6 +1,6 @@
 //! Finds members that returned at new addresses, and notices when `node recover` has rebuilt the
-//! cluster without this node. Such a recovery gives the cluster a new id, which is a later
-//! generation of the old one.
+//! cluster without this node. Such a recovery gives the cluster a new id, from which a node can
+//! tell that the cluster is a later *generation* of its own.
 
 use super::broker::{Broker, ExitReason};
 use futures::future::{join, join_all};

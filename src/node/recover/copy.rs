@@ -1,6 +1,6 @@
-//! What an operator can decide about a stopped copy of a node's directory: it is *separated*, which
-//! makes it part of a new cluster with its own id, or it takes the place of the node that it was
-//! copied from (its original).
+//! Carries out an operator's decision about a stopped copy of a node's directory. The copy either
+//! takes the place of its *original*, the node that it was copied from, or is *separated*: it
+//! becomes part of a new cluster with its own id.
 //!
 //! A `Survivor` is the cluster metadata that was read from the copy's directory. A *seed* is the
 //! rpc address of a running node.
@@ -109,8 +109,8 @@ impl StoppedNode {
             .map_err(|error| unwritable_refusal(&self.root, &error))
     }
 
-    /// Whether the copy was separated and has not registered since, which leaves it without an
-    /// address.
+    /// Whether the copy was separated and has not registered since. Its metadata then has no
+    /// address for this node.
     fn is_newly_separated(&self, survivor: &Survivor) -> bool {
         self.address(survivor).is_empty()
     }

@@ -10,14 +10,14 @@ pub const RESTORE_CONFIG: &str = "purlin.restore";
 /// Restored transactions have producer ids from here up, which no cluster allocates.
 pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 
-/// The topic config that names the topics whose offsets a restored topic continues. DescribeConfigs
-/// returns it only when asked for it, so that a restored topic lists the same configs as its
-/// original.
+/// The topic config that lists a restored topic's ancestors: the topic that it was restored from,
+/// the topic that that one was restored from, and so on. DescribeConfigs returns the config only
+/// when asked for it by name, so that a restored topic lists the same configs as its original.
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
 /// The topic config that tells when a mirrored topic last had all records of its source. It is not
-/// stored: DescribeConfigs returns it when asked for it by name, so that a backup does not count
-/// the time since then toward the age at which records expire.
+/// stored, and DescribeConfigs returns it only when asked for it by name. A backup reads it, and
+/// excludes the time between that moment and the backup from the records' age for retention.
 pub const COPY_SYNCED_CONFIG: &str = "purlin.mirror.synced.ms";
 
 /// The topic configs that Purlin keeps for itself, and that backups and mirrors copy.

@@ -1,7 +1,8 @@
 //! Reads the Raft log's segment files without opening the log, which would change them.
 //!
-//! An entry repeats its index and term under the batch's checksum, so every byte is checked, and an
-//! entry can be recognised anywhere after a corrupt range.
+//! Each entry is stored as a record batch. A batch's checksum does not cover its offset and leader
+//! epoch, so the entry repeats its index and term in the part that is covered. A scan can thus
+//! verify an entry on its own, even after a corrupt range.
 
 use super::entry;
 use crate::messages::types::{Entry, LogId};

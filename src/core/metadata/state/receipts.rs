@@ -1,6 +1,6 @@
 //! Receipts of deletions. When a topic or its records are deleted, a *receipt* notes whether the
-//! records had been uploaded to the bucket, the cluster's object storage. Receipts are stored, so
-//! the order of fields and variants is a format.
+//! records had been uploaded to the bucket, the cluster's object storage. Receipts are stored in
+//! the metadata, so reordering fields or variants would change the stored format.
 
 use super::model::State;
 use purlin_base::ordered::SortDyn as _;

@@ -1,10 +1,10 @@
 //! How a follower and its leader begin a fetch session. Every session is pipelined.
 //!
-//! Several fetches wait at the leader, and the oldest gets the next records. When a fetch lists a
-//! partition, the offset in it only acknowledges the records that have arrived, and does not say
-//! where to read. The leader continues after the last record that it has sent. To make the leader
-//! resend from the follower's log end, the fetch also names the partition in its list of forgotten
-//! partitions (KIP-227).
+//! In a pipelined session, several fetches wait at the leader, and the oldest gets the next
+//! records. A partition's fetch offset only acknowledges the records that the follower has
+//! received. The leader does not read from that offset, but continues after the last record that it
+//! has sent. A follower that needs the leader to resend from the fetch offset names the partition
+//! twice in one fetch: as a partition to fetch, and as a forgotten partition (KIP-227).
 
 /// The session epoch of a session's first request. A leader that runs Purlin 0.1.4 pipelines a
 /// session only if it began with this epoch.

@@ -4,7 +4,7 @@ use crate::replica::State;
 use purlin_base::env::clock::Clock;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
-/// Times how long a log end of the leader waits for its commit.
+/// Measures how long the high watermark takes to reach a sampled log end offset of the leader.
 #[derive(Debug, Default)]
 pub(super) struct CommitTimer(Option<Mark>);
 

@@ -3,7 +3,7 @@
 //!
 //! A tombstone has only the record's key. If a row with the `id` 1 came under the key `user-1`, its
 //! tombstone would delete no row, or the wrong row. Such rows do no harm until a tombstone arrives,
-//! so at first the sink only notes that it has seen one.
+//! so the sink writes them, and notes the mismatch for later tombstones.
 
 use super::Truncations;
 use crate::origin::Origin;
@@ -32,8 +32,8 @@ impl Tombstones {
         }
     }
 
-    /// Notes a deletion that names its row in its value. The tombstone that follows it is
-    /// redundant.
+    /// Notes a delete event, whose value identifies the row to delete. The tombstone that follows
+    /// the event is redundant, so `admit` skips it instead of refusing it.
     pub fn note_deletion(self, marks: &mut Truncations, deletion: &Record) {
         if let Some((topic, partition)) = deletion.origin.partition()
             && self.evidence(marks, topic).is_some()

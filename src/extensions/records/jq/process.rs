@@ -17,8 +17,8 @@ const STDERR_BYTES_MAX: u64 = 1_000;
 /// Whether `allow` has been called.
 static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
 
-/// Declares that this executable is `purlin`, which allows jq processes to start. They run the
-/// current executable, which must not be a program that only embeds a node.
+/// Allows jq processes to start. Only the `purlin` binary may call this. A jq process is the
+/// current executable run as `purlin connect`, and a program that embeds a node lacks that command.
 pub fn allow() {
     IS_ALLOWED.store(true, Ordering::Relaxed);
 }
@@ -79,7 +79,8 @@ impl Process {
         Ok(Self { child, stdin, stdout, setup: Some(setup), record_ms_max })
     }
 
-    /// Sends a request, and waits for its response. The process limits its own time.
+    /// Sends a request, and waits for its response. The wait has no timeout, because the child
+    /// enforces its own time limit for each record.
     pub async fn exchange(mut self, request: &[u8]) -> Result<(Self, Bytes), ExitCause> {
         let error = match self.try_exchange(request).await {
             Ok(response) => return Ok((self, response)),

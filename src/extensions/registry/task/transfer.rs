@@ -1,7 +1,8 @@
 //! Exports and imports the whole registry with its ids, for backups.
 //!
 //! An entry is a schema, a version or a setting. Entries are listed in the order of their creation,
-//! so each comes after all that it depends on, even if the registry changes between two pages.
+//! so an entry always follows the entries that it depends on. That holds even if the registry
+//! changes between two pages.
 
 use super::RequestHandler;
 use crate::body::{from_json, to_json};

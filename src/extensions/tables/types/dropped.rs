@@ -21,9 +21,9 @@ impl Schema {
         paths
     }
 
-    /// A copy that treats as dropped only the fields that are in `wanted`, the columns that the
-    /// records call for. A value for any other dropped field is handled like any JSON member
-    /// without a column.
+    /// Returns a copy of the schema that remembers a dropped field only if it is in `wanted`, the
+    /// columns that the sink would create for the records. The copy handles a value for any other
+    /// dropped field like any JSON member without a column.
     pub(crate) fn with_dropped_limited_to(&self, wanted: &WantedColumns) -> Self {
         let mut schema = self.clone();
         keep_wanted(&mut schema.fields, &mut schema.dropped, wanted.fields());

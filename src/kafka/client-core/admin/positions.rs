@@ -26,7 +26,8 @@ pub struct PartitionPosition {
     pub committed: Offset,
     /// The partition's start and end.
     pub range: Option<(Offset, Offset)>,
-    /// The group's progress, such as its lag, as derived from the committed offset and the range.
+    /// The group's lag, the age of its next record, and the number of offsets that were deleted
+    /// before it had committed them.
     pub position: GroupPosition,
 }
 

@@ -31,7 +31,8 @@ impl State {
         detour.map_or(address, |detour| &detour.actual).clone()
     }
 
-    /// A bootstrap address that may be the node at `address`, and the request that would prove it.
+    /// Returns a bootstrap address that may lead to the node that advertises `address`. The
+    /// returned ApiVersions request names the cluster and node, so it succeeds only at that node.
     fn alternative(&self, address: &Address) -> Option<(Address, ApiVersionsRequest)> {
         let node_id =
             self.snapshot.node_at(address).filter(|_| self.snapshot.brokers.len() == 1)?;

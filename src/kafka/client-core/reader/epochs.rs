@@ -2,7 +2,8 @@
 //! does no I/O.
 //!
 //! A reader remembers the leader epoch of what it has read, and asks each new leader where that
-//! epoch ends. An end below the reader's position means that the log has other records there now.
+//! epoch ends. If the epoch ends below the reader's position, the log was truncated, and no longer
+//! has the last records that the reader saw.
 
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_for_leader_epoch::{

@@ -2,9 +2,10 @@
 //! shard). A job is a record that a share group delivers. The index has the key hashes and delivery
 //! times of waiting jobs, in pages that are keyed by their first offset.
 //!
-//! A page only saves a new leader from reading the log, so losing one loses no state. Pages
-//! therefore have a memory budget of their own. A page that does not fit is dropped, instead of
-//! failing the acknowledgements that came with it.
+//! The pages are only a cache: without them, a new leader of the topic's partition reads the jobs
+//! from that partition's log. Losing a page thus loses no state. Pages therefore have a memory
+//! budget of their own. A page that does not fit is dropped, instead of failing the
+//! acknowledgements that came with it.
 
 use super::api::{IndexPage, Key, Outcome};
 use super::record::{self, KeyLayout, PageValue};

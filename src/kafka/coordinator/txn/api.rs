@@ -74,8 +74,8 @@ pub enum Response {
     Listed(Vec<(Str, ProducerId, State)>),
     /// Nothing changed. Repeat the request with an unused producer id.
     NeedsProducerId,
-    /// Nothing changed, because the request may have been delayed and belong to an earlier
-    /// transaction.
+    /// The request was refused without effect. It may be a delayed request of an earlier
+    /// transaction, which would wrongly act on a later one.
     Late(LateRequest),
     Failed(ErrorCode),
 }

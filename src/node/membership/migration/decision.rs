@@ -36,7 +36,8 @@ pub(super) enum Decision {
     Serve,
     /// Only this node is behind. It follows a leader of any release, and proposes nothing.
     CatchUp,
-    /// The node talks only to its own release, and proposes the migration once it has the whole log.
+    /// The node talks only to nodes of its own release. It proposes the migration once it is the
+    /// Raft leader and has applied the whole log.
     Migrate,
     /// The node neither talks to an older release nor migrates, until it knows more.
     QueryAgain,
@@ -76,9 +77,9 @@ impl VersionFacts {
 
     /// Whether there is evidence that the cluster needs no migration.
     fn is_cluster_current(&self) -> bool {
-        // The log counts as evidence only if it ends at the previous release's version. A migration
-        // entry in it does not count, because older nodes would discard that entry if it is
-        // uncommitted.
+        // This node's Raft log counts as evidence only if `logged` is exactly the previous
+        // release's version. A higher version from a migration entry does not count, because the
+        // entry may be uncommitted, and older nodes would then discard it.
         let has_finalized_in_log =
             self.logged == MetadataVersion::PREVIOUS && self.older != OlderNodes::Absent;
         !self.recorded.needs_migration()

@@ -3,9 +3,9 @@
 //!
 //! The anomalies are those of Jepsen's Kafka workload (`jepsen.tests.kafka`), with more for groups,
 //! registers, high watermarks and service after healing. A register is a single value that clients
-//! write and read. Healing is the end of all injected faults. A mark is an entry in the form of a
-//! fault that records an observation. A caveat is a reason why a result is inconclusive. A machine
-//! is starved if it is short of CPU time.
+//! write and read. Healing is the end of all injected faults. A mark is an observation, such as a
+//! failed final read, that the history stores in the same entry type as an injected fault. A caveat
+//! is a reason why a result is inconclusive. A machine is starved if it is short of CPU time.
 //!
 //! Invariants:
 //! - A finding names the entries of the history that contradict one another.

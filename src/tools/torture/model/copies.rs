@@ -1,9 +1,10 @@
 //! The reference model's rule for copies of a topic that apply their own retention: a topic
 //! restored from a backup, and a mirror's copy that is protected from deletions at the source.
 //!
-//! The reference model is the checker's account of what each partition must hold. Neither copy
-//! follows what clients later delete at the source, so its log start may pass a record only once
-//! the record has expired. This is checked after the model has learned all writes and reads.
+//! The reference model is the checker's account of what each partition must hold. Once the backup
+//! is taken or the protection is set, DeleteRecords requests at the source no longer apply to the
+//! copy. The copy may then delete a record only after the record has expired. This is checked after
+//! the model has learned all writes and reads.
 
 use super::{Anomaly, Kind, Model, Partition, Time};
 
@@ -18,7 +19,8 @@ pub struct CopyStart {
     pub start: i64,
     /// The time by which `start`, the copy's log start offset, had been read.
     pub at: Time,
-    /// The copy may follow the deletions that clients sent until this time.
+    /// The copy may apply the DeleteRecords requests that clients sent to the source at or before
+    /// this time, but no later requests.
     pub follows_until: Time,
     /// The copy's `retention.ms`, if finite.
     pub retention: Option<Time>,

@@ -17,7 +17,8 @@ use tokio::time::sleep;
 /// The time after writes have resumed in which leaders may still move to better links.
 const LEADER_SETTLE_TIME: Duration = Duration::from_millis(1_500);
 
-/// Leader changes that one pattern may cause: to a peer, to nobody, back, and to a better link.
+/// The most leader changes that one pattern may cause in a partition. Leadership may move to
+/// another replica, be lost, return, and move to a replica with better links.
 const CHANGES_MAX: i32 = 4;
 
 /// The cut links, as pairs of node numbers. No packet of a pair's first node reaches its second.

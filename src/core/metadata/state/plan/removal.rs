@@ -1,7 +1,8 @@
 //! Plans how a node gives up its replicas, or finds what prevents that.
 //!
 //! Invariant: a plan lowers a partition's replication factor only if the partition has a replica on
-//! every node. Another node that is merely down or drained blocks the plan instead.
+//! every node. If a node that should take over the replica is down or drained, the plan fails
+//! instead of lowering the factor.
 //!
 //! A `Layout` lists the cluster's brokers and partitions. A node is *drained* if an operator has
 //! asked to keep leaders and new replicas away from it.

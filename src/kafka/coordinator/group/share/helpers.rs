@@ -2,7 +2,8 @@
 //! not wait while the member is idle. A partition has a backlog if its members do not keep up.
 //!
 //! librdkafka, and Java with a record limit, fetch from one node at a time and wait at each node
-//! that has no records. So a member is sent to a further node only for a partition with a backlog.
+//! that has no records. Each additional node can therefore delay a member. A member gets a
+//! partition on a node that it does not fetch from yet only if that partition has a backlog.
 
 use super::assignor::Assignment;
 use crate::group::{Topic, Topics};
@@ -11,9 +12,10 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{PartitionId, PartitionIndex};
 use std::collections::BTreeSet;
 
-/// Extends a member's assignment by partitions with a backlog and, for a small subscription, by
-/// those on nodes that it already fetches from. Returns whether the member still lacks some
-/// partitions of its subscribed topics.
+/// Adds the subscribed partitions that have a backlog to a member's assignment. If the subscribed
+/// topics have at most `SHARED_PARTITIONS_MAX` partitions, the member also gets all those whose
+/// leader it already fetches from. Returns whether the member still lacks some partitions of its
+/// subscribed topics.
 pub(super) fn add_shared_partitions(
     assigned: &mut Assignment,
     subscribed: &[Topic],

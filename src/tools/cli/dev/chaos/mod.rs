@@ -40,8 +40,8 @@ pub(super) fn report(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos: {text}\n").as_bytes());
 }
 
-/// Reports a fault that depends on what the application does, and whose order a seed therefore does
-/// not repeat.
+/// Reports a fault that depends on what the application does. Another run with the same seed may
+/// have such faults in a different order.
 fn report_client_fault(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos (clients): {text}\n").as_bytes());
 }

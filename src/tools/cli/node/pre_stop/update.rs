@@ -2,12 +2,12 @@
 //! part of the Helm chart's `preStop` hook, and uses the "stop check" of `purlin node can-stop`.
 //!
 //! Kubernetes updates from the highest ordinal down, and does not look at the pods below. So while
-//! pod 0 is down, it would stop pods 2 and 1 in turn. It also reaches pod 0 last, although the
-//! update may be what repairs that pod. A waiting pod therefore deletes the outdated pods that are
-//! not ready, and Kubernetes creates them again from the new revision.
+//! pod 0 is down, Kubernetes would still stop pods 2 and 1 in turn. It would also update pod 0
+//! last, although the update may be what repairs that pod. A waiting pod therefore deletes the
+//! outdated pods that are not ready, and Kubernetes creates them again from the new revision.
 //!
-//! This wait ends with the pod's grace period. If a pod is already down when the Helm upgrade
-//! begins, `node hold` keeps the pod from being deleted at all.
+//! The hook can delay the stop only until the pod's grace period ends. If some pod is already down
+//! when the Helm upgrade begins, `node hold` keeps the running pods from being deleted at all.
 
 use super::super::can_stop;
 use super::super::kubernetes::{Api, ApiError, Pod, StatefulSet};

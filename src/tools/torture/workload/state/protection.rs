@@ -24,7 +24,8 @@ use purlin_client_core::{Admin, Cluster};
 use purlin_settings::topic::DELETION_PROTECTION;
 use std::time::{Duration, Instant};
 
-/// How much later the protected copy might follow a deletion than an unprotected one.
+/// The wait between seeing the unprotected copy follow a deletion and checking the protected copy.
+/// It gives a copy with broken protection the time to follow too.
 const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
 
 /// Sets, checks and lifts the deletion protection of the standby's copy.
@@ -93,8 +94,8 @@ impl Protection {
         let lift =
             || async { set_protection(&Admin::new(standby.connect().await?), &topic, false).await };
         retry_until(until, RETRY_BACKOFF, lift).await?;
-        // The mirror may have stopped, and so is resumed. It stops copying to a protected topic if
-        // the source deletes beyond the copy's end.
+        // The mirror stops copying to a protected topic if the source deletes records beyond the
+        // copy's end. It is resumed in case that has happened.
         standby.mirror_until("resume", &[], until).await
     }
 

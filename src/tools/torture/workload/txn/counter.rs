@@ -8,8 +8,9 @@ use purlin_base::types::Offset;
 use purlin_client_core::admin::TopicPartition;
 use purlin_client_core::{Admin, Error, GroupOffsets};
 
-/// A made-up node id for reads without `require_stable`. The checker lets reads from one node lag,
-/// but never go back, which is the rule for these reads too.
+/// A made-up node id for reads without `require_stable`. Such reads may be stale, but must never go
+/// back. The checker applies that rule to reads that name a node, so these reads are recorded under
+/// this id.
 const LAGGING: i32 = 0;
 
 /// The counter in one partition: the offset that the workload's group has committed there.

@@ -1,5 +1,6 @@
 //! Simulates workers without a share session. For each record that they lock they get a *receipt*,
-//! with which they acknowledge at any leader, late, and more than once.
+//! which they present to acknowledge the record. The simulated workers also present receipts late,
+//! repeatedly, and to leaders that did not issue them.
 
 use super::{CheckResult, Ticket, World};
 use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
@@ -16,7 +17,8 @@ pub(super) struct Receipt {
     pub(super) offset: i64,
 }
 
-/// An acknowledgement that waits for a call to the store.
+/// An acknowledgement whose response waits until the leader's next call to the store (the share
+/// coordinator) has succeeded.
 pub(super) struct PendingReceiptAck {
     receipt: Receipt,
     /// What the worker asks for, such as to accept or release the record.
