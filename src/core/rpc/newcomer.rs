@@ -2,7 +2,8 @@
 //! out.
 //!
 //! Such a node refuses each hello (a caller's first message) as busy, with a cluster id of zero.
-//! Callers other than new nodes therefore just try again later.
+//! Another new node reads the zero id as "no cluster yet". Any other caller sees only a busy node,
+//! and tries again later.
 
 use super::connect::dial::{
     self, anonymous_hello, detect_kafka_port, exchange_hello_in_time, refused,

@@ -1,8 +1,9 @@
 //! Keeps other users of the machine from reading the objects of a `file://` bucket. To *close* a
-//! directory is to take away their permissions on it.
+//! directory is to remove those users' permissions on it.
 //!
-//! The URL may name a directory that holds other things too, such as a mount. So only its
-//! subdirectories that have objects are closed; each belongs to one cluster.
+//! The URL may name a directory that holds other things too, such as a mount. That directory
+//! therefore keeps its permissions. Only the subdirectories that hold objects are closed, and each
+//! of them belongs to one cluster.
 
 use purlin_base::env::{privacy, spawn};
 use std::path::{Path, PathBuf};

@@ -68,10 +68,11 @@ impl Saver for CatalogService {
     }
 }
 
-/// The topics to be deleted whose name a restore may find in the bucket. They get a receipt. A
-/// topic may also have old snapshots from before they were turned off, which cannot be recognised
-/// here. That is why a restore treats the snapshots of a deleted topic as complete only if the
-/// topic has a receipt.
+/// The topics to be deleted whose name a restore may find in the bucket. They get a receipt.
+///
+/// This misses a topic whose snapshots have been turned off, although its old snapshots may still
+/// be in the bucket. A restore therefore treats the snapshots of a deleted topic as complete only
+/// if the topic has a receipt.
 fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
     let names =
         BTreeSet::of(image.state().receipts().values().map(|receipt| receipt.name.as_str()));
@@ -97,8 +98,9 @@ struct SaveJob {
 
 impl SaveJob {
     /// Polls until each removal is saved or has failed for good. Each round asks about all
-    /// partitions, even saved ones. The question also makes a leader refuse writes to a topic that
-    /// is being deleted, and a new leader would accept them until it is asked.
+    /// partitions, even saved ones. The reason is that the query also makes a leader refuse writes
+    /// to a topic that is being deleted. A newly elected leader accepts writes until it gets the
+    /// query.
     async fn run(&mut self) {
         let mut pause = PAUSE_MIN;
         loop {
@@ -207,8 +209,8 @@ async fn ends_in_point(
 }
 
 /// Returns the offset up to which retention may delete, for each partition with snapshots that this
-/// node leads. `None` means that there is no limit. This requests no restore point, so the limits
-/// advance with the next regular one.
+/// node leads. `None` means that there is no limit. The function does not ask the keeper for a new
+/// restore point, so the limits advance only when the keeper takes its next regular point.
 pub async fn retention_limits(
     service: &Arc<CatalogService>,
     is_disk_full: bool,

@@ -20,9 +20,10 @@ use tokio::time::Instant;
 /// How long a point waits for a topic, beyond the upload interval.
 const EXTRA_WAIT: Duration = Duration::from_secs(20);
 
-/// If a topic's last uploads took at most this many times `min_wait`, the next point waits twice as
-/// long as they took. A topic that is always a little slow thus gets into points, while a long
-/// backlog does not lengthen the wait.
+/// A point normally waits twice as long as the topic's last deferred uploads took, and at least
+/// `min_wait`. If those uploads took more than this many times `min_wait`, it waits only
+/// `min_wait`. A topic that is always a little slow thus gets into points, while a long backlog
+/// does not lengthen the wait.
 const WAIT_FACTOR_MAX: u32 = 4;
 
 /// The uploads that a point asks of each leader.
@@ -56,7 +57,8 @@ impl SlowTopics {
     }
 
     /// Defers the topics that are still `running` for a point, and returns whether it did. Nothing
-    /// is deferred while one of them has time left, or if the point has no other topic.
+    /// is deferred until all running topics are overdue, or if deferring them would leave the point
+    /// without a topic.
     pub(super) fn defer(
         &mut self,
         point: u64,
@@ -118,7 +120,8 @@ impl SlowTopics {
         }
     }
 
-    /// Forgets the jobs whose leadership has ended, and all about topics that are no longer saved.
+    /// Forgets each job whose node has lost the leadership of one of the job's partitions, and all
+    /// state of the topics that are no longer saved.
     pub(super) fn retain(
         &mut self,
         is_led: impl Fn(LedPartition) -> bool,

@@ -9,8 +9,9 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-/// Why a request may come from another site, if it may. Programs send neither `Sec-Fetch-Site` nor
-/// `Origin`, and browsers send the former only to HTTPS and localhost.
+/// Returns the reason to suspect that another site sent the request, or `None` if there is none. A
+/// request with neither `Sec-Fetch-Site` nor `Origin` is taken to come from a program, and passes.
+/// `Origin` is the fallback, because browsers send `Sec-Fetch-Site` only to HTTPS and localhost.
 pub(super) fn cross_site_reason(headers: &HeaderMap) -> Option<&'static str> {
     // The body must be declared as JSON. An HTML form cannot send that type, and another site's
     // script needs a CORS preflight for it, which is never granted.

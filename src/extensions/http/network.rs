@@ -19,8 +19,9 @@ fn network(address: IpAddr, bits: u32) -> IpAddr {
     }
 }
 
-/// Returns `caller` with its address replaced by a network address: that of the widest enclosing
-/// network whose address gets the same ACL decisions on reading and describing `topic`.
+/// Returns `caller` with the low bits of its address cleared. It tries the widest network first,
+/// and takes the first address that gets the same ACL decisions as `caller` on reading and
+/// describing `topic`.
 pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Session {
     let decisions = |session: &Session| {
         // The decisions are made both with and without the ACLs for groups of users, because nodes

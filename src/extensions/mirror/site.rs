@@ -1,7 +1,9 @@
-//! The requests that concern a mirror's two sites, which are its source cluster and the cluster
-//! with the copy, after the copy has taken over. A failback reverses the mirror: the old source
-//! truncates its topics, and copies the later records back. A partition's fork is the offset at
-//! which the original copying ended.
+//! The requests that a mirror's two sites serve after a failover. The sites are the old source
+//! cluster, and the cluster whose copy has taken over.
+//!
+//! A failback reverses the mirror: the old source truncates its topics, and then copies the records
+//! that the other site has accepted since. A partition's fork is the offset at which the original
+//! copying ended.
 
 use purlin_base::types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};

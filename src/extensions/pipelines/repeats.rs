@@ -1,8 +1,8 @@
 //! Leaves out repeated rows, for a sink that would add them a second time.
 //!
 //! A PostgreSQL source may *copy* a table again, which sends all its rows to the topic once more. A
-//! header marks each such row as a certain repeat, or as a *doubtful* one if the topic may have
-//! missed the row before.
+//! header marks each such row as a certain repeat, or as a *doubtful* one if the source cannot tell
+//! whether the topic has ever received the row.
 
 use super::columns::Repetition;
 use super::error::Error;
@@ -17,8 +17,9 @@ use purlin_client_core::Cluster;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A topic's end offsets when a pipeline began. They are stored if its first records were gone by
-/// then, because a repeated row below those offsets may be one that the sink has never had.
+/// A topic's end offsets when a pipeline began. They are stored only if the topic's oldest records
+/// had already been deleted. A repeated row below these offsets is then unsafe to skip, because the
+/// sink may never have received the deleted original.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Backlog {
     pub(super) topic_id: String,
@@ -59,7 +60,8 @@ impl RepeatFilter {
         })
     }
 
-    /// Whether it relies on the pipeline's [`Backlog`].
+    /// Whether the filter needs the pipeline's [`Backlog`] to tell which rows are safe to skip. It
+    /// does not if the pipeline file sets `repeated_rows`.
     pub(super) fn needs_backlog(&self) -> bool {
         !self.is_requested
     }

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The most subjects in a response, for the subject name strategies that use the record's name.
+/// The most subjects in the response to a `Subjects::Prefixed` lookup. The subject name strategies
+/// that use the record's name make such lookups.
 const SUBJECTS_PER_ID_MAX: usize = 1_000;
 
 /// Asks under which subjects an id of the default context is registered.
@@ -90,7 +91,8 @@ pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<LookupResponse, Err
                 .map(|version| &version.subject);
             let mut names: Vec<&Name> = names.filter(|name| name.starts_with(&**prefix)).collect();
             // Subjects that end in `-key` or `-value` go last, so the limit drops them first. A
-            // popular schema has one for each topic, and they rarely name a record.
+            // popular schema has such a subject for each topic that uses it, and these subjects
+            // rarely contain a record's name.
             names.sort_dyn_by_key(|name| name.ends_with("-key") || name.ends_with("-value"));
             names.into_iter().take(SUBJECTS_PER_ID_MAX).cloned().collect_tree()
         }

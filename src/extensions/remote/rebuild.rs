@@ -7,8 +7,9 @@
 //!
 //! Each object's name has a leader epoch and the *generation* of the manifest that it was uploaded
 //! for. An *orphan* is an object that was uploaded but never committed, and it may hold records
-//! that an unclean election discarded. So only the objects of a generation's last leader count, and
-//! a later generation replaces the offsets that it overlaps.
+//! that an unclean election discarded. Within a generation, a rebuild therefore uses only the
+//! objects with the highest leader epoch. Where the offsets of two generations overlap, it uses the
+//! later generation's blocks.
 
 use super::format::{self, object_id};
 use super::{BlockBuilder, Entry, Error, Manifest, Objects, Summary};
@@ -31,9 +32,9 @@ struct ListedObject {
     bytes: u64,
 }
 
-/// Builds a manifest without index pages, from the start of `needed` up to a gap or the pointer's
-/// end. Fails if it does not cover `needed`. For retention, blocks without timestamps count as
-/// written at `now`.
+/// Builds a manifest that lists all its blocks directly, without pages. The manifest reaches from
+/// the start of `needed` to the pointer's end, or to the first missing block. Fails if the manifest
+/// does not cover `needed`. For retention, blocks without timestamps count as written at `now`.
 pub async fn rebuild(
     objects: Objects<'_>,
     pointer: &Pointer,
@@ -108,7 +109,8 @@ pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Err
     Ok(None)
 }
 
-/// The data objects up to the generation of `lost`, and the indexes before it, in order.
+/// Returns the data objects up to and including the generation of the manifest `lost`, and the
+/// index objects of earlier generations. Both lists are sorted by id.
 fn candidates(
     sizes: &BTreeMap<String, u64>,
     lost: ObjectId,

@@ -1,8 +1,8 @@
-//! The view of a log that three kinds of job use: a scrub, which scans a segment for corruption, a
-//! repair, which replaces a corrupt range, and the rebuild of a transaction index.
+//! The view of a log that scrubs, repairs and rebuilds of a transaction index use. A scrub scans a
+//! segment for corruption, and a repair replaces a corrupt range.
 //!
-//! The [`Repairer`] starts and finishes each job under the log's lock. The slow part runs without
-//! it.
+//! The [`Repairer`] starts and finishes each job under the log's lock. The slow part of the job
+//! runs without the lock.
 
 use super::corruption::CorruptRanges;
 use crate::config::LogConfig;

@@ -13,11 +13,11 @@ pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
 
 /// The sizes of flushes that may bypass the write-ahead log as streams (see `flush::streams`). A
 /// smaller flush would save nothing, because a segment's sync itself writes about as many extra
-/// bytes. A larger one would delay its group.
+/// bytes. A larger flush would delay the other streams of its commit group.
 pub(crate) const STREAM_FLUSH_BYTES: RangeInclusive<u64> = 8 * 1024..=256 * 1024;
 
-/// The most logs that are flushed as streams at once. A request of 1 MiB holds no more than this
-/// many full batches of the Java producer.
+/// The most logs that are flushed as streams at once. This covers one produce request of 1 MiB,
+/// which holds at most this many of the Java producer's default 16 KiB batches.
 pub(crate) const STREAMS_MAX: usize = 64;
 
 /// The longest time that a commit group waits for the rest of its producers' requests.

@@ -59,9 +59,9 @@ pub(super) async fn match_earlier_run(
     Ok(attached)
 }
 
-/// Checks the ends that an earlier run has attached, which may lie before the current restore
-/// point. An end before that point is an error if the source has transactional records after it,
-/// and otherwise a warning.
+/// Checks for partitions that an earlier run attached with an end offset below that of the current
+/// restore point. Such a partition is an error if the source has transactional records after the
+/// attached end, and otherwise a warning.
 pub(super) fn check_kept_ends(
     session: &Session<'_>,
     snapshot: &Snapshot,
@@ -107,9 +107,10 @@ pub(super) fn check_kept_ends(
     Ok(())
 }
 
-/// Finds the partitions that an earlier run has finished, and returns them. Attached ones keep the
-/// end that they got then. A local log start above zero shows that a partition is finished, because
-/// a restore's last step is to move that start to the attached end, or to the first copied offset.
+/// Finds the partitions that an earlier run has finished, and returns them. An attached partition's
+/// end in `topic` is set to the offset at which that run attached it. A local log start above zero
+/// shows that a partition is finished, because a restore's last step is to move that start to the
+/// attached end, or to the first copied offset.
 async fn keep_attached_ends(
     session: &Session<'_>,
     topic: &mut Topic,

@@ -78,8 +78,9 @@ async fn end(task: &Task) -> Result<()> {
     if !ready.is_empty() {
         groups::clamp_positions(task, &ready, false).await?;
     }
-    // This notes the source's outages in the topics' configs, so that their records do not expire
-    // early. It returns the topics for which that change was refused.
+    // `record_outages` extends each topic's retention by the time for which the source was down.
+    // Otherwise, a failover after a long outage could expire all records at once. It returns the
+    // topics whose config change was refused.
     let refused = pauses::record_outages(task, &ready).await?;
     ready.retain(|topic| !refused.contains_key(topic.name.as_str()));
     if !ready.is_empty() {
@@ -100,9 +101,9 @@ async fn end(task: &Task) -> Result<()> {
     })
 }
 
-/// Lets the source accept writes again for the topics in `phase`, if a promotion made it refuse
-/// them and then failed. `lineages` is the source's report of its topics, which says where each has
-/// moved.
+/// Makes the source's topics writable again after a failed promotion, which had marked them as
+/// moved to this cluster. Only the topics whose copies are in `phase` are released. `lineages` is
+/// the source's report of where each of its topics has moved.
 pub(crate) async fn release(
     task: &Task,
     source: &Source,

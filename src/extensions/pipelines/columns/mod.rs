@@ -5,11 +5,12 @@
 //! follow that without knowing the table's history:
 //!
 //! - Events between the alteration and the copy have `SUPERSEDED_HEADER`. Sinks leave them out.
-//! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
+//! - The truncation and the copy's rows have an [`Alteration`], which describes the changes to the
+//!   table. A sink either adapts to those changes or stops.
 //! - They also have a `Repetition`, which marks them as sent before. A sink that only adds rows
 //!   leaves them out.
-//! - Where no copy follows, the rows have `GONE_HEADER`, which lists the removed columns. Only
-//!   transforms stop at it.
+//! - If the source does not copy an altered table again, later rows have `GONE_HEADER`, which lists
+//!   the removed columns. That header stops only a transform that names such a column.
 //! - A registered schema holds the [`Description`] of the table that its events come from.
 
 mod alteration;

@@ -146,8 +146,8 @@ impl Runner {
             *reporter = Some(Reporter::start(cluster.clone(), self.context.clone()));
         }
         if let Some(reporter) = reporter.as_ref().filter(|_| self.pipeline.dead_letter.is_some()) {
-            // The result is not needed. The call reads the stored statuses, which restores an
-            // earlier process's count of consecutive bad records.
+            // `competing_writers` is called only for its side effect. It reads the stored statuses,
+            // and so restores an earlier process's count of consecutive bad records.
             reporter.competing_writers().await;
             self.context.report.rewind_bad_runs();
         }

@@ -14,8 +14,9 @@
 //! - Requests and pauses together take at most `concurrency` slots.
 //! - Retries and their pauses take at most half of the slots, or, if there is only one slot and
 //!   untried records wait for it, half of its time.
-//! - While nothing succeeds, a pause is at least as long as its record's wait. So using up a
-//!   record's `attempts` costs a slot the sum of those waits, however large the backlog is.
+//! - While nothing succeeds, a pause is at least as long as its record's wait. A record that uses
+//!   up its `attempts` thus keeps a slot empty for the sum of its waits, so an outage exhausts
+//!   records only slowly, however large the backlog is.
 
 use super::Window;
 use crate::limits::connect as limits;
@@ -23,8 +24,8 @@ use purlin_base::env::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// For this long after a success, a request that the receiver refuses for its rate limit does not
-/// count against `attempts`. Many rate limits are per minute.
+/// For this long after a success, a request that the receiver refuses because of its rate limit
+/// does not count against `attempts`. Many rate limits are per minute.
 const THROTTLE_GRACE: Duration = Duration::from_secs(60);
 
 /// Whether a request is a record's first, or a retry.
@@ -177,8 +178,9 @@ impl Schedule {
 
         self.consecutive_failures += 1;
         self.consecutive_first_failures += u64::from(failures == 1);
-        // The pause after a first request counts only the failures of first requests. On a quiet
-        // topic, failed retries add up without saying anything about new records.
+        // The length of the pause after a record's first request depends only on how many first
+        // requests have failed. On a quiet topic, one bad record's retries can fail many times in a
+        // row, although the receiver would accept new records.
         let (kind, consecutive_failures) = match failures {
             1 => (Kind::First, self.consecutive_first_failures),
             _ => (Kind::Retry, self.consecutive_failures),

@@ -62,9 +62,10 @@ impl Layout {
         !normalize && self.declared.contains(entry.full_name())
     }
 
-    /// Whether the nested messages of `outer` are printed before its maps. That is so when a text
-    /// that declares entries is normalized: only Java writes such texts, and it no longer counts
-    /// the entries once it has normalized them.
+    /// Whether the nested messages of `outer` are printed before its maps. This applies when
+    /// normalizing a text schema that declares map entries as messages. Only Java writes such
+    /// schemas, and it stops counting the entries once it has normalized the schema. With the maps
+    /// last, the nested messages have the same indexes whether or not the entries count.
     pub(super) fn puts_maps_last(&self, outer: &MessageDescriptor, normalize: bool) -> bool {
         normalize
             && !self.is_descriptor

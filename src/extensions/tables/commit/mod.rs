@@ -1,5 +1,6 @@
-//! Exactly-once commits, for the `iceberg` and `parquet` sinks. A pipeline's *position* is its
-//! offsets, and the epoch of the *instance* (one run of the pipeline) that may write.
+//! Exactly-once commits, for the `iceberg` and `parquet` sinks. A pipeline's *position* consists of
+//! its offsets and an epoch. The epoch identifies the only *instance* (one run of the pipeline)
+//! that may write.
 //!
 //! 1. The destination holds the pipeline's position.
 //! 2. An instance commits the next epoch before its first upload, and stops when it finds a later
@@ -7,7 +8,8 @@
 //! 3. A commit changes the files and the position atomically, and only if the destination is still
 //!    at the base that was read.
 //! 4. After any failure, the stored position tells whether the commit took effect.
-//! 5. A failure deletes nothing, unless the destination has refused every attempt of the commit.
+//! 5. After a failed commit, its files are deleted only if the destination has refused every
+//!    attempt. Otherwise the commit may have taken effect.
 //!
 //! The *base* is the version of the destination that a commit builds on. `rules` decides each step,
 //! and `drive` carries it out on a `CommitTarget`: an Iceberg table, or the `parquet` sink's

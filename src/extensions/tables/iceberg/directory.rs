@@ -1,8 +1,9 @@
 //! An Iceberg table without a catalog. Its versions are the files `metadata/vN.metadata.json`, and
 //! the *hint*, `version-hint.text`, tells readers the newest N.
 //!
-//! Writers never read the hint to find the table. A writer that was paused can set the hint back,
-//! so each writer lists the versions again after writing it.
+//! Writers never read the hint to find the table. A writer that was paused can overwrite the hint
+//! with an outdated N. After writing the hint, each writer therefore lists the versions again, and
+//! corrects the hint if it finds a newer one.
 
 use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::metadata::{Metadata, Update};

@@ -1,8 +1,9 @@
 //! Cluster-wide default configs that are declared in a node's startup settings, such as a Helm
 //! chart's values or Kafka's environment variables.
 //!
-//! Invariant: a node changes a default only when its own declaration has changed. So a restart
-//! never undoes what an operator has set since.
+//! Invariant: a node changes a default only when its startup settings declare something different
+//! from before. A restart with the same settings therefore never undoes an operator's later change
+//! to that default.
 
 use super::super::command::Command;
 use super::resource::ConfigMap;

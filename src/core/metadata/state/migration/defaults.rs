@@ -1,9 +1,9 @@
 //! The four stored flags that turn six settings on by default.
 //!
 //! Up to metadata version 11, a cluster has only the flags of the version at which it was founded
-//! (created). From `Feature::UniformDefaults` on, every cluster has all of them. Until then, if
-//! such a setting is not set explicitly, its default from the settings table (`purlin_settings`)
-//! applies only if the cluster has the flag.
+//! (created). From `Feature::UniformDefaults` on, every cluster has all of them. A cluster that has
+//! a setting's flag uses the default from the settings table (`purlin_settings`). A cluster without
+//! the flag keeps the old default, which is off.
 
 use super::super::{Delta, State};
 use super::{OldRule, preserved_defaults};
@@ -13,8 +13,8 @@ use purlin_settings::broker::names;
 use std::sync::Arc;
 
 impl State {
-    /// The default of a broker setting, if the cluster lacks the setting's flag, and so keeps the
-    /// old default instead of the table's.
+    /// Returns the old default of a broker setting if the cluster lacks the setting's flag. `None`
+    /// means that the settings table's default applies.
     #[must_use]
     pub fn old_default(&self, name: &str) -> Option<&'static str> {
         let (is_current, old) = match name {

@@ -1,4 +1,4 @@
-//! The rules by which entries applied before metadata version 11.
+//! The ways in which applying a Raft log entry behaved differently before metadata version 11.
 //!
 //! A *pin* keeps rebalancing from moving a partition. A *hard* pin also stops self-healing, and a
 //! *soft* one does not. The *bucket* is the cluster's object store.
@@ -23,7 +23,8 @@ pub(in crate::state) enum OldRule {
     ServedEpochsForgotten,
     /// Partitions that were created with a manual assignment got no pin.
     AssignmentsUnpinned,
-    /// Creating the first topic did not record the nodes of that time as already balanced.
+    /// Creating the first topic did not record that the nodes which had joined the empty cluster
+    /// need no rebalance.
     FirstNodesUnnoted,
     /// Automatic rebalancing was off by default in a cluster that was founded then.
     FoundedWithoutRebalancing,
@@ -35,19 +36,20 @@ pub(in crate::state) enum OldRule {
     CompactionOptional,
     /// `remote.storage.enable` took only `false`, and only in lower case.
     TieringRefused,
-    /// Self-healing's node timeout and disk threshold, beyond which replicas are moved off a dead
-    /// node or a full disk, were off by default in a cluster that was founded then.
+    /// Self-healing, which moves replicas off a dead node or a full disk, was off by default in a
+    /// cluster that was founded then.
     FoundedWithoutHealing,
     /// Deleting a tiered topic left no record of its objects.
     DeletedTiersUnlisted,
     /// Each block of producer ids began where the last one ended.
     ProducerIdsConsecutive,
-    /// The record of a risky election (one that may have lost records) replaced the earlier record,
-    /// unless that was worse and recent. Replicas that returned stayed on record as absent, and an
-    /// operator's unclean election was not recorded.
+    /// The record of a risky election (one that may have lost records) replaced the partition's
+    /// earlier record instead of being merged with it, unless the earlier risk was more severe and
+    /// recent. A replica that had missed the election stayed listed as absent after it rejoined the
+    /// ISR. An operator's unclean election was not recorded.
     WitnessesIgnored,
-    /// In a cluster that was founded then, a deleted topic's objects had by default no grace period
-    /// for which they stay in the bucket.
+    /// In a cluster that was founded then, a deleted topic's objects were by default removed from
+    /// the bucket without a grace period.
     FoundedWithoutGrace,
     /// `write.caching`, which acknowledges records before they are flushed, applied to internal
     /// topics too. Their replicas were therefore removed from the ELR after an unclean stop.
@@ -56,8 +58,9 @@ pub(in crate::state) enum OldRule {
     DeletionsUnlisted,
     /// A topic started at leader epoch 0, even after a deleted one of its name.
     EpochsRestart,
-    /// When a mirrored topic whose source has no topic id was deleted, the mirror noted the zero id
-    /// as not to be copied again, instead of an id derived from the topic's name.
+    /// When a mirrored topic whose source has no topic id was deleted, the mirror added the zero id
+    /// to its list of topics that it must not copy again. It now adds an id that is derived from
+    /// the topic's name.
     ZeroIdRetired,
     /// A replica that had a controlled shutdown left the ELR whenever the ISR had its minimum.
     StoppedReplicasDropped,

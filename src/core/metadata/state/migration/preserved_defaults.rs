@@ -8,9 +8,10 @@
 //! clusters have had since metadata version 4.
 //!
 //! Invariant: a value that a user has set stays in force. A config of the cluster normally
-//! overrides a node's own setting, which the metadata does not know. So the config
-//! [`KEPT_SETTINGS`] lists the configs that the upgrade stored. A node's own setting overrides a
-//! listed config, until a user sets or deletes that config by name.
+//! overrides a node's own setting. The upgrade cannot see the nodes' own settings, so a config that
+//! it stores could override one by accident. To prevent that, the config [`KEPT_SETTINGS`] lists
+//! the configs that the upgrade stored. A node's own setting overrides a listed config, until a
+//! user sets or deletes that config by name.
 
 use crate::state::configs::ConfigResource;
 use crate::state::{ConfigChange, ConfigMap, Delta, State, configs};

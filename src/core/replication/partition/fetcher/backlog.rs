@@ -1,8 +1,9 @@
 //! Decides which of a lagging follower's bytes count against the throttle, the rate limit for
 //! catching up.
 //!
-//! Only bytes that take the lag below its lowest value so far count. Records that the leader
-//! commits meanwhile are free, so the lag shrinks at the throttled rate however fast the topic is.
+//! Only bytes that take the lag below its lowest value so far count. The bytes that only keep pace
+//! with the leader's new commits do not count, so the lag shrinks at the throttled rate however
+//! fast producers write.
 
 use purlin_base::types::Offset;
 

@@ -1,5 +1,5 @@
-//! Reads from disk the *cold* records, those that are not cached, of a leader's response to a
-//! follower's fetch. A `Part` is one partition's share of that response.
+//! Completes a leader's response to a follower's fetch by reading its *cold* records from disk.
+//! Records are cold if they are not cached. A `Part` is one partition's share of that response.
 //!
 //! Invariant: memory is reserved for a large batch from before it is read until it is sent, and a
 //! response has at most one such batch. So a leader's memory does not grow with the number of its
@@ -33,8 +33,8 @@ impl ColdReads {
         Self(Budget::new(budget.share(Pool::RESPONSES)))
     }
 
-    /// Reads the cold parts. Of those with a large batch, only one is read, which the number from
-    /// `next_turn` selects, and the others get the error `ResendPosition`, which makes the follower
+    /// Reads the cold parts. If several parts start with a large batch, `next_turn` selects the one
+    /// that is read. The other such parts get the error `ResendPosition`, which makes the follower
     /// ask again. Returns `None` if the read was abandoned.
     pub(super) async fn load(
         &self,

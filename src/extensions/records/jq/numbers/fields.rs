@@ -5,12 +5,14 @@
 use jaq_json::Val;
 use std::collections::BTreeSet;
 
-/// The names that a program uses. They decide among fields with the same text.
+/// The field names that a program uses. If several fields of a record hold the same string, these
+/// names decide which field is reported.
 #[derive(Default)]
 pub(in crate::jq) struct FieldNames {
-    /// The last names of paths that are operands of an ordering or of arithmetic.
+    /// The final name of each path (`b` in `.a.b`) that is an operand of an ordering or of
+    /// arithmetic.
     operands: BTreeSet<String>,
-    /// The last names of the program's paths, wherever they are used.
+    /// The final name of each of the program's paths, wherever the path is used.
     all: BTreeSet<String>,
     /// The program's constant strings.
     strings: BTreeSet<Vec<u8>>,

@@ -96,8 +96,9 @@ impl Merger {
         let mut items = Vec::new();
         let mut candidates = Vec::new();
         // If other pipelines write to the table, only this pipeline's own files are rewritten. A
-        // file's name says which pipeline wrote it, and truncating one pipeline's rows may depend
-        // on that.
+        // file's name says which pipeline wrote it, and a truncation may use the names to find one
+        // pipeline's rows. Rewriting another pipeline's file would put its rows under this
+        // pipeline's name.
         let is_shared = table.other_pipelines().iter().any(OtherPipeline::is_active);
         for item in &inventory.data {
             let file = &*item.file;

@@ -1,7 +1,8 @@
-//! The APIs of delegation tokens, which all refuse as a Kafka without a token secret does.
+//! The delegation token APIs. Purlin refuses every such request, with the error that a Kafka broker
+//! returns when it has no token secret configured.
 //!
-//! ApiVersions lists them because clients such as franz-go infer Kafka's version from the listed
-//! APIs, and take a broker without these for one from before 1.1.
+//! ApiVersions still lists these APIs, because clients such as franz-go infer Kafka's version from
+//! the listed APIs, and would otherwise assume a Kafka older than 1.1.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;

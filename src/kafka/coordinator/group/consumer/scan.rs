@@ -15,8 +15,9 @@ const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// is counted in the units of `GROUP_PATTERN_WORK_PER_STEP`.
 const COMPILE_WORK_FACTOR: usize = 20;
 
-/// A scan of all topic names that is in progress. It takes the patterns in turn, so that neither
-/// its memory nor the work for one name grows with their number.
+/// A scan of all topic names that is in progress. It matches one pattern against all names before
+/// it compiles the next. Only one compiled pattern is therefore in memory, and the work between two
+/// chances to pause does not grow with the number of patterns.
 #[derive(Debug)]
 pub(super) struct Scan {
     /// One search for each pattern, in the order in which they run.

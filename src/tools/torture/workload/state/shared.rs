@@ -75,7 +75,7 @@ pub(super) struct KnownState {
     pub(super) groups: BTreeSet<String>,
     /// The groups that commit offsets within transactions.
     pub(super) transactional_groups: BTreeSet<String>,
-    /// Acknowledged tombstones that have not yet been seen to expire, by id.
+    /// The acknowledged tombstones whose expiry no client has observed yet, by id.
     pub(super) tombstones: BTreeMap<u64, Tombstone>,
     /// Each node whose data was wiped, with the node that replaced it, in the order of the
     /// replacements.

@@ -22,8 +22,8 @@ const NODES: u64 = 3;
 /// Starts the standby, injects its faults and promotes it.
 pub(super) struct StandbyDriver {
     context: Context,
-    /// Switches the mirror's protection, which keeps records that the source deletes, and checks
-    /// it.
+    /// Turns the mirror's protection on and off, and checks that it works. A protected mirror keeps
+    /// the records that its source deletes.
     protection: Protection,
     /// Reads the groups' committed offsets from the promoted standby.
     reader: ReplicaReader,
