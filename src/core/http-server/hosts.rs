@@ -75,8 +75,8 @@ pub fn leads_to(name: &str, address: &str) -> bool {
     node_name == name || is_service_of(name, &node_name)
 }
 
-/// Whether `node_name` names a pod of a StatefulSet, and `name` a Service of its Kubernetes
-/// cluster.
+/// Whether `node_name` is the DNS name of a StatefulSet's pod, and `name` is that of a Service in
+/// the same Kubernetes cluster.
 fn is_service_of(name: &str, node_name: &str) -> bool {
     let labels: Vec<&str> = node_name.splitn(5, '.').collect();
     let [pod, service, namespace, "svc", domain] = labels[..] else { return false };

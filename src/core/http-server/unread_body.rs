@@ -1,7 +1,7 @@
 //! Handles the rest of a request's body if the handler has responded without reading it.
 //!
-//! hyper closes such a connection without saying so in the response, and the next request of a
-//! client that pools its connections fails.
+//! Without this module, hyper would close the connection without saying so in the response. A
+//! client that pools its connections would then reuse it, and its next request would fail.
 
 use super::idle::Activity;
 use axum::body::{Body, HttpBody};

@@ -14,8 +14,8 @@ pub struct RestoreOptions {
     pub at: Option<TimestampMs>,
     /// Restore even if some of the requested records are missing from the tier.
     pub allow_missing: bool,
-    /// Restore even if the target would count the time that records spent in the backup towards
-    /// their retention, and so delete some of them at once.
+    /// Restore even if the target would delete some records at once. That happens if the target
+    /// counts their time in the backup towards their retention.
     pub allow_expired: bool,
     /// For a tier: which records from after its restore point to take.
     pub later: Later,

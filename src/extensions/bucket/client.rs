@@ -8,7 +8,7 @@ use object_store::ObjectStore;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// After this many bulk deletes in a row have failed where single ones worked, no more are sent.
+/// Bulk deletes are turned off after this many in a row have failed although single deletes worked.
 const BULK_DELETE_FAILURES_MAX: u32 = 3;
 /// Shortest time between two readings of the files that hold keys.
 const KEY_FILES_CHECK_MS: u64 = 1_000;

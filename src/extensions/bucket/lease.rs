@@ -1,8 +1,8 @@
 //! A lease: an object in the bucket that one process holds by rewriting it periodically.
 //!
 //! No clocks are compared: a process takes a lease over after it has seen no change in it for
-//! `LEASE_MS`. A paused holder can thus lose it, and must call [`Lease::is_held`] before each step
-//! that needs it.
+//! `LEASE_MS`. A holder can thus lose the lease while it is paused, and must call
+//! [`Lease::is_held`] before each step that needs the lease.
 
 use super::{Bucket, Version};
 use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! What a node knows of other copies of its cluster that need the same bucket, such as a clone that
-//! was started from copied disks. A copy that finds the bucket taken over by another writes a
-//! *dispute*, an object that stops that other copy from deleting objects.
+//! was started from copied disks. If a copy finds that another copy has taken the bucket over, it
+//! writes a *dispute* to the bucket. The dispute is an object that stops the other copy from
+//! deleting data.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::ClusterId;
@@ -24,7 +25,7 @@ pub(crate) struct DisputeState {
     pub(crate) is_disputed: bool,
     /// When this node last read the bucket's dispute object.
     pub(crate) read_at: Option<Instant>,
-    /// The length of the notice that is stored in the bucket, as this node last saw it.
+    /// The duration in the bucket's `notice` object, as this node last read or wrote it.
     pub(crate) stored_notice_ms: u64,
     /// The random number by which this cluster recognises its own dispute, as this node last wrote
     /// or saw it.

@@ -1,8 +1,8 @@
 //! Limits for comparing the nodes' clocks, and for audits. An audit compares the replicas of a
 //! partition in steps, each of which is a call that makes a replica read part of its log.
 
-/// Milliseconds that reading another node's clock may take. The reading may be wrong by half of the
-/// time that it took.
+/// Milliseconds that reading another node's clock may take. The limit matters because the result
+/// may be wrong by half of the call's duration.
 pub(crate) const CLOCK_CALL_MS: u64 = 2_000;
 
 /// Bytes that a replica reads for one call of an audit.

@@ -1,13 +1,13 @@
-//! Decides which voters of the metadata quorum have been *silent*, which means that the controller
-//! has had no heartbeat from them, for so long that a learner should become a voter in their place.
+//! Decides which voters of the metadata quorum have been silent for so long that a learner should
+//! take their place. A voter is *silent* while the controller gets no heartbeat from it.
 //!
 //! Moving a vote copies no data, so it need not wait for the node timeout, after which a dead
 //! node's replicas are rebuilt elsewhere. A node that was stopped on purpose keeps its vote: after
 //! the nodes are shut down one by one, the voters must still be the ones that the operator knows.
 //!
-//! Silence is measured by the controller's heartbeat sessions with the brokers. Those exist only in
-//! its memory, so the measurement begins anew with each controller. It leaves out the time for
-//! which the controller itself was paused.
+//! Silence is measured by the controller's heartbeat sessions with the brokers. The sessions exist
+//! only in the controller's memory, so the measurement begins anew with each controller. The
+//! measurement leaves out the time for which the controller itself was paused.
 
 use super::{Fitness, Liveness};
 use purlin_base::ordered::CollectTree as _;
@@ -28,8 +28,8 @@ const LATE_VOTER_MS: u64 = 5 * 60 * 1_000;
 pub(crate) struct Silence {
     /// The time since its last heartbeat, its registration or the start of the term.
     pub(crate) quiet_ms: u64,
-    /// Whether its last heartbeat asked to stop, if this controller has had one under this
-    /// registration.
+    /// Whether the broker's last heartbeat asked to stop. It is `None` if this controller has had
+    /// no heartbeat under the broker's current registration.
     pub(crate) stop_requested: Option<bool>,
     /// Whether the metadata shows a controlled shutdown. That is also set for a running broker with
     /// a bad disk.

@@ -80,9 +80,9 @@ impl CopyCheck {
     }
 
     /// Whether a silent seed may be another copy that is still starting: peers respond at their
-    /// stored addresses, but none of them is at a seed. Waiting matters, because the node from
-    /// which this directory was copied may be down. The copying then shows only if another node was
-    /// copied too, and both of its processes respond.
+    /// stored addresses, but none of them is at a seed. Waiting for that seed matters if the node
+    /// from which this directory was copied is down. This node's own id then has no duplicate, so
+    /// the only evidence is a second copied node that responds at the same time as its original.
     fn may_have_starting_copies(&self, round: &Round) -> bool {
         let peers =
             || round.at_stored_addresses.iter().filter(|process| **process != self.local_process);

@@ -4,7 +4,7 @@
 //! The branch that the majority no longer has is the lost history. Raft elects the log with the
 //! greatest last entry, and assumes that it holds all that was committed. A lost history can have
 //! the greater entry. The voter with that history would then lead, and the nodes of the majority
-//! would stop, because its log contradicts what they have committed.
+//! would stop, because that leader's log contradicts what they have committed.
 
 use super::super::messages::control::{ControlCall, ControlResponse};
 use super::super::wire;

@@ -1,4 +1,4 @@
-//! When a sync of the write-ahead log waits for a producer's next batches.
+//! Decides whether a sync of the write-ahead log should wait for a producer's next batches.
 //!
 //! A producer of one partition has several full batches in flight. On a fast device each would get
 //! a sync of its own, which costs more CPU than the batch. So a sync waits for some of them, but
@@ -24,9 +24,9 @@ pub(crate) struct Pipelining<T> {
     arrived: u32,
     /// When the first of those batches arrived.
     since: Option<T>,
-    /// Whether a request since the last sync began did not look like one producer's full batch: it
-    /// was for several logs, or its size was outside `STREAM_FLUSH_BYTES`. The sync does not wait
-    /// then.
+    /// Whether any flush request since the start of the last sync was for several logs, or had a
+    /// size outside `STREAM_FLUSH_BYTES`. Such a request does not look like one producer's full
+    /// batch, so the next sync does not wait.
     is_mixed: bool,
 }
 

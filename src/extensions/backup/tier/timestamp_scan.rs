@@ -1,13 +1,14 @@
-//! Finds where a partition ended at the time that a restore with `--at` requests. Its end offset is
-//! only recorded at restore points (the states of the cluster that are saved periodically), so this
-//! scans the timestamps of the batches that were written between the two nearest points. It does no
-//! I/O.
+//! Finds where a partition ended at the time that a restore with `--at` requests. A partition's end
+//! offset is recorded only at restore points, which are periodically saved states of the cluster.
+//! This module therefore scans the timestamps of the batches that were written between the points
+//! before and after that time. It does no I/O.
 
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::{Range, RangeInclusive};
 
-/// How far a timestamp may lie outside the two points, through a producer's clock or retries.
+/// How far a batch's timestamp may lie outside the time between the two restore points. A
+/// producer's clock may be wrong, and retries delay a batch.
 const SKEW_MS_MAX: i64 = 30_000;
 
 /// Scans batches in order, for the first one that was written after `at`.
@@ -90,7 +91,8 @@ impl TimestampScan {
         self.compacted.get_or_insert(self.next..end).end = end;
     }
 
-    /// From the first to the last offset so far that compaction removed before its upload.
+    /// Returns the range that spans the scanned offsets which compaction had removed before the log
+    /// was uploaded.
     pub(super) fn compacted(&self) -> Option<Range<Offset>> {
         self.compacted.clone()
     }

@@ -30,8 +30,9 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
 /// Time that a statement waits for a lock.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most transactions that the source remembers as having written to a new partition of a table.
-/// It is meant to exceed the number that write to one table at once.
+/// The most transactions that the source remembers as writers for a new partition of a table. The
+/// source assumes that no server runs this many transactions at once, so that the last of them must
+/// have begun after the first had ended.
 pub(crate) const PARTITION_WRITERS_MAX: usize = 1_024;
 
 /// Time within which the server flushes an asynchronous commit: three times its default

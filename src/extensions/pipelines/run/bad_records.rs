@@ -72,8 +72,8 @@ impl Runner {
     }
 }
 
-/// Returns the error for a run that is too long. The error is stored in the status, so the record's
-/// cause, which may quote its data, goes only to the log.
+/// Returns the error for a run that is too long. The reason why the record is bad goes only to the
+/// log, because it may quote the record's data, and the error is stored in the pipeline's status.
 pub(super) fn too_many(record: &Record, max: u64) -> Error {
     let source = source_of(&record.origin);
     let origin = &record.origin;

@@ -26,15 +26,16 @@ pub(super) struct PartitionAdditions {
 pub(super) struct LayoutPeriod {
     /// The partition count that producers used in this period.
     pub(super) count: usize,
-    /// Where it begins in each partition.
+    /// The offset at which the period begins in each partition.
     pub(super) starts: Vec<Offset>,
-    /// Where it ends in each partition, unless it is the last.
+    /// The offset at which the period ends in each partition, or `None` for the last period.
     pub(super) ends: Option<Vec<Offset>>,
     /// Whether the period comes after a recorded addition, which explains why a key may appear in
     /// two partitions.
     pub(super) follows_addition: bool,
-    /// Whether the period covers all unread records, because the sink has already read past a
-    /// recorded end.
+    /// Whether the sink has read past an addition's recorded end in one partition, but has not
+    /// reached it in another. The unread records from before and after that addition then form a
+    /// single period.
     pub(super) is_mixed: bool,
 }
 

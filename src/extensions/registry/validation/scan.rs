@@ -59,7 +59,7 @@ pub(super) struct PendingLookup {
     part: usize,
     id: SchemaId,
     pub(super) lookup: Lookup,
-    /// The cached response, if there is one that is old enough to be confirmed with the leader.
+    /// The cached response, if the id is looked up only because that response has become too old.
     pub(super) stale: Option<Arc<RegisteredSchema>>,
 }
 
@@ -100,9 +100,9 @@ impl<'a> Scan<'a> {
         response: Result<Arc<RegisteredSchema>, String>,
     ) {
         if let Some(part) = &mut self.parts[missing.part] {
-            // The result of rechecking a cached id still counts as cached, because it is the old
-            // response if the leader did not answer. Only a fresh response may reject a record for
-            // its subject.
+            // If the leader does not answer the recheck of a cached id, the lookup returns the old
+            // cached response. So the result of a recheck never counts as fresh. That matters
+            // because only a fresh response may reject a record for lacking a subject.
             let lookup = match response {
                 Ok(registered) if missing.stale.is_some() => SchemaLookup::Cached(registered),
                 response => SchemaLookup::Fresh(response),

@@ -5,8 +5,8 @@ mod jackson;
 
 use super::{Error, WorkBudget};
 
-/// How a value is spelled where JSON or Protobuf leave a choice. The bytes of a key choose its
-/// partition, so neither dialect may ever change.
+/// How a value is spelled where JSON or Protobuf leave a choice. Neither dialect may ever change,
+/// because a key with different bytes could hash to a different partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// The spelling of Confluent's proxy, and so of the Java libraries that it uses.

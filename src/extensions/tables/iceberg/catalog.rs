@@ -50,12 +50,14 @@ pub(super) trait Catalog: Send + Sync {
         ""
     }
 
-    /// Tests that commits are atomic here.
+    /// Tests that two writers cannot both commit the same version. A catalog that is only files in
+    /// a store needs this test, because it relies on the store's refusal to create a file twice.
     fn probe(&self) -> Reply<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Makes sure that readers find the newest version.
+    /// Updates the hint file from which readers learn the newest metadata version, if this kind of
+    /// catalog has one.
     fn publish(&mut self) -> Reply<'_, ()> {
         Box::pin(async { Ok(()) })
     }

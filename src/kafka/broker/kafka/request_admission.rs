@@ -5,8 +5,8 @@
 //! estimated memory of its response.
 //!
 //! Invariants: incomplete requests never take the whole request budget, so small requests do not
-//! wait for them. They cannot deadlock on each other, because one request at a time may exceed the
-//! share of the budget that they have together.
+//! wait for them. Together they are limited to a *share* of that budget. They cannot deadlock on
+//! each other, because one request at a time may exceed the share and finish.
 
 use super::fair_budget::FairBudget;
 use crate::limits::memory::FRAME_STEP_MS_MAX;
@@ -28,8 +28,8 @@ pub(super) struct RequestAdmission {
     oversize: Budget,
     /// Extra memory that lets small requests through while large ones queue for the budget.
     reserve: Budget,
-    /// Bounds the memory of estimated requests, which keep it while they wait for the memory of
-    /// their responses. The rest of the budget then stays free for writes.
+    /// Bounds the request memory that estimated requests hold while they wait for memory for their
+    /// responses. The rest of the budget then stays free for writes.
     estimated: FairBudget,
 }
 
@@ -115,9 +115,9 @@ impl RequestAdmission {
         }
     }
 
-    /// Resolves when a request should be evicted: the step that begins now has not arrived in time,
-    /// and other requests wait for memory that it holds. The flags say whether the request is
-    /// oversized or estimated, and so which further budgets it holds.
+    /// Resolves when a request should be evicted: its next step has not arrived in time, and other
+    /// requests wait for memory that this request holds. The time counts from this call. The flags
+    /// say whether the request is oversized or estimated, and so which further budgets it holds.
     pub(super) async fn eviction(&self, is_oversize: bool, is_estimated: bool) {
         loop {
             tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;

@@ -48,9 +48,9 @@ impl<'a> Operations<'a> {
         self.send(what, CONTROL_TAG, request, true).await
     }
 
-    /// Resolves the case that the bucket holds later uploads than the cluster's metadata knows of,
-    /// either by continuing the bucket's history or by writing under a new prefix. Returns what the
-    /// choice changes.
+    /// Resolves a conflict in which the bucket holds uploads that are newer than the cluster's
+    /// metadata. Depending on `choice`, the cluster continues from those uploads, or writes under a
+    /// new prefix. Returns what the choice changes.
     pub async fn resolve_bucket(
         self,
         choice: Resolution,

@@ -62,7 +62,7 @@ impl Letter {
     }
 }
 
-/// Reads the letters of one partition that are not done.
+/// Reads the letters in one dead-letter partition that still need a redrive.
 pub(super) struct Pending {
     consumer: Consumer,
     /// The letters that were fetched and not yet returned.

@@ -64,8 +64,9 @@ impl Machine for Store {
     }
 
     fn access(operations: &Vec<Operation>) -> Access {
-        // Every response needs proof that this node still leads. A deposed leader could return
-        // state that has since been reset, or miss state that has since been created.
+        // `must_be_current` makes every response wait for proof that this node still leads the
+        // coordinator's partition. A deposed leader could return state that has since been reset,
+        // or miss state that has since been created.
         Access { is_read: operations.iter().all(Operation::is_read), must_be_current: true }
     }
 

@@ -1,7 +1,9 @@
-//! `promised-offsets`: the records that a stopping leader had acknowledged, but not committed. If the
-//! next leader lacks them, the replica quarantines them when it truncates (decision 022).
+//! The file `promised-offsets` lists the *promised* records: those that a stopping leader had
+//! acknowledged, but not committed. If the next leader lacks them, the former leader quarantines
+//! them, which means that it keeps a copy when it truncates its log (decision 022).
 //!
-//! A row names records by their leader epoch, so the row stays true however old the file is.
+//! A row has the leader epoch and end offset of one partition's promised records. Records of later
+//! leaders have other epochs, so an old row cannot be taken to refer to them.
 
 use super::{Fetchers, Reconciler, replica_checkpoint};
 use purlin_base::types::{PartitionIndex, TopicId};

@@ -1,13 +1,14 @@
 //! `purlin node hold`: the Helm chart's worker for an upgrade that begins while a pod is down.
 //!
 //! The chart holds the update: it sets the StatefulSet's `rollingUpdate.partition` together with
-//! its new template, so that Kubernetes deletes no pod. This command has the pods that are down
-//! updated first, and lets the rolling update begin once all pods are ready. It talks only to the
-//! API server, so it needs no login to the cluster.
+//! its new template, so that Kubernetes deletes no pod. This command deletes the outdated pods that
+//! are down, so that Kubernetes recreates them from the new template. It lets the rolling update
+//! begin once all pods are ready. It talks only to the Kubernetes API server, so it needs no login
+//! to the Purlin cluster.
 //!
 //! The command runs in a Deployment that is never ready, and scales that Deployment to zero at the
-//! end. Unlike with a Job, `helm upgrade --wait` therefore waits for the command, and a rollback to
-//! its revision starts it again.
+//! end. `helm upgrade --wait` therefore waits for the command, and a rollback to this Helm revision
+//! runs the command again. A Job would do neither.
 
 mod steps;
 

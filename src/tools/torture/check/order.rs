@@ -10,8 +10,8 @@ use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rank that a reader should see next, and the index of the history entry from which that
-/// follows.
+/// The rank that a reader should see next, and the index of the history entry that set the reader's
+/// position. A finding cites that entry as evidence.
 type ExpectedRank = (usize, u64);
 
 pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {

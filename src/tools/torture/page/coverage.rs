@@ -51,8 +51,9 @@ pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> S
         setup.is_some_and(|setup| setup.selected.iter().any(|selected_name| selected_name == name))
     };
     let chores: Vec<PossibleValue> = values(Chore::value_variants()).collect();
-    // A history without a setup counts as routine if it has a chore. `drain` and `moves` prove
-    // nothing, because they are names of both faults and chores.
+    // If the history does not record the run's setup, the run counts as routine if it performed a
+    // chore. `drain` and `moves` are ignored for this, because each is the name of both a fault and
+    // a chore.
     let is_only_chore = |name: &str| FaultKind::from_str(name, false).is_err();
     let did_chores =
         chores.iter().any(|chore| was_injected(chore) && is_only_chore(chore.get_name()));

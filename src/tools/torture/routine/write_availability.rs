@@ -16,7 +16,8 @@ pub(super) struct WriteAvailability {
     /// The nodes of each partition's replicas. A `Key` is a partition's number in the run.
     replicas: BTreeMap<Key, Vec<i32>>,
     node_count: usize,
-    /// Each stopped node, and the nodes that were not running once it had stopped, itself included.
+    /// For each stopped node, all nodes that were down right after it stopped, itself included.
+    /// This shows which of a partition's replicas stopped last.
     stopped_nodes: BTreeMap<i32, BTreeSet<i32>>,
 }
 
@@ -52,8 +53,9 @@ impl WriteAvailability {
             Acks::All => partition.pair.min_isr_size,
         };
         // The partition need not accept writes while the replica that stopped last is down, if that
-        // replica could acknowledge writes that the others lack. With three replicas, it could only
-        // if the minimum ISR is 1 and the metadata quorum survives the stop of the other two.
+        // replica could acknowledge writes that the others lack. With three replicas, one of them
+        // can acknowledge writes alone only if the minimum ISR is 1 and the metadata quorum
+        // survives the stop of the other two.
         let may_serve_alone = partition.pair.factor == 2
             || (partition.pair.min_isr_size == 1 && self.node_count > VOTERS);
         let stopped_last =

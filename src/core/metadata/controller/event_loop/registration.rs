@@ -77,9 +77,9 @@ impl TermState {
         }
     }
 
-    /// Whether the broker's session is still running. A controller without a transport keeps no
-    /// sessions. If the controller is the only node, its earlier process has no lease that could
-    /// matter.
+    /// Whether the broker's heartbeat session has not yet expired. The result is always false in
+    /// two cases: the controller has no transport to other nodes, and so keeps no sessions; or the
+    /// cluster has only one broker, whose earlier process has no lease that could matter.
     fn has_session(&self, node: NodeId) -> bool {
         let ages = self.liveness.ages_ms(self.now_ms());
         self.peers.disconnections().is_some()

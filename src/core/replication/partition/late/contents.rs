@@ -9,8 +9,8 @@ use purlin_base::protocol::records::{BatchHeader, Record, TimestampKind, decode_
 pub(in crate::partition) const COMPARED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Whether two batches hold the same records. The broker may have changed the codec and the
-/// timestamps of the stored one. `keeps_times` says that the client repeats its timestamps in a
-/// retry, which KafkaJS does not. Timestamps are ignored if it is false.
+/// timestamps of the stored one. Timestamps are ignored unless `keeps_times` is set, which says
+/// that the client sends the same timestamps in a retry. KafkaJS, for example, sends new ones.
 pub fn have_same_records(sent: &[u8], stored: &Bytes, keeps_times: bool) -> bool {
     let header = |batch: &[u8]| BatchHeader::parse(batch).ok();
     let Some((sent_header, stored_header)) = header(sent).zip(header(stored)) else { return false };

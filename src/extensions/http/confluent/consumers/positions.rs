@@ -109,7 +109,8 @@ impl Positions {
         commits
     }
 
-    /// Moves the position of each partition to its target. If one fails, no position changes.
+    /// Moves the position of each partition to its target. If any partition cannot be moved, no
+    /// position changes.
     pub(super) async fn seek(
         &mut self,
         caller: &Caller,

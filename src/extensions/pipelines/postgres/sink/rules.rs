@@ -84,7 +84,8 @@ struct Trigger {
     fires_on_replica: bool,
 }
 
-/// A foreign key that changes the rows which refer to one of the sink's tables.
+/// A foreign key to one of the sink's tables, with an action such as `ON DELETE CASCADE` that
+/// changes the referring rows.
 struct Cascade {
     name: String,
     /// The index of the table that the foreign key refers to.
@@ -165,8 +166,8 @@ impl Rules {
         }
     }
 
-    /// Validates a replicated change on which triggers and foreign keys will act. Returns why it is
-    /// bad, if it is.
+    /// Validates a replicated change on which triggers and foreign keys will act. Returns a reason
+    /// if the change must be treated as a bad record, and an error if the sink must stop.
     pub(super) fn validate(
         &self,
         change: &mut Change<'_>,

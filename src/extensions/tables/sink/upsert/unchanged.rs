@@ -77,8 +77,8 @@ pub(super) async fn complete(
     Ok(())
 }
 
-/// Reads the columns in `names`, and `_rest`, which holds the members that have no column as a JSON
-/// object.
+/// Reads the columns in `names`, and the column `_rest`. That column holds a JSON object with the
+/// record's members that have no column of their own.
 async fn read<'a>(
     stored: &StoredFile<'_>,
     file: &LiveFile,

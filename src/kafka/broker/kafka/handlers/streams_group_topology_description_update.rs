@@ -13,7 +13,8 @@ use purlin_coordinator::streams;
 pub(in crate::kafka) async fn handle(broker: &Broker, call: &Call, request: Request) -> Response {
     let update = async {
         // This refuses the request if the coordinator's memory is short and the caller has already
-        // added much state. The graph counts like a new member of the request's size.
+        // added much state. For that check, storing the graph is treated like adding a member whose
+        // state is as large as the request.
         groups::admit(broker, call, &request.group_id, groups::member_addition(call, true))?;
         streams::set_graph(&broker.context.coordinators, request).await
     };

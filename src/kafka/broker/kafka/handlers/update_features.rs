@@ -67,8 +67,8 @@ fn failed(error_code: ErrorCode, message: String) -> UpdateFeaturesResponse {
 }
 
 /// Checks that the feature can be set, and that the change goes in the direction that its upgrade
-/// type says. It also refuses a metadata version under which a share group could no longer write to
-/// its dead-letter topic.
+/// type says. It also refuses an upgrade after which a share group would write to its dead-letter
+/// topic with the restricted rights of the anonymous user.
 fn check(broker: &Broker, image: &Image, requested: &FeatureUpdateKey, version: i16) -> Outcome {
     let refuse = |code, message| Err((code, message));
     let kind = match (version >= KINDS_SINCE, requested.allow_downgrade) {

@@ -102,8 +102,8 @@ impl GrowingTopic {
         }
     }
 
-    /// Posts a few records until they are acknowledged. The node chooses their partitions, which
-    /// must stay the same in a retry, even if the topic has grown.
+    /// Posts a few records, and retries until they are acknowledged. The node chooses their
+    /// partitions, which must stay the same in a retry, even if the topic has grown.
     pub(super) async fn write(&self, rng: &mut Seeded) {
         let count = 1 + rng.below(RECORDS_MAX);
         let first = self.next_value.fetch_add(count, Ordering::Relaxed);
@@ -179,7 +179,7 @@ impl GrowingTopic {
     }
 }
 
-/// Since when a reader has made no progress, counted from the end of the last fault.
+/// Since when a reader has made no progress. Only the time after the end of the run counts.
 #[derive(Default)]
 pub(super) struct Progress {
     since: Option<Instant>,
