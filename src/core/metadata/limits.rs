@@ -8,7 +8,8 @@ pub(crate) mod rebalance;
 pub mod recovery;
 
 /// The bytes of log files, per data directory, that stay in the system's page cache. This exceeds
-/// the in-memory tail cache, so that a reader which falls out of that still avoids the disk.
+/// the in-memory tail cache, so that a reader which lags too far for the tail cache still avoids
+/// the disk.
 pub const PAGE_WINDOW_BYTES: u64 = purlin_settings::limits::PAGE_CACHE_BYTES_MIN;
 const _: () = assert!(PAGE_WINDOW_BYTES >= 2 * TAIL_CACHE_BYTES_MAX as u64);
 

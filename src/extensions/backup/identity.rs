@@ -24,9 +24,10 @@ impl Topic {
     }
 }
 
-/// `base` is the earlier snapshot whose record files (chunks) the new snapshot `plan` would reuse.
-/// For each topic without an id, this compares one saved batch of each partition with the source's,
-/// and drops the partition's chunks unless they match.
+/// Keeps the new snapshot `plan` from reusing the record files (chunks) of a topic that was
+/// recreated since the earlier snapshot `base`. For each partition of a topic without an id, one
+/// saved batch is compared with the source's batch at that offset. If the two differ, the
+/// partition's chunks are dropped from `base`.
 pub(super) async fn drop_chunks_of_recreated_topics(
     session: &Session<'_>,
     store: &Store,

@@ -1,4 +1,5 @@
-//! Why an attempt failed to take a restore point, which saves the cluster's offsets in the bucket.
+//! Why a restore point could not be taken. A restore point saves the cluster's offsets in the
+//! bucket.
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {

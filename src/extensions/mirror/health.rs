@@ -51,8 +51,9 @@ pub(crate) fn copy_findings(node: &Arc<Node>) -> impl Iterator<Item = Finding> {
 
 /// The findings about whether the source cluster still accepts writes after a mirror's failover.
 pub(crate) fn failover_findings(image: &Image) -> Vec<Finding> {
-    // A fence stops writes to the source. `imposed` means that this cluster is a fenced source,
-    // `returned` that the source is back, and `open` that it is not fenced.
+    // After a failover, the source is fenced so that it refuses writes. `imposed` lists the mirrors
+    // of which this cluster is the fenced source. `returned` lists those whose source has come
+    // back, and `open` those whose source is not fenced.
     let FenceFindings { imposed, returned, open } = FenceFindings::of(image);
     let next = "see docs/operating/MIRRORS.md";
     let all = [

@@ -1,6 +1,6 @@
-//! Deletes the objects of deleted topics from the tiering bucket, once their grace period is over:
-//! the time for which those objects are kept, so that the topic can still be restored. Only the
-//! *keeper* does this: the one node that writes the bucket's catalog.
+//! Deletes the objects of deleted topics from the tiering bucket, once their *grace period* is
+//! over. Until then, a deleted topic can still be restored. Only the *keeper*, the one node that
+//! writes the bucket's catalog, deletes them.
 //!
 //! A *head* is an object that points at a partition's manifest, for restores. A *retired* head is
 //! an earlier one that is kept for the grace period. A *receipt* is the metadata's record of a
@@ -29,7 +29,7 @@ const TOPIC_DIRECTORIES: [&str; 3] = ["heads", "retired", "topics"];
 /// that were still in flight.
 #[derive(Default)]
 struct Collector {
-    /// When each topic was cleared first and last.
+    /// The times of the first and of the latest clearing of each topic.
     cleared: BTreeMap<TopicId, (Instant, Instant)>,
 }
 
@@ -107,8 +107,9 @@ async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
     let prefix = image.bucket_prefix();
     let bucket = image.state().bucket();
     let deleted = bucket.deleted().get(&id);
-    // Attached objects are those that a restore took over from another cluster. They are kept if
-    // this cluster is a copy that `has_left` the original, which still runs and owns them.
+    // Attached objects are those that a restore took over from another cluster. `has_left` means
+    // that this cluster is a copy that writes under a new prefix while the original cluster still
+    // runs. The attached objects then belong to the original, and are kept.
     if deleted.is_some_and(|topic| topic.deletes_attached) && !bucket.has_left() {
         remove_attached(store, &Home::new(prefix, id)).await?;
     }

@@ -1,9 +1,9 @@
 //! Where a topic's partitions ended before partitions were added.
 //!
-//! Adding partitions changes the partition of a key, so a reader that needs the order of a key's
-//! records reads every partition up to these ends first. The ends are taken before the new count is
-//! visible, so no record below them was partitioned by the new count. A producer with stale
-//! metadata may still write above them by the former count.
+//! Adding partitions changes the partition of a key, so a reader that needs a key's records in
+//! order must read every partition up to these ends before it reads any later record. The ends are
+//! taken before producers can see the new partition count, so no record below them was partitioned
+//! by that count. A producer with stale metadata may still write above them by the former count.
 
 use super::Offset;
 
@@ -17,9 +17,9 @@ pub const ENDS_CONFIG: &str = "purlin.former.ends";
 pub struct FormerEnds(Vec<Vec<Offset>>);
 
 impl FormerEnds {
-    /// Reads the config of a topic that has `partitions` partitions. It skips malformed entries,
-    /// and those of an addition that has not happened: one that failed, or that a copy of the topic
-    /// lacks.
+    /// Reads the config of a topic that has `partitions` partitions. It skips malformed entries. It
+    /// also skips an entry if the topic has no more partitions than the entry lists, as when the
+    /// addition failed, or when a copy of the topic lacks the added partitions.
     pub fn parse(value: &str, partitions: usize) -> Self {
         let parse_end = |end: &str| end.parse().ok().filter(|end| *end >= 0).map(Offset);
         let mut all: Vec<Vec<Offset>> = Vec::new();

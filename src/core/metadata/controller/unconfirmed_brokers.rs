@@ -1,10 +1,10 @@
 //! Lets a newly started controller delay fencing until it knows which brokers still run. The
 //! brokers that an outage stopped are then fenced together, in one command.
 //!
-//! Take a partition with three replicas and a minimum ISR of two. If its brokers were fenced one by
-//! one, the first would leave an ISR that still has its minimum size, and so would not become an
-//! eligible leader replica (ELR). If the second never returns, the third would be the only ELR
-//! member that can report its log, and the election would wait minutes for another report.
+//! Take a partition on the stopped brokers A, B and C, with a minimum ISR of two. If they were
+//! fenced one by one, the ISR would still have its minimum size without A, so only B and C would
+//! become eligible leader replicas (ELR). If B then never returns, C is the only ELR member that
+//! can report its log to the controller, and the election would wait minutes for a second report.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;

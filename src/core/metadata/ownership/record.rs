@@ -11,8 +11,9 @@ use purlin_base::types::mutant::Mutant;
 pub struct AddressRecord<A> {
     /// Where the node last registered, if that is known.
     stored: Option<A>,
-    /// Whether a start at a new address has found two live processes with one id. The directory may
-    /// then start only at its stored address.
+    /// Whether the node once started at a new address and found two live processes with one node
+    /// id. The directory is then probably a copy, and its node may start only at the stored
+    /// address.
     is_barred: bool,
 }
 
@@ -53,7 +54,8 @@ impl<A: Clone + PartialEq> AddressRecord<A> {
         if Mutant::AddressStoredEarly.is_active() {
             self.stored = Some(address.clone());
         }
-        // A node that has never registered has no original.
+        // Without a stored address the node has never registered, so it cannot be a copy of a
+        // running node.
         if self.stored.is_some() { Start::Check } else { Start::Proceed }
     }
 

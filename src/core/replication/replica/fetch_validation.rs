@@ -20,7 +20,7 @@ pub struct FetchClaim {
     pub leader_epoch: LeaderEpoch,
     /// The fetch offset, which is the follower's log end offset.
     pub end: Offset,
-    /// The newest leader epoch that its log knows; [`LeaderEpoch::NONE`] for a log without any.
+    /// The newest leader epoch in the follower's log; [`LeaderEpoch::NONE`] for a log without any.
     pub last_epoch: LeaderEpoch,
 }
 
@@ -47,7 +47,8 @@ pub enum FetchValidation {
     UnknownEpoch,
     /// The follower is no replica, as far as this leader knows.
     NotReplica,
-    /// The follower is fenced, or registered anew since.
+    /// The follower is fenced, or the fetch's broker epoch is not the one that the leader knows for
+    /// it.
     StaleBroker,
 }
 
@@ -94,8 +95,9 @@ impl State {
     /// compared with this one.
     ///
     /// That is so if the follower's records end at this log's start, in an epoch that this log has
-    /// forgotten. Those records may be divergent. If they include an open transaction, the follower
-    /// would still count it as open after they are deleted.
+    /// forgotten. The caller then treats the logs as diverging, because the follower's records may
+    /// be ones that the leader never had. If they include an open transaction, the follower would
+    /// still count that transaction as open after the records are deleted.
     pub(crate) fn cannot_compare(
         &self,
         claim: &FetchClaim,

@@ -1,7 +1,8 @@
 //! The map in which compaction notes the newest offset of every record key, within a memory limit.
 //!
-//! Keys are identified by a 128-bit keyed hash, whose hash key is random for each map: without that
-//! key nobody can construct a collision, and the chance of an accidental one is negligible.
+//! The map stores a 128-bit hash in place of each record key. The hash is keyed with a random
+//! secret for each map, so nobody can construct a collision, and the chance of an accidental one is
+//! negligible.
 
 use purlin_base::types::Offset;
 use std::collections::HashMap;
@@ -66,8 +67,8 @@ impl KeyMap {
         Digest(self.hasher.hash_one((0u8, key)), self.hasher.hash_one((1u8, key)))
     }
 
-    /// Notes that a record with the key is at an offset, later than all noted before. False when
-    /// the map is full, and does not have the key.
+    /// Notes `offset` as the newest offset of `key`. Callers must note offsets in ascending order.
+    /// Returns false if the key is new and the map is full.
     pub(super) fn note(&mut self, key: &[u8], offset: Offset) -> bool {
         let digest = self.digest(key);
         let is_full = self.newest.len() >= self.keys_max;

@@ -71,8 +71,8 @@ impl IndexCheck {
         if timestamp > self.max && self.times.front() == Some(&TimeEntry { timestamp, offset }) {
             self.times.pop_front();
         }
-        // Empty batches are skipped, because compaction leaves the timestamp of a batch that it
-        // empties out of the index.
+        // Empty batches are skipped. When compaction removes all records of a batch, it does not
+        // index that batch's timestamp.
         if header.record_count > 0 {
             self.max = self.max.max(timestamp);
         }

@@ -78,8 +78,9 @@ impl Editor<'_> {
         self.dir.require_order(self.segments.insert(segment_index, segment))
     }
 
-    /// Forgets the recorded corrupt ranges that now lie outside the log, and the record of a lost
-    /// end of the log once those offsets are flushed again.
+    /// Forgets the corrupt ranges that now lie outside the log. If the ledger says that the log
+    /// lost its last records, that entry is dropped too once the log has flushed those offsets
+    /// again.
     pub(crate) fn prune_corruption_ledger(&mut self) -> Result<(), Error> {
         self.corruption.prune_and_save(self.segments, self.dir)
     }

@@ -24,10 +24,11 @@ pub struct Lag {
     topics: BTreeMap<String, String>,
     /// The consumer groups that are held back.
     groups: BTreeSet<String>,
-    /// The transactions that are held back. The next point decides about them again.
+    /// The committed transactions that touch a held-back topic or group. They are stored so that
+    /// the next restore point also includes each of them entirely or not at all.
     ties: BTreeSet<Tie>,
-    /// The names of those topics whose records no restore point saves. They matter only because
-    /// their transactions may include other topics.
+    /// The names of the entries in `topics` that do not use the bucket, so that no restore point
+    /// saves their records. They matter only because their transactions may include saved topics.
     #[serde(skip)]
     unsaved: BTreeSet<String>,
 }
@@ -48,7 +49,8 @@ impl Lag {
         cause.clone_into(&mut self.cause);
     }
 
-    /// Adds a topic that is not saved, but that a commit may be waiting for.
+    /// Adds an unavailable topic that does not use the bucket. Its records are never saved, but a
+    /// transaction that includes it may be unable to complete its commit.
     pub fn add_unsaved(&mut self, topic: TopicId, name: &str, cause: &str) {
         self.topics.insert(topic.to_string(), name.to_owned());
         self.unsaved.insert(name.to_owned());
@@ -121,8 +123,8 @@ impl Lag {
 }
 
 impl Point {
-    /// Sets the topics and groups that lag back to their state in `last`. `ties` are the
-    /// transactions that committed since.
+    /// Resets the held-back topics and groups to their state in the previous point, `last`. `ties`
+    /// are the transactions that have committed since `last`.
     pub fn hold_back(
         &mut self,
         mut lag: Lag,

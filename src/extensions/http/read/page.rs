@@ -37,9 +37,10 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
         // because a client that started at `latest` needs its cursor.
         error = caller.ended(&rights) => if error.is_retriable() { Ok(()) } else { Err(error) },
     };
-    // In two cases an error is dropped, and left for the next request to meet: the page already has
-    // records, or the read started at `latest` and may be retried. A retry without a cursor would
-    // start at a later end of the log, and skip what was written meanwhile.
+    // If the page has records, it is sent, and the error is left for the next request to meet. An
+    // empty page is sent too if the read started at `latest` and the error is retriable. That
+    // client needs the cursor, or its retry would start at the log's new end and skip what was
+    // written meanwhile.
     let needs_cursor = query.starts_at_latest() && filled.as_ref().is_err_and(Error::is_retriable);
     if out == BODY_PREFIX && !needs_cursor {
         filled?;

@@ -1,5 +1,5 @@
-//! The columns and key of a PostgreSQL table whose changes a pipeline's source copies into a topic,
-//! and the JSON Schema of those change events.
+//! Describes the columns and key of a PostgreSQL table whose changes a pipeline copies into a
+//! topic. It also builds the JSON Schema of the table's change events.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -71,8 +71,8 @@ pub(crate) const FILES_MAX: usize = 10_000;
 /// The shortest time between two scans for files.
 pub(crate) const POLL_MS: u64 = 50;
 
-/// A file is recognised by checksums of this many bytes at its start, and of this many before the
-/// position up to which it was read.
+/// A file is recognised by two checksums, each over this many bytes. One covers the file's start,
+/// and the other the bytes just before the read position.
 pub(crate) const FINGERPRINT_BYTES: usize = 1024;
 
 /// How long a jq filter may run on one record.

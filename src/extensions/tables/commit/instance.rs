@@ -137,7 +137,7 @@ impl WriterInstance {
         self.state.lock().epoch = Some(position.epoch());
     }
 
-    /// The first position of a new epoch that keeps nothing of `stored`.
+    /// Returns an empty position that this instance owns, in the epoch after that of `stored`.
     pub(super) fn restart(&self, stored: &Position) -> Position {
         stored.empty_in_next_epoch(self.owner, self.new_id())
     }

@@ -1,9 +1,9 @@
-//! Tells whether the `parquet` sink's folder of files, and the journal of commits beside that
-//! folder, are from the same time.
+//! Detects that the `parquet` sink's output folder is older or newer than its journal of commits,
+//! which is stored beside the folder.
 //!
-//! Either can be restored from a backup alone, which would skip rows or repeat them. So the journal
-//! counts the commits that have files, and the folder has an empty file, its *stamp*, with that
-//! count in its name.
+//! If only one of the two is restored from a backup, the pipeline would skip rows or repeat them.
+//! So the journal counts the commits that have files, and the folder has an empty file, its
+//! *stamp*, with that count in its name.
 //!
 //! Invariant: a commit's stamp is created before the staged copy of any of its files is removed. A
 //! file is staged (kept in a temporary directory) until it is committed and copied into the folder.
@@ -40,7 +40,7 @@ impl CommitStamps {
     }
 
     /// The counts of the stamps in the folder, in ascending order. There can be several, because a
-    /// process of the pipeline that was replaced by a newer one can still write an old stamp.
+    /// pipeline process can still write an old stamp after a newer process has replaced it.
     pub(crate) async fn list(&self) -> Result<Vec<u64>, Error> {
         let names = self.store.names(&self.directory).await?;
         let count = |name: &String| name.strip_prefix(&self.prefix)?.parse().ok();

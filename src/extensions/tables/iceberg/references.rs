@@ -29,8 +29,8 @@ pub(super) struct References {
     roots: BTreeMap<String, Arc<Node>>,
     /// Every manifest list, manifest and file that is referenced, by URL.
     nodes: AHashMap<Arc<str>, Arc<Node>>,
-    /// The number of nodes with each file name. Engines spell a URL in several ways, so a file is
-    /// dead only when no node has its name.
+    /// The number of nodes with each file name. Different query engines may write different URLs
+    /// for the same file, so a file is dead only when no node has its file name.
     names: AHashMap<Box<str>, usize>,
 }
 

@@ -16,9 +16,9 @@ pub(crate) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 /// more than a day of history.
 pub(crate) const COUNT_AUTO: &str = "auto";
 
-/// The most snapshots that are kept with `COUNT_AUTO`, because every commit rewrites the list of
-/// snapshots. At one commit a minute, they cover 33 hours, or less if merges of data files add
-/// snapshots of their own.
+/// The most snapshots that are kept with `COUNT_AUTO`. The number is limited because every commit
+/// rewrites the list of snapshots. At one commit a minute, they cover 33 hours, or less if merges
+/// of data files add snapshots of their own.
 const AUTO_SNAPSHOTS_MAX: i64 = 2_000;
 
 pub(super) const DAY_MS: i64 = 86_400_000;

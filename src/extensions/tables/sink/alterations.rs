@@ -2,10 +2,10 @@
 //! module does no I/O.
 //!
 //! After an alteration, the source sends a truncation event, and then all rows again. A truncation
-//! *covers* the events that precede it in the source. No row survives it, so any column can be
-//! dropped. If the settings contradict the new columns, the pipeline stops, and tells the user what
-//! to change. An event's source position is a sequence number within a *generation*, and only
-//! positions of the same generation can be compared.
+//! *covers* the events that precede it in the source. None of their rows survives the truncation,
+//! so the sink can drop any column. If the settings contradict the new columns, the pipeline stops,
+//! and tells the user what to change. An event's source position is a sequence number within a
+//! *generation*, and only positions of the same generation can be compared.
 
 use super::options::Options;
 use crate::types::{Field, ReservedColumn, Schema, Type};
@@ -13,13 +13,14 @@ use purlin_pipelines::Record;
 use purlin_pipelines::columns::Alteration;
 use purlin_pipelines::events::{Event, Object, SourcePosition};
 
-/// What the sink knows of its table that decides how the truncations in a write are handled.
+/// The facts about the sink's table that decide how a write's truncation events are handled.
 #[derive(Clone, Copy)]
 pub(super) struct TruncationStatus<'a> {
     /// Tells whether a truncation that was already applied covers a record. Such a record is
     /// dropped.
     pub(super) is_obsolete: &'a (dyn Fn(&Record) -> bool + Sync),
-    /// Whether rows of other writers outlast a truncation, and so need their columns.
+    /// Whether other pipelines write to the table too. Their rows survive a truncation, so the
+    /// table keeps its schema.
     pub(super) is_shared: bool,
 }
 
@@ -82,9 +83,10 @@ pub(super) fn value_column_names(fields: &[Field]) -> Vec<&str> {
     names.filter(|name| ReservedColumn::named(name).is_none()).collect()
 }
 
-/// Fails if the settings keep the table from following the alteration. If a schema describes the
-/// source (`is_described`), the columns of `table` follow automatically. `row` is the row of the
-/// event that reports the alteration, or `None` if that is a truncation.
+/// Fails if the settings keep the table from following the alteration. `is_described` says that a
+/// schema describes the source table. The columns of `table` then change automatically, and only
+/// those declared in the settings can be in the way. `row` is the row of the event that reports the
+/// alteration, or `None` if that is a truncation.
 pub(super) fn check(
     options: &Options,
     table: Option<&Schema>,

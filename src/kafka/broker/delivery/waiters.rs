@@ -1,8 +1,8 @@
 //! The fetches that wait for records of one share-partition.
 //!
-//! A change wakes only the fetch that has waited longest. A fetch that was woken or got records
-//! wakes the next one when it leaves. So members take turns, and they do not all sleep while
-//! records are deliverable.
+//! A change wakes only the fetch that has waited longest. If a fetch was woken or got records, it
+//! wakes the next fetch when it stops waiting. The share group's members therefore take turns, and
+//! records that one fetch leaves behind are offered to the next.
 
 use purlin_base::env::sync::Mutex;
 use purlin_replication::partition::{ChangeCount, ChangeGuard, Partition, Watcher};

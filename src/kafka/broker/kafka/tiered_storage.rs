@@ -30,7 +30,8 @@ const PURGED_SUFFIX: &str = "-repartition";
 
 /// Serves the requests that concern the bucket.
 pub trait TieredStorage: std::fmt::Debug + Send + Sync {
-    /// Makes another cluster's records the first offsets of a partition that is being restored.
+    /// Restores a partition from records that another cluster has uploaded to the bucket. Those
+    /// records become the beginning of the partition's log.
     fn attach<'a>(
         &'a self,
         partition: &'a Arc<Partition>,
@@ -40,8 +41,9 @@ pub trait TieredStorage: std::fmt::Debug + Send + Sync {
     /// Has the cluster take a restore point. Returns whether that succeeded in time.
     fn take_restore_point(&self) -> BoxFuture<'_, bool>;
 
-    /// Resolves a conflict in which the bucket holds later uploads than the cluster's metadata
-    /// knows of, in the way that the operator chose. Returns the effects.
+    /// Applies the operator's `choice` when the bucket holds later uploads than the cluster's
+    /// metadata knows of, as after the nodes' disks were restored from a snapshot. Returns the
+    /// effects.
     fn resolve(
         &self,
         choice: Resolution,
@@ -64,8 +66,8 @@ pub enum TierError {
 /// Uploads records to the bucket before they are deleted, whichever nodes lead their partitions.
 pub trait Saver: std::fmt::Debug + Send + Sync {
     /// Uploads what `removals` would delete, for at most `within`. Returns a receipt per topic,
-    /// which says what the bucket lacks, and which the caller stores in the metadata before the
-    /// deletion.
+    /// which says what the bucket still lacks. The caller stores the receipts in the metadata
+    /// before it deletes the records.
     fn save(
         self: Arc<Self>,
         removals: Vec<Removal>,

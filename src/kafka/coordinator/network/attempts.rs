@@ -4,8 +4,8 @@
 //! of transaction version 1 has the same epochs as the producer's next transaction, and would
 //! wrongly end that transaction too. So a retry has a higher [`Attempt`] than the call that it
 //! replaces, and a leader rejects markers whose attempt is below the highest that it has seen from
-//! their sender. A retry to another leader is covered by the leader epoch, which the call names
-//! too.
+//! their sender. A call also names the partition's leader epoch, which fences the old call if the
+//! retry went to a new leader.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{BrokerEpoch, NodeId};

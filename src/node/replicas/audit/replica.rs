@@ -59,14 +59,15 @@ impl Auditor {
         // session expired meanwhile.
         self.sessions.renew(id)?;
         self.counts.bytes.add(bytes);
-        // An open transaction that began before the range or the log start is ignored. A replica
-        // that was copied after those records were deleted cannot know of it, and would seem to
-        // differ.
+        // `is_stable` ignores an open transaction that began before the range or the log start. A
+        // replica that was copied after the transaction's records were deleted cannot know of the
+        // transaction, and would seem to differ.
         let deleted = from.max(position.log_start);
         let began_earlier = deleted > Offset::ZERO && position.last_stable <= deleted;
         let is_stable = position.last_stable >= upto || began_earlier;
-        // A rate-limited pause is at least 1 ms, because 0 tells the leader not to pause for any
-        // replica. 0 is sent if there is no rate, or if the cleaner is waiting for this audit.
+        // If any replica asks for a pause of 0, the leader does not pause at all. So 0 is sent only
+        // if there is no rate limit, or if the cleaner is waiting for this audit to end. Any other
+        // pause is at least 1 ms.
         let pause_ms = bytes_per_second.map(|rate| self.sessions.charge(cost, rate).max(1));
         Ok(Response::Stepped {
             view: digest.map(|digest| View { digest, is_stable }),

@@ -1,6 +1,7 @@
-//! `purlin cluster bucket adopt|leave`: resolves a tiered storage bucket that is ahead of the
-//! cluster, as after the nodes' disks were restored from a snapshot. `adopt` continues the bucket's
-//! history. `leave` keeps the cluster's history, and writes under a new prefix.
+//! `purlin cluster bucket adopt|leave`: decides what happens when the tiered storage bucket holds
+//! later uploads than the cluster knows of, as after the nodes' disks were restored from a
+//! snapshot. `adopt` continues the bucket's history. `leave` keeps the cluster's history, and
+//! writes under a new prefix.
 
 use super::ClusterArgs;
 use purlin_base::types::Offset;

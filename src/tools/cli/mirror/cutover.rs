@@ -1,9 +1,10 @@
 //! `purlin mirror promote` and `failover`, which end the copying of topics from a source cluster
-//! and make them writable here. A promotion first copies everything, while a failover does without
-//! the source. Once either has begun, the cluster completes it even if this command ends.
+//! and make them writable here. A promotion waits until everything is copied. A failover does not
+//! wait, so it works even if the source is down. Once either has begun, the cluster completes it
+//! even if this command ends.
 //!
-//! A gap is something of the source, such as a topic or a group, that this cluster lacks. The
-//! readiness list names the gaps, and a waiver accepts one.
+//! A *gap* is something that the source has and this cluster lacks, such as a topic or a group. The
+//! *readiness list* names the gaps, and a *waiver* lets a promotion proceed despite one.
 
 use super::fence::{self, FenceFlags};
 use super::{Mirror, MirrorArgs, POLL, WAIT_MAX, pattern_strings, show};
@@ -181,7 +182,8 @@ pub(super) async fn run(
             }));
         }
     }
-    // A fenced source refuses writes to the topic. These topics' source still accepts them.
+    // Fencing a topic makes the source refuse writes to it. The user is warned about the promoted
+    // topics that are not fenced.
     let unfenced: String = after
         .topics
         .iter()

@@ -1,8 +1,9 @@
 //! The reference model's checks of partitions whose segments are uploaded to object storage.
 //!
-//! The model's retention [`super::Policy`] ignores local retention, so the general checks of what
-//! readers saw already fail if local retention moves the log start or hides a record. The checks in
-//! this file run once all requests, responses and reads are known.
+//! Local retention, which deletes uploaded segments from a node's disk, must be invisible to
+//! readers. It needs no check here: the model's [`super::Policy`] does not allow for it, so the
+//! general checks already fail if it moves the log start or hides a record. The checks in this file
+//! run once all requests, responses and reads are known.
 
 use super::{Anomaly, Kind, Model, Partition, PartitionFacts, Time, View};
 use std::collections::BTreeMap;

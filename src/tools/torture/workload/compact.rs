@@ -18,7 +18,7 @@ pub(super) const KEYS: u64 = 200;
 /// The number of records in flight at once, each with another key.
 const BURST: u64 = 50;
 
-/// How long some keys are written before others are.
+/// How long one set of keys is written before the workload rotates to the next set.
 const KEY_ROTATION_PERIOD: Duration = Duration::from_secs(3);
 
 /// The size of a record's value, which is large enough for segments to fill within a run.

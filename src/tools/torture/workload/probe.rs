@@ -1,5 +1,6 @@
-//! Writes to every partition during a fault, so that the checker can take a gap in acknowledgements
-//! for a stall of the cluster. A `Key` is the number of one of the run's partitions.
+//! Writes to every partition during a fault, so that a period without acknowledgements shows the
+//! checker that the cluster stalled, and not that clients were idle. A `Key` is the number of one
+//! of the run's partitions.
 
 use super::World;
 use super::final_phase::write_one;

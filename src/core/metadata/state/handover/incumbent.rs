@@ -1,4 +1,5 @@
-//! The rule of an election that keeps a running leader, unless an approved transfer replaces it.
+//! The election rule that a running partition leader, the *incumbent*, stays leader unless an
+//! approved transfer replaces it.
 //!
 //! A *transfer* passes a partition from its leader to a successor. The controller *approves* it
 //! once the successor has the leader's whole log, and lists it in the Raft entry. In the functions
@@ -15,9 +16,10 @@ impl Election<'_> {
         Self { partition_id: Some(PartitionId::new(topic_id, partition)), ..*self }
     }
 
-    /// The replica that must lead after this change: an approved successor that the change chose,
-    /// or else the current leader if the ordinary rules would replace it without approval. `None`
-    /// leaves the choice to those rules. The `excluded` replicas may lack committed records.
+    /// Returns the replica that must lead after this change. If the change chose an approved
+    /// successor, that is the result. Otherwise it is the current leader, if the ordinary election
+    /// rules would replace that leader without approval. `None` leaves the choice to those rules.
+    /// The `excluded` replicas may lack committed records.
     pub(in crate::state) fn required_leader(
         &self,
         partition: &Partition,

@@ -21,7 +21,8 @@ impl Moment {
     }
 }
 
-/// A client's connection, as transactions see it. The default one has just been accepted.
+/// The state of a client's connection that the checks for late requests need. `Connection::default`
+/// takes the current moment as the time at which the connection was accepted.
 pub struct Connection {
     /// When the connection was accepted.
     opened: Moment,
@@ -51,7 +52,8 @@ impl Connection {
         self.confirmed.store(Moment::now().0, SeqCst);
     }
 
-    /// Notes why one of the connection's requests was rejected.
+    /// Notes that one of the connection's requests was rejected. Only the reason `Superseded` has
+    /// an effect: it marks the connection to be closed.
     pub fn reject(&self, reason: LateRequest) {
         self.is_superseded.fetch_or(reason == LateRequest::Superseded, SeqCst);
     }

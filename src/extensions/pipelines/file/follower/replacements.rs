@@ -2,11 +2,11 @@
 //! and editors do it. To *follow* a file is to read it from a position onwards, and a *log* is a
 //! file with its rotated predecessors.
 //!
-//! A new file, the *copy*, takes over the read position of an *original* that no longer has its
-//! name. It must begin with what was read of the original, and must not be a fresh file that merely
-//! starts with the same lines. The original stays open, because a writer may still append to it. A
-//! `Tail` is an open file that is being followed, and a `Mark` is an offset with checksums of the
-//! content before it.
+//! A new file, the *copy*, takes over the read position of the *original*, the file that it has
+//! replaced. The copy must begin with what was read of the original, and must not be a fresh file
+//! that merely starts with the same lines. The original stays open, because a writer may still
+//! append to it. A `Tail` is an open file that is being followed, and a `Mark` is an offset with
+//! checksums of the content before it.
 
 use super::Follower;
 use crate::error::Error;
@@ -66,8 +66,8 @@ impl Follower {
         Ok(kept)
     }
 
-    /// Takes the position of the original of `copy`, if that vanished while no instance of the
-    /// pipeline had it open.
+    /// Removes and returns the stored position of the original of `copy`. This covers an original
+    /// that vanished while no instance of the pipeline had it open.
     fn take_position_of_absent_original(
         &mut self,
         copy: &DiscoveredFile,
@@ -161,8 +161,9 @@ fn may_replace(copy: &DiscoveredFile, original: &Position, listed: &Listed) -> b
             || names::base_of(&entry.path).is_some_and(|log| is_rotation_of(&log)))
 }
 
-/// Whether `discovered` is a new log that only begins as its predecessor did. A file that has a
-/// rotated name of the original never counts as new.
+/// Whether `discovered` is a fresh file that merely starts with the same lines as the original,
+/// judging by the files' timestamps. A file that has a rotated name of the original never counts as
+/// new.
 fn is_created_again(
     discovered: &DiscoveredFile,
     original: &Position,
@@ -184,7 +185,8 @@ fn is_start_of(part: &File, size: u64, whole: &File) -> bool {
     matches!(Mark::at(part, size), Ok(Some(end)) if end.is_present_in(whole).unwrap_or(false))
 }
 
-/// Where the lines of `original` after `start` stop being those of `copy`.
+/// Compares the two files from `start` on. Returns the end of the last line that they share, or the
+/// end of `original` if `copy` has all of it.
 fn shared_end(original: &File, copy: &File, start: u64) -> io::Result<u64> {
     let mut offset = start;
     let mut line_end = start;

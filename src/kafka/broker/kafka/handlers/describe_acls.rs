@@ -36,8 +36,8 @@ pub(in crate::kafka) async fn handle(
 }
 
 /// Groups the matching ACLs by resource pattern. `knows_subjects` says that the client understands
-/// ACLs on schema registry subjects, which are otherwise hidden from a filter for any resource
-/// type.
+/// ACLs on schema registry subjects. For other clients, a filter with the resource type `Any` does
+/// not match those ACLs.
 fn list(acls: &Acls, filter: &AclFilter, knows_subjects: bool) -> Vec<DescribeAclsResource> {
     let matching: Vec<&Acl> =
         acls.iter().map(|acl| &**acl).filter(|acl| selects(filter, acl, knows_subjects)).collect();

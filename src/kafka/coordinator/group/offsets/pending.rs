@@ -1,8 +1,8 @@
 //! Offsets that TxnOffsetCommit has written, which are pending until their transaction's marker
 //! commits or aborts them.
 //!
-//! Invariant: of the records for one key that take effect, the last in the log wins, whatever the
-//! order of the markers. Log compaction also keeps that last record.
+//! Invariant: if several committed records have the same key, the one that is last in the log wins,
+//! whatever the order of the transactions' markers. Log compaction also keeps that last record.
 
 use super::store::OFFSET_BYTES;
 use crate::group::record::{OffsetKey, OffsetValue};

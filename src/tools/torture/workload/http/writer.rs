@@ -21,7 +21,8 @@ const RECORDS_MAX: u64 = 4;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a write is retried, which is far less than nodes remember an `Idempotency-Key`.
+/// How long a write is retried. Nodes remember an `Idempotency-Key` for far longer, so they must
+/// recognise every retry.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The records of one request, all of one topic.

@@ -1,8 +1,9 @@
 //! Draws the features and topic settings of one run of the torture workload `state` (swarm testing:
 //! Groce et al., ISSTA 2012).
 //!
-//! Features hide each other's bugs: deleted records take the evidence with them, and a moved
-//! replica is a fresh copy. So each run leaves some features out.
+//! One feature can hide the bugs of another. DeleteRecords may remove a wrong record before it is
+//! read, and a replica move replaces a faulty replica with a fresh copy. So each run leaves some
+//! features out.
 
 use purlin_base::env::rng::Seeded;
 
