@@ -22,8 +22,8 @@ pub fn is_inside() -> bool {
 pub enum Role {
     /// Kafka's environment variables name no other node, so this one forms a cluster by itself.
     Alone,
-    /// The node is the first of the listed voters. It creates the cluster, unless another voter has
-    /// one.
+    /// The node is the first of the listed voters. It creates the cluster, unless another voter
+    /// already belongs to a cluster.
     FirstVoter,
     /// It joins the cluster that the first voter creates.
     Joiner,
@@ -75,7 +75,8 @@ impl Plan {
     }
 }
 
-/// Where commands in this container reach its node, unless that is the usual port.
+/// The address at which commands in this container reach its node. It is `None` outside the image,
+/// before the node has begun to use its data directory, or if the default port 9092 will do.
 pub fn own_address() -> Option<HostPort> {
     let (plan, resolved) = is_inside().then(|| Plan::with_settings(&NodeFlags::default()))?.ok()?;
     let listeners =

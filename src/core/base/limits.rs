@@ -10,8 +10,9 @@ pub mod access;
 /// The most requests of one SASL login: two ApiVersions, the handshake and the mechanism's steps.
 pub const LOGIN_REQUESTS_MAX: u32 = 8;
 
-/// The most batches that a leader describes when it sends its idempotent producers' state to a
-/// replica. A replica needs that state if its log starts after those batches.
+/// A leader sends its idempotent producers' state to a replica as a list of batch descriptions, and
+/// this is the longest list. A replica whose log starts after those batches cannot rebuild the
+/// state from its own log.
 pub const SEED_BATCHES_MAX: usize = 20_000;
 /// A batch header that claims more bytes than this is corrupt: no request could have carried it.
 pub const STORED_BATCH_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;

@@ -1,8 +1,9 @@
 //! The rpc port of a node that does not know yet whether it may start.
 //!
-//! The port already tells probes the node's identity. Nodes that start together can thus see each
-//! other without waiting for the other's start to finish. The port accepts no call yet, so no other
-//! node counts this one as the owner of its node id.
+//! The port already answers *probes*, which are connections that only ask for the node's identity.
+//! Nodes that start together can thus see each other without waiting for the other's start to
+//! finish. The port refuses all other connections, so no other node counts this one as the owner of
+//! its node id yet.
 
 use super::gate::TlsGate;
 use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, write_response};
@@ -21,8 +22,7 @@ use tokio::time::{sleep, timeout};
 /// The pause after a failed accept, which most likely lacked a file descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Responds to probes, which only ask for the node's identity, and refuses other connections as
-/// busy, until it is dropped.
+/// Responds to probes, and refuses other connections as busy, until the returned future is dropped.
 pub fn respond_while_starting<'a>(
     listener: &'a TcpListener,
     local: &'a Identity,

@@ -30,7 +30,8 @@ const KEY_PREFIX: &str = "reload/";
 pub(super) struct Reload {
     pub(super) topic_id: String,
     /// Where the copy of each table starts, by `schema.table`. The map is empty if the topic had no
-    /// records left. The sink then stops at the first event of a captured table.
+    /// records left. Unless the user has accepted the loss, the pipeline then fails at the first
+    /// event of a captured table, because the sink would lack that table's earlier rows.
     pub(super) tables: BTreeMap<String, CopyStart>,
 }
 
@@ -149,7 +150,8 @@ enum Role {
     Obsolete,
     /// It is a row of the copy.
     Row,
-    /// It is the truncation of another attempt at the copy, which could not resume.
+    /// The source could not resume the copy and began it again. The record is the truncation that
+    /// starts the new attempt.
     Restart,
     /// The reload does not affect the record.
     Other,

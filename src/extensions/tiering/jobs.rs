@@ -1,9 +1,9 @@
 //! The uploads that restore points have ordered from this node, as one job for each topic. A
 //! *restore point*, or *point*, is a state in the bucket to which topics can be restored.
 //!
-//! A job is stopped when its point is no longer being taken, unless the keeper (the node that takes
-//! the points) has stopped waiting for it because it is too slow. Such a job continues for as long
-//! as the keeper polls it, and later points leave its topic out.
+//! The *keeper* is the node that takes the points. A job is normally stopped once its point is no
+//! longer being taken. If a job is too slow, the keeper stops waiting for it and polls it instead.
+//! That job continues for as long as it is polled, and later points leave its topic out meanwhile.
 
 use crate::limits::POINT_ABANDONED_MS;
 use purlin_base::env::spawn;

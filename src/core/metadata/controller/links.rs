@@ -43,7 +43,8 @@ impl LinkWatch {
         (node, self.contacts.of(raft_id(node)).map(|contact| contact.last_response))
     }
 
-    /// Whether a node responds neither to pings nor to Raft. Failed pings are not enough, because a
+    /// Whether a node responds neither to pings nor to Raft. That is so if the node's last Raft
+    /// response is still the one that `silent` recorded. Failed pings are not enough, because a
     /// live node's port may just have no room for another connection.
     pub(super) fn is_unreachable(&self, node: NodeId) -> bool {
         !self.silent.is_empty() && self.silent.contains(&self.last_response(node))

@@ -30,7 +30,8 @@ pub(super) struct Salvage {
     pub(super) base: AppliedState,
     /// The readable entries after `base`, by index.
     pub(super) entries: BTreeMap<u64, Entry>,
-    /// The highest vote that the files prove.
+    /// The stored vote, raised to the highest leader id among `entries`. It is marked as
+    /// uncommitted.
     pub(super) vote: Vote,
 }
 

@@ -39,9 +39,12 @@ impl CommitRule {
         self.needs_flush(flushed.unwrap_or(Offset::ZERO))
     }
 
-    /// The offset that counts for a replica outside the ISR. Unlike `counted`, it gives no credit
-    /// for unflushed records below `markers.from`, because such a replica may not have flushed the
-    /// committed markers among them.
+    /// The offset that counts for a replica outside the ISR. It is `flushed` while a commit waits
+    /// for the replica's flush, and otherwise the log end `end`.
+    ///
+    /// With `write.caching`, `counted` also includes an ISR member's unflushed records below
+    /// `markers.from`. That is unsafe outside the ISR, where a replica may not have flushed the
+    /// committed markers among those records.
     pub(super) fn reached(self, end: Option<Offset>, flushed: Option<Offset>) -> Option<Offset> {
         if self.awaits(flushed) { flushed } else { end }
     }

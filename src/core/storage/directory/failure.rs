@@ -1,7 +1,7 @@
 //! Why a log takes no more writes.
 //!
-//! Invariant: a failure is final, and the first one decides the reason, and whether reopening the
-//! log can cure it.
+//! Invariant: an open log that has failed stays failed. Only its first failure is recorded, so that
+//! failure decides whether closing the log and opening it again can help.
 
 use super::log_dir::LogDir;
 use crate::error::{Error, OrderViolation, is_descriptor_shortage, is_full};

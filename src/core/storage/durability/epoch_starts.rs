@@ -65,9 +65,11 @@ impl EpochStarts {
     }
 
     /// Records that `epoch` begins at `start`, unless it is the log's newest recorded epoch
-    /// already. `leader-epoch-checkpoint` has the epochs that begin below `saved_upto`, so their
-    /// entries are dropped, except for the epoch that now ends. Returns whether the file needs a
-    /// sync.
+    /// already. Returns whether the file needs a sync.
+    ///
+    /// It also drops the entries of epochs that begin below `saved_upto`, because
+    /// `leader-epoch-checkpoint` has those epochs. The entry of the epoch just before `epoch` is
+    /// always kept.
     pub(crate) fn record(
         &self,
         log: PartitionId,

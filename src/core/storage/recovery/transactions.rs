@@ -31,7 +31,8 @@ impl Recovery {
             ignore_disk_full(written.map_err(Error::io(&path)))?;
             return Ok(Some(0));
         };
-        // A log with the full layout writes Purlin's own files, so each index must have a row.
+        // A log with the full layout (a running node's partition) writes the checksum file, so each
+        // of its indexes must have a row.
         let needs_rows = self.log.dir.has_full_layout();
         for (segment_index, segment) in self.log.segments.iter_mut().enumerate() {
             let Some(entries) = stored(segment).map_err(segment.io())? else {

@@ -16,7 +16,8 @@ use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 
 /// The cause that is reported for a topic of which the bucket has no records.
 const UNSAVED: &str = "it has no tier and no snapshots";
-/// The cause that is reported if the catalog expects a head that the bucket lacks.
+/// The cause that is reported if the bucket lacks a partition's head, although the catalog (the
+/// lost cluster's saved metadata) lists that partition as uploaded.
 const HEADLESS: &str = "partitions with uploads have no head in the bucket; if the source had just \
     been restored or recovered, restore its predecessor instead";
 /// The cause that is reported if the lost cluster was itself still restoring the topic.

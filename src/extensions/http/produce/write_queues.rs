@@ -20,7 +20,8 @@ use tokio::time::Instant;
 /// The most batches of one queue that may be in flight.
 const SENDERS_MAX: usize = 8;
 
-/// The number of queued bytes from which another batch is sent beside those in flight.
+/// Once this many bytes are queued, another sender starts, without waiting for the batches in
+/// flight.
 const PARALLEL_BYTES_MIN: usize = 64 * 1024;
 
 /// Records of one HTTP request that fit one batch, and wait to be sent.
@@ -40,8 +41,8 @@ pub(super) struct Write {
 
 impl Write {
     fn finish(self, result: Result<StoredPosition, Failure>) {
-        // The records are dropped before the result is sent, because the HTTP request can reuse
-        // their memory reservation for its response only once nothing else holds it.
+        // The HTTP request reuses the records' memory reservation for its response, which works
+        // only if no write still holds the records. So they are dropped before the result is sent.
         drop(self.records);
         let _ = self.done.send(result);
     }

@@ -1,7 +1,8 @@
 //! Keeps this node a member of a share group while HTTP callers receive records from that group.
 //!
-//! Each caller sends heartbeats for the same member, with its own rights and its own topic. The
-//! member never leaves explicitly: its session expires once no caller sends heartbeats.
+//! The node is one member of the group, which all its callers share. A heartbeat for that member is
+//! sent on behalf of each caller, with the caller's rights and the topic that the caller receives
+//! from. The member never leaves explicitly: its session expires once no caller sends heartbeats.
 
 use purlin_admin_api::receipts::MEMBER_SESSION_MS;
 use purlin_base::env::spawn;
@@ -65,8 +66,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Makes the next heartbeat join again if `error` says that the group lacks this member, or
-    /// state for the topic.
+    /// Makes the next heartbeat join again if `error` says that the group does not know this
+    /// member, or has no delivery state for the topic.
     pub(super) fn handle_error(&self, error: &Error) {
         use ErrorCode::{GroupIdNotFound, UnknownMemberId, UnknownTopicOrPartition};
         if matches!(error.code(), Some(GroupIdNotFound | UnknownMemberId | UnknownTopicOrPartition))

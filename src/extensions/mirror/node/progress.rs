@@ -1,6 +1,9 @@
-//! What a mirror's threads on one node report about their work. The copier fetches the records of
-//! the partitions that the node leads. The director, on the controller, copies everything else in
-//! periodic rounds, and carries out cut-overs, which end the copying.
+//! What a mirror's threads on one node report about their work. A mirror copies from another
+//! cluster, the *source*.
+//!
+//! The *copier* fetches the records of the partitions that the node leads. The *director* runs on
+//! the controller, and copies topics, configs, group offsets, ACLs, users and schemas in periodic
+//! *rounds*. It also carries out *cut-overs*, which end the copying.
 
 use crate::api::items::Item;
 use purlin_base::types::{LeaderEpoch, PartitionId};
@@ -54,9 +57,9 @@ pub(crate) struct MirrorProgress {
     pub(crate) bytes: u64,
     /// How many times a command has asked the director for an immediate round.
     pub(crate) rounds_requested: u64,
-    /// How many of those requests a round has served.
+    /// How many of the requests in `rounds_requested` a round has served.
     pub(crate) rounds_completed: u64,
-    /// How many of those requests a round that copies schemas has served.
+    /// As `rounds_completed`, but only rounds that copy schemas count.
     #[serde(skip)]
     pub(crate) schema_rounds_completed: u64,
     /// The director's latest comparisons with the source.

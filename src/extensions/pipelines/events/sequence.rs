@@ -1,13 +1,13 @@
 //! Tells which of two change events of one row is the earlier, by their positions in the stream of
-//! the connector that wrote them. That is Purlin's PostgreSQL source or Debezium.
+//! the connector that wrote them. The connector is Purlin's PostgreSQL source or Debezium.
 
 use super::truncations::unframed;
 use super::{Action, Event, Object, SequencedRecord};
 use crate::record::Record;
 use std::cmp::Ordering;
 
-/// Returns what a record does to its row, and its position. Only a change event has a position, or
-/// a record that a transform has made from one.
+/// Returns what a record does to its row, and its position. A record has a position only if it is a
+/// change event, or a transform has made it from a change event.
 pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
     let value = record.value.as_deref().and_then(|value| Object::parse(unframed(value)).ok());
     let event = value.as_ref().and_then(|value| Event::of(value).ok().flatten());
@@ -16,7 +16,7 @@ pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
     (action, SequencedRecord::new(record, event.as_ref()).sequence())
 }
 
-/// An event's position, in a form that outlasts its record.
+/// An event's position, in a form that does not borrow from its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequence {
     /// A position of Purlin's source: a checksum of its generation (a name that changes when the

@@ -23,7 +23,7 @@ const RECORDS_MAX: usize = 1_000;
 /// The sampled records as they come out of the steps, including the bad ones.
 pub(crate) struct Sample {
     records: Vec<Record>,
-    /// The records with a value that went into the steps, which may have filtered some out.
+    /// How many records with a value went into the steps. The steps may have filtered some out.
     rows_read: usize,
 }
 
@@ -91,9 +91,9 @@ async fn read(
 }
 
 /// Returns the offsets at which the sample begins. A pipeline that has run is sampled from a little
-/// before its position, since older records may have a form that the pipeline will not meet again.
-/// A new pipeline is sampled from its setting `start`, or from a little before that if no record
-/// follows yet.
+/// before its committed offsets, since older records may have a form that the pipeline will not
+/// meet again. A new pipeline is sampled from the position in its setting `start`, or from a little
+/// earlier if the topic has no record at or after that position yet.
 async fn starts_near(
     cluster: &Arc<Cluster>,
     pipeline: &str,
@@ -125,7 +125,7 @@ async fn starts_near(
 }
 
 impl Sample {
-    /// Moves the good records to `good`, and describes the others.
+    /// Moves the good records to `good`, and returns a summary of the bad ones, if there are any.
     pub(crate) fn move_good_to(&mut self, good: &mut Vec<Record>) -> Result<Vec<String>, Error> {
         let all = self.records.len();
         good.extend(self.records.extract_if(.., |record| record.fault.is_none()));

@@ -29,8 +29,9 @@ pub(super) struct Protobuf {
     required: payload::RequiredFields,
     /// The map entry messages that affect the indexes of nested messages.
     layout: Layout,
-    /// The schema's texts with every map printed as a `map<>` field. It is `None` unless the stored
-    /// texts declare the entry of some map as a message instead.
+    /// The schema's texts with every map printed as a `map<>` field, which is how Purlin 0.1.1
+    /// stored them. It is `None` unless the current texts differ, because they declare the entry of
+    /// some map as a message.
     with_map_fields: Option<StoredTexts>,
 }
 

@@ -12,15 +12,16 @@ use parquet::file::statistics::Statistics;
 use std::collections::BTreeMap;
 
 /// The exact statistics of float column chunks, by the index of the row group and of the leaf
-/// column. It has only the chunks whose bounds were widened or dropped in the footer, for older
-/// readers.
+/// column. The file's footer has widened bounds, or none, for some chunks, because `float_order`
+/// adapts them for older Parquet readers. The map has only those chunks.
 pub(super) type ExactStatistics = BTreeMap<(usize, usize), Statistics>;
 
 /// The most characters or bytes that a bound has, as in Iceberg's default `truncate(16)`.
 const BOUND_LENGTH_MAX: usize = 16;
 
 /// Whether every reader handles bounds of this type. Java orders UUIDs as signed numbers, and other
-/// readers as bytes. A shortened `fixed` makes pyarrow hang.
+/// readers as bytes. The bound of a long `fixed` column would be cut to `BOUND_LENGTH_MAX`, and
+/// such a bound makes pyarrow hang.
 pub(super) fn has_safe_bounds(kind: &Type) -> bool {
     match kind {
         Type::Uuid => false,

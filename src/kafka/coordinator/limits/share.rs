@@ -1,7 +1,7 @@
 //! Limits of share groups: their members and their stored delivery state. That state is a list of
-//! offset ranges for each share-partition. It is split into shards, the partitions of
-//! `__share_group_state`, on which other nodes run operations through *calls*, which are requests
-//! between nodes.
+//! offset ranges for each share-partition. It is split into *shards*, the partitions of
+//! `__share_group_state`. A node runs operations on another node's shard by sending that node a
+//! request, a *call*.
 
 /// The most characters of a member id, as in Kafka.
 pub(crate) const MEMBER_ID_CHARS_MAX: usize = 36;
@@ -22,7 +22,8 @@ pub(crate) const SHARED_PARTITIONS_MAX: usize = 64;
 /// The most memory for the delivery state of one shard.
 pub(crate) const SHARD_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Bytes after which a call, a response or a batch of records takes no further operation.
+/// Operations are grouped into calls, responses and record batches. Once one of these has this many
+/// bytes, no further operation is added to it.
 pub(crate) const STEP_BYTES: usize = 2 * 1024 * 1024;
 
 /// Delay before an operation is retried.

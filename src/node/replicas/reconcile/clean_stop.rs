@@ -1,6 +1,7 @@
 //! The file `clean-stop`, which has the end offsets of the logs that were known to be complete when
-//! the node stopped (decision 010). After a restart, it lets such a replica be elected without
-//! waiting for a second replica's report. A *run* is one lifetime of the node's process.
+//! the node stopped (decision 010). After a restart, the controller may elect such a replica
+//! without first comparing its log with that of a second replica. A *run* is one lifetime of the
+//! node's process.
 //!
 //! Invariant: the file counts only together with the clean-shutdown marker, and with checkpoints of
 //! the same run. A copy of a running node's data directory has neither.
@@ -23,7 +24,7 @@ struct CleanStop {
     run: (ClusterId, BrokerEpoch),
     /// The flushed end offset of each replica that was known to be complete.
     ends: Vec<(PartitionId, Offset)>,
-    /// The peers whose stop, past or coming, is planned and not a failure.
+    /// The peers that have stopped on purpose, or are about to. Their absence is not a failure.
     peers: Vec<NodeId>,
 }
 
@@ -33,7 +34,8 @@ impl<F: Fetchers> Reconciler<F> {
     pub(crate) fn record_clean_stop(&self) {
         let Some(run) = self.checkpoints.run() else { return };
         let Some(last) = ReplicaCheckpoint::read(&*self.disk, &self.logs_dir) else { return };
-        // `would_clean_stop_prove_complete` tells whether a clean stop now proves that the replica is complete.
+        // Only replicas that are trusted already are listed. Otherwise a restart would turn an
+        // outdated log into a trusted one.
         let ends = last.rows.iter().filter_map(|(name, row)| {
             let partition_id = PartitionId::new(row.topic_id?, name.partition);
             self.controller_requests

@@ -1,7 +1,9 @@
-//! Maintenance tasks (chores) of a routine torture run that change leaders while followers are
-//! still in the ISR, but far behind. The lag comes from slowing replication and then writing a
-//! burst with `acks=1`. In a routine run, a simulated `Operator` does everyday maintenance, and a
-//! `Service` says which requests must succeed meanwhile.
+//! Changes leaders during a routine torture run, while followers are far behind but still in the
+//! ISR. The lag comes from slowing replication and then writing a burst with `acks=1`.
+//!
+//! In a routine run, a simulated `Operator` does everyday maintenance tasks, called *chores*. A
+//! `Service` says which requests must succeed meanwhile, and `probe_during_fault` tells the checker
+//! which `Service` applies from then on.
 
 use super::{Chore, Operator, Service, StopReason};
 use crate::workload::REPLICAS;
@@ -88,8 +90,8 @@ impl Operator<'_> {
         if let Err(refusal) = self.attempt(command).await {
             self.report_refusal(&refusal);
             self.wait_for_slowdown_end(until).await;
-            // The applications' progress needs commits, so it shows that the followers have caught
-            // up.
+            // The run's simulated applications make progress only when records are committed, so
+            // this waits until the followers have caught up.
             self.wait_served().await;
             self.command(command).await?;
         }
@@ -99,8 +101,8 @@ impl Operator<'_> {
     /// Moves one topic to a single node, which takes its partitions from the other leaders.
     async fn move_with_lag(&mut self, until: Instant) -> Result<(), StopReason> {
         let mut pairs = self.world.pair_topics();
-        // The move sets an explicit replication factor, so the topic that must keep the default
-        // factor is excluded.
+        // Each of these topics tests one pair of replication factor and minimum ISR. The move sets
+        // an explicit factor, so the topic that must keep the default factor is excluded.
         pairs.retain(|(_, pair)| self.world.is_chosen(*pair));
         let (topic, _) = self.pick(pairs);
         let target = self.random_ids(1);

@@ -1,8 +1,8 @@
 //! The canary of a torture run: a new topic whose records can expire only if a node's clock is
 //! wrong or the default retention changes. Any expiry is therefore reported as a failure.
 //!
-//! The run's other topics cannot show such an expiry, because retention stops at their first
-//! segment that has not expired.
+//! The run's other topics cannot show such an expiry. Retention deletes segments from the oldest
+//! on, and stops at the first that has not expired, so that segment protects all later ones.
 
 use super::idempotent::send_request;
 use super::options::RETRY_BACKOFF;

@@ -170,8 +170,9 @@ pub(super) fn consumer_options() -> ConsumerOptions {
     }
 }
 
-/// Sends a burst, and records which of its records were acknowledged. The others are indeterminate,
-/// unless the client accepted none. Returns whether any was acknowledged.
+/// Sends a burst, and notes in the history which of its records were acknowledged. The other
+/// records may or may not be stored. The burst counts as a definite failure only if `sender`
+/// refused to queue every record. Returns whether any record was acknowledged.
 pub(super) async fn send(
     world: &World,
     process: Process,

@@ -1,9 +1,9 @@
 //! Searches a topic for the web console, and streams matches and progress as lines of JSON.
 //!
 //! The brokers see a search as an ordinary consumer, with connections of its own. A search ends at
-//! the end of its range, when the client disconnects, or at its limit of matches or time. Its
-//! *cursor*, from which a later search can continue, has the next offset of each unfinished
-//! partition, and never passes a match that was not sent.
+//! the end of its range, when the client disconnects, or at its limit of matches or time. A later
+//! search can continue from its *cursor*, which has the next offset of each unfinished partition.
+//! The cursor never moves past a match that the client was not sent.
 
 mod criteria;
 mod query;

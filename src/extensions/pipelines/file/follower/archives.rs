@@ -1,9 +1,10 @@
 //! Decides which lines of each new *archive*, a rotated file that gzip has compressed, the file
 //! source has yet to read.
 //!
-//! To *follow* a file is to read it from a position onwards. An archive's *key* identifies it among
-//! the stored positions, and is stored once the archive needs no more reading. A `Mark` is an
-//! offset with checksums, by which the same content is recognised in another file.
+//! To *follow* a file is to read it from a position onwards. An archive's *original* is the file
+//! that it was compressed from. Its *key* identifies it among the stored positions, and is stored
+//! once the archive needs no more reading. A `Mark` is an offset with checksums, by which the same
+//! content is recognised in another file.
 
 use super::discover::Scan;
 use super::{Follower, SkippedHistory};

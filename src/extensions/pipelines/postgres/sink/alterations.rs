@@ -122,9 +122,9 @@ impl Repair {
         }
     }
 
-    /// Adds the clauses for columns that still have a type which the source's column used to have,
-    /// because that type might round the new values. A type that the source's column has never had
-    /// is the user's choice, and stays.
+    /// Adds the clauses for columns whose type has changed in the source. A target column is
+    /// altered only if it still has one of the source's earlier types, which might round the new
+    /// values. Any other type is the user's choice, and stays.
     fn add_type_changes(&mut self, alteration: &Alteration, targets: &[Target]) {
         let is_unbounded = |kind: &str| kind == "text" || kind == "character varying";
         let is_text = |kind: &str| kind == "text" || kind.starts_with("character varying");

@@ -2,10 +2,13 @@
 //! whether the old row of an update or delete is complete. A *replica identity* is the set of
 //! columns that PostgreSQL logs of an old row: the key, or with `FULL` all of them.
 //!
-//! The server describes a change by the identity of the partitioned table, but logs the old row by
-//! that of the partition. A new partition does not inherit `REPLICA IDENTITY FULL`, so its old rows
-//! claim to be whole, and have NULL in every column but the key. A change does not name its
-//! partition; the server only describes each one, right after the table, before its first change.
+//! The server labels a change with the identity of the partitioned table, but logs only the columns
+//! in the partition's identity. A new partition does not inherit `REPLICA IDENTITY FULL`. Its old
+//! rows are then labelled as complete, although every column but the key is NULL.
+//!
+//! A change does not name its partition, so it has to be compared with every known identity. The
+//! server describes each partition before that partition's first change, right after it describes
+//! the table.
 
 use pg_walstream::{ColumnData, ColumnInfo};
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,8 +19,8 @@ const SPLIT_OFFSETS: i32 = 132;
 const CONTENT: i32 = 134;
 const REFERENCED_FILE: i32 = 143;
 
-/// A map from column to metric is identified by the field ids of the map and of its key. The id of
-/// its value follows that of the key.
+/// Each of these pairs describes a map from column to metric: it has the field id of the map, and
+/// that of the map's key. The field id of the map's value is the key's id plus one.
 const COLUMN_SIZES: (i32, i32) = (108, 117);
 const VALUE_COUNTS: (i32, i32) = (109, 119);
 const NULL_COUNTS: (i32, i32) = (110, 121);
@@ -56,10 +56,12 @@ impl LiveFile {
             (Content::PositionDeletes, Content::Data) => {
                 data.sequence <= self.sequence
                     && self.targets.as_ref().is_none_or(covers)
-                    // Java matches deletes for a single file by its path alone.
+                    // If all deletes are for one data file, Iceberg's Java library matches them by
+                    // that file's path, whatever the partition.
                     && (shares_partition() || self.targets.as_ref().is_some_and(|(lower, upper)| lower == upper))
             }
-            // A spec with only `void` fields counts as unpartitioned.
+            // Equality deletes without a partition apply to all partitions. That includes a
+            // partition spec with only `void` fields, whose values are always null.
             (Content::EqualityDeletes, Content::Data) => {
                 data.sequence < self.sequence
                     && (self.partition.iter().all(Option::is_none) || shares_partition())

@@ -1,9 +1,10 @@
 //! Applies the acknowledgements of HTTP callers to a share-partition. Each acknowledgement is
 //! independent of the others, and may be repeated.
 //!
-//! Such a caller has no share session. It gets a *receipt* for each locked record, which names the
-//! lock's *holder*, a random id of that delivery. The *store* is the share coordinator, which makes
-//! the state durable. A *run* is a range of consecutive offsets with the same state.
+//! Such a caller has no share session. It gets a *receipt* for each record that is locked for it.
+//! The receipt names the lock's *holder*, which is a random id of that delivery. The *store* is the
+//! share coordinator, which makes the state durable. A *run* is a range of consecutive offsets with
+//! the same state.
 
 use super::runs::{Owner, State};
 use super::{AckError, AckKind, SharePartition};
@@ -28,8 +29,9 @@ pub(crate) enum ReceiptAckResult {
     Done,
     /// The holder no longer has the lock.
     Lost,
-    /// An earlier change of the record is not durable yet, and is undone if storing it fails. The
-    /// caller must ask again after the next call to the store.
+    /// An earlier change of the record is not durable yet, and is undone if storing it fails, so
+    /// the result is not known. The acknowledgement must be applied again after the next call to
+    /// the store.
     Undecided,
 }
 

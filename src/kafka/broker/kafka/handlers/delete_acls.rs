@@ -47,7 +47,8 @@ async fn delete(
     let mut count = 0;
     for filter in filters {
         let matches: Matches = acl_filter(filter).map(|filter| {
-            // With `false`, ACLs on schema subjects match only if the filter names that type.
+            // `false` is `knows_subjects`. Kafka's tools cannot show or restore an ACL on a schema
+            // registry subject, so a filter deletes one only if it names that resource type.
             acls.iter().copied().filter(|acl| selects(&filter, acl, false)).cloned().collect()
         });
         count += matches.as_ref().map_or(0, Vec::len);

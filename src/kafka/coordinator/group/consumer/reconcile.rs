@@ -10,10 +10,12 @@ use purlin_base::types::mutant::Mutant;
 
 /// Computes a member's next assignment after a heartbeat or a join.
 ///
-/// `owned` is what the member reports to own. `None` means that this is unchanged since its last
-/// report, so it has revoked nothing. `is_held` says whether another member may own a partition.
-/// Returns `None` if a newer Purlin release stored a member state that this release does not know,
-/// unless the member reports that it owns nothing.
+/// `owned` has the partitions that the member reports to own. It is `None` if they are unchanged
+/// since the last report, so the member has revoked nothing. `is_held` says whether another member
+/// may own a partition.
+///
+/// Returns `None` if the member's state is `Unknown`, which means that a newer Purlin release
+/// stored it. Such a member gets an assignment again once it reports that it owns nothing.
 pub(super) fn reconcile(
     current: &CurrentAssignment,
     target_epoch: i32,

@@ -25,7 +25,7 @@ pub(super) const TASK_BYTES: usize = 80;
 /// The shortened heartbeat interval of a member that waits for tasks.
 pub const QUICK_HEARTBEAT_MS: i32 = 500;
 /// How long after an assignment the group's balance is checked again. A member that got active
-/// tasks because it had their standbys may have more than its share, and the check moves the excess
-/// to other members. During the delay, those members run the tasks as standbys, to restore their
-/// state.
+/// tasks because it had their standbys may have more than its share. The check moves the excess
+/// tasks to other members. Before the check, the members that will receive those tasks run them as
+/// standbys, to restore the tasks' state.
 pub(super) const BALANCE_CHECK_DELAY_MS: i64 = 60_000;

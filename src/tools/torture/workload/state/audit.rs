@@ -29,8 +29,9 @@ impl Auditor {
         Self { context: context.clone() }
     }
 
-    /// Audits the replicas regularly. Those in sync must never differ, even after corruption,
-    /// because a reader could see the difference before an audit does.
+    /// Audits the replicas regularly. Any difference between in-sync replicas is a failure, even if
+    /// the run has injected corruption, because a consumer could read the differing records before
+    /// an audit finds them.
     pub(super) async fn audit_periodically(self) {
         while self.context.sleep_unless_over(10_000).await {
             match self.audit().await {

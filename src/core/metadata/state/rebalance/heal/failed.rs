@@ -1,6 +1,8 @@
-//! Decides when self-healing rebuilds an offline replica (one whose storage failed on a running
-//! node) on another node: once it has been offline for the node timeout, the time after which a
-//! node that is down is replaced. The timers are in memory, so a new controller restarts them.
+//! Decides when self-healing rebuilds an offline replica on another node. A replica is *offline* if
+//! its storage has failed on a running node. It is rebuilt once it has been offline for the *node
+//! timeout*, which is the time after which a node that is down is replaced.
+//!
+//! The timers are in memory, so a new controller restarts them.
 
 use super::timers::timeout_ms;
 use crate::state::State;
