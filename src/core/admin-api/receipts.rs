@@ -8,8 +8,8 @@
 /// partition.
 pub const RECEIPTS_MAX: usize = 1_000;
 
-/// How long the group member that a node runs for its HTTP workers stays in its group without a
-/// heartbeat.
+/// A node joins a share group as one member on behalf of its HTTP workers. This is how long that
+/// member stays in the group without a heartbeat.
 pub const MEMBER_SESSION_MS: u16 = 10_000;
 
 /// Identifies the delivery that holds a record's lock. The caller chooses it at random, so that it
@@ -36,7 +36,8 @@ pub enum FetchMode {
     Take {
         holder: Holder,
         /// False if the worker already has jobs from another fetch. The response then includes no
-        /// job that is on its last attempt.
+        /// job that is on its last delivery attempt. Such a job is delivered alone, so that another
+        /// job's failure cannot use up that attempt.
         is_first: bool,
     },
 }

@@ -13,7 +13,8 @@ pub struct Limits {
     pub connections: fn() -> usize,
     /// The most bytes of the request line and the headers.
     pub head_bytes: usize,
-    /// The timeout of the TLS handshake, and of the client's read of the last response.
+    /// The timeout of the TLS handshake. It also limits how long a closing connection waits for the
+    /// client to read the last response.
     pub handshake: Duration,
     /// A connection closes after this long without a byte of a response.
     pub idle: Duration,

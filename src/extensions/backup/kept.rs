@@ -3,8 +3,9 @@
 //!
 //! The distinction matters: a node's own setting overrides a kept config, an AlterConfigs that
 //! omits it does not remove it, and mirrors treat it as a default. A backup's snapshot stores the
-//! list apart from its configs, because an older release would otherwise send the list to a target
-//! (the cluster that is restored into) that refuses it.
+//! list in a field of its own. If the list were among the snapshot's configs, an older release
+//! would restore it like any other config, and the *target* (the cluster that is restored into)
+//! would refuse it.
 
 use super::format::Snapshot;
 use super::{Error, Session, key_bytes};

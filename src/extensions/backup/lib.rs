@@ -2,8 +2,8 @@
 //!
 //! Both backup and restore work as ordinary clients (docs/operating/BACKUP.md).
 //!
-//! A directory or bucket holds snapshots. Each is a manifest that names immutable chunk files, most
-//! of which it shares with the snapshot before it.
+//! A directory or bucket holds snapshots. A snapshot is a manifest that lists immutable chunk
+//! files. Consecutive snapshots share most of those files.
 //!
 //! Invariants:
 //! - A snapshot exists only once all of its files are durable.

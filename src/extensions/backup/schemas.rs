@@ -10,8 +10,8 @@ use serde_json::Value;
 /// The most registry entries that one import request carries.
 const SCHEMA_ENTRIES_PER_REQUEST: usize = 1_000;
 
-/// The name under which a backup's manifest lists schemas in `requires`, the features that a
-/// release of Purlin must know to restore it.
+/// A backup with schemas lists this name in its manifest's `requires`. That list has the features
+/// that a release of Purlin must know to restore the backup.
 pub(super) const EXTENSION: &str = "schemas";
 
 /// How many entries are versions of a subject.

@@ -1,10 +1,11 @@
 //! Keeps the cluster's catalog and restore point in the bucket.
 //!
 //! The *catalog* has all that a restore from tiered storage needs besides records: topics, configs,
-//! groups, users and schemas. Its *restore point* has the offsets of all groups and saved
-//! partitions as of one moment. The *bucket* is the cluster's object storage, and a partition is
-//! *saved* if its records go there. One node, the *keeper*, writes both the catalog and the restore
-//! point. That is the controller, unless the controller cannot reach the bucket.
+//! groups, users and schemas. The *bucket* is the cluster's object storage, and a partition is
+//! *saved* if its records are uploaded there. The catalog's *restore point* has the offsets of all
+//! groups and of all saved partitions as of one moment. One node, the *keeper*, writes both the
+//! catalog and the restore point. The keeper is the controller, unless the controller cannot reach
+//! the bucket.
 //!
 //! Invariants:
 //! - While nothing changes, the keeper sends no request to the bucket.

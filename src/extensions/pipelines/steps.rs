@@ -24,12 +24,14 @@ pub(super) struct Steps<'a> {
     codec: Option<Codec<'a>>,
     /// The number of records at the front of the input that are decoded, but not yet transformed.
     decoded: usize,
-    /// Removes other connectors' wrappers from the records, and stops at a form of record for which
-    /// the sink lacks a setting.
+    /// Unwraps records that are in one of Kafka Connect's formats for rows and events. It stops the
+    /// pipeline at such a record if the sink's settings do not say what the format means.
     dialect: Option<DialectStep>,
     /// Drops the rows that a PostgreSQL source has sent again, if the sink would add them twice.
     repeats: Option<RepeatFilter>,
-    /// Drops a table's events from before the full copy of its rows at which a new sink begins.
+    /// If retention has deleted the first full copy of a PostgreSQL table from the topic, a new
+    /// sink is filled from a later copy. This filter drops the table's events that precede that
+    /// copy.
     reloads: Option<ReloadFilter>,
 }
 
@@ -52,14 +54,16 @@ impl<'a> Steps<'a> {
         Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect, repeats, reloads })
     }
 
-    /// Drops the cached offsets at which a new sink begins, because new ones may have been stored.
-    /// See [`ReloadFilter::forget`].
+    /// Makes `reloads` read again from which table copies the sink begins, because a new choice may
+    /// have been stored. See [`ReloadFilter::forget`].
     pub(super) fn forget_reloads(&mut self) {
         self.reloads.iter_mut().for_each(ReloadFilter::forget);
     }
 
-    /// Whether a new pipeline must store the topic's end offsets if its first records are gone, so
-    /// that it can tell which repeated rows are safe to skip. See [`RepeatFilter::needs_backlog`].
+    /// Whether `repeats` relies on the *backlog*: the topic's end offsets when the pipeline began.
+    /// The backlog is stored if the topic's first records were gone by then. The sink may never
+    /// have had a repeated row below those offsets, so such a row is not safe to skip. See
+    /// [`RepeatFilter::needs_backlog`].
     pub(super) fn needs_backlog(&self) -> bool {
         self.repeats.as_ref().is_some_and(RepeatFilter::needs_backlog)
     }

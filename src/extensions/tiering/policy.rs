@@ -1,8 +1,8 @@
 //! Decides when a leader uploads and which blocks expire. It does no I/O.
 //!
 //! Tiered storage uploads records as *objects*, which consist of *blocks*, the unit of expiry. A
-//! *restore point* is a state of the cluster that one node, the *keeper*, periodically has the
-//! leaders save in the bucket.
+//! *restore point* is a state of the cluster that is saved in the bucket. One node, the *keeper*,
+//! periodically asks the leaders to upload their records for a new restore point.
 
 use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
 use purlin_base::env::clock::Clock;
@@ -43,7 +43,8 @@ pub(super) fn interval_with_restore_points(interval_ms: u64) -> u64 {
     interval_ms.saturating_add(interval_ms / 4 + delay_ms)
 }
 
-/// Uploads full objects at once, and every record within an interval.
+/// Decides when a partition uploads. Records are due as soon as they fill an object, or else once
+/// they have waited for the upload interval.
 #[derive(Debug)]
 pub(super) struct Schedule {
     /// Since when records have been waiting.
@@ -107,8 +108,9 @@ pub(super) struct ExpiryPolicy {
     pub(super) limit: Retention,
     /// The pauses of retention, which postpone the time from which a record's age counts.
     pub(super) pauses: PartitionPauses,
-    /// Retention must keep the records from this offset on, because they are dead letters that are
-    /// still needed, or because the topic is a mirror whose source still has them.
+    /// Retention must keep the records from this offset on. Either they are dead letters that a
+    /// share group still needs, or the topic is mirrored and the source cluster still has those
+    /// records.
     pub(super) held_from: Offset,
     /// The time, or `None` while this node's clock disagrees with the others.
     pub(super) now: Option<TimestampMs>,

@@ -1,8 +1,9 @@
 //! Implements `TieredStorage`, through which the broker's request handlers use tiered storage.
 //!
-//! To *attach* is to take over the remote records that another cluster wrote for a partition. To
-//! *resolve* is to decide what the cluster does if the bucket holds later commits than its metadata
-//! knows of.
+//! To *attach* is to take over the remote records that another cluster wrote for a partition. A
+//! bucket can hold later commits than this cluster's metadata knows of, because a diverged copy of
+//! the cluster has written to it. To *resolve* that is to choose whether the cluster adopts the
+//! bucket's history, or keeps its own and writes under a new prefix.
 
 use super::{Error, Tiering, fence};
 use futures::future::BoxFuture;

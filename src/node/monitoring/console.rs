@@ -1,6 +1,6 @@
-//! Connects the web console to this node, through `Probes`, the state behind the admin port. Its
-//! `sources` are the node's services, which are set once the metadata is loaded. Until then,
-//! `stage` says why the node is not ready.
+//! Connects the web console to this node by implementing the console's `Host` for `Probes`, the
+//! state behind the admin port. `Probes::sources` holds the node's services, and is set once the
+//! metadata is loaded. Until then, `Probes::stage` says why the node is not ready.
 
 use super::admin::Probes;
 use super::health::readiness::not_serving;

@@ -1,8 +1,8 @@
 //! Finds bootstrap addresses that lead to another cluster than the one that was reached.
 //!
 //! A client uses the first address that responds, so such a list works until that node is down, and
-//! then silently leads to the other cluster. Addresses that the cluster advertises are not probed,
-//! and one that does not respond is ignored.
+//! then silently leads to the other cluster. Only the addresses that the cluster does not advertise
+//! are probed. An address that does not respond to the probe is ignored.
 
 use futures::future::join_all;
 use purlin_base::protocol::ErrorCode;
@@ -55,8 +55,8 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
                 others.push(format!("{address} is in cluster {id}"));
             }
             // A rejection is reported only if the list has more addresses than the cluster has
-            // nodes. With a shorter list, the address may be another name for one of the cluster's
-            // nodes, which that node's certificate does not list.
+            // nodes. Otherwise the address may be an alias of one of the cluster's nodes, and TLS
+            // may have failed only because the node's certificate does not list that alias.
             Some(Err(error)) if is_rejection(&error) && known.brokers.len() < listed.len() => {
                 others.push(format!("{address} does not share its CA or login ({error})"));
             }

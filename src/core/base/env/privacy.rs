@@ -1,7 +1,7 @@
 //! Keeps the other users of a machine out of the directories that hold records and secrets.
 //!
-//! To *close* a file here means to remove the permissions of "others". Those of the group follow
-//! the umask, because containers and backup agents rely on them.
+//! To *close* a file here means to remove the permissions of "others". The group's permissions are
+//! left to the umask, because containers and backup agents rely on group access.
 
 use rustix::fs::{self, Dir, FileType, Mode, OFlags};
 use std::io;
@@ -41,8 +41,8 @@ pub fn close(path: &Path) {
 /// Closes a directory that holds only Purlin's files, and its entries except those that are
 /// `public`.
 ///
-/// A directory of another user, such as a mount, keeps its mode, because its users may depend on
-/// that. Its closed entries then protect the data.
+/// If another user owns the directory, as with a mount, the directory keeps its mode, because
+/// others may depend on that mode. The data is then protected only by closing the entries.
 pub fn close_with_entries(dir: &Path, public: &[&str]) {
     let Ok(dir) = fs::open(dir, FLAGS, Mode::empty()) else { return };
     // Links are followed only in this user's own directory, because another owner could link to any

@@ -58,8 +58,8 @@ fn hangup_is_ignored_by(process: Pid) -> Option<bool> {
     mask.map(|mask| mask & 1 == 1)
 }
 
-/// The parent, if it reads this process's output and has not started it with `nohup`. It is always
-/// `None` on other systems than Linux.
+/// Returns the parent process if the parent reads this process's standard output, and did not start
+/// this process with `nohup`. Returns `None` on systems other than Linux.
 pub fn reading_parent() -> Option<Pid> {
     let parent = getppid().filter(|_| is_linux())?;
     // An ignored SIGHUP shows that the parent used `nohup` only if the parent does not ignore it
@@ -87,9 +87,9 @@ pub fn reading_parent() -> Option<Pid> {
     is_reader.then_some(parent)
 }
 
-/// Builds the command of a shell that cleans up after this process. When its standard input closes,
-/// it kills the processes whose environment has `variable` set to `value`, and then its own process
-/// group.
+/// Builds the command of a shell that cleans up after this process. The shell waits until its
+/// standard input closes. It then kills the processes whose environment has `variable` set to
+/// `value`, and finally its own process group.
 pub fn watchdog(variable: &str, value: &str) -> Command {
     // `ps` shows arguments too, so the name and the value are passed separately. If they were
     // passed as one `NAME=VALUE` argument, the search would find the shell itself.

@@ -1,4 +1,5 @@
-//! Idempotency keys of HTTP writes, which logs see as producer ids.
+//! Idempotency keys of HTTP writes. A key is hashed into the producer id of the write's batches, so
+//! that the partition's leader recognizes a retry as a duplicate.
 
 use super::{ProducerId, TimestampMs};
 
@@ -7,7 +8,8 @@ use super::{ProducerId, TimestampMs};
 pub const KEY_PRODUCER_MIN: ProducerId = ProducerId(3 << 61);
 
 /// The lowest base sequence of a batch with an idempotency key. Kafka clients count sequences from
-/// 0, so a client whose producer id is in the keys' range is still treated as an ordinary producer.
+/// 0, which is far below this. So the sequence tells an ordinary producer's batch from a key's
+/// batch, even if the producer id is in the keys' range.
 pub const KEY_SEQUENCE_MIN: i32 = 1 << 30;
 
 /// Why a log refuses a new key.
@@ -25,8 +27,8 @@ pub const GROWTH_CONFIG: &str = "purlin.former.partitions";
 /// A topic remembers only this many of its newest growths.
 const GROWTHS_MAX: usize = 32;
 
-/// One addition of partitions to a topic. It is recorded because the first attempt of a repeated
-/// write may have chosen its partition by the former count.
+/// One addition of partitions to a topic. It is recorded so that a retried write can find its
+/// earlier attempt, which may have chosen its partition by the former partition count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Growth {
     /// The topic's partition count before the addition.

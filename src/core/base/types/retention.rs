@@ -27,8 +27,9 @@ impl RetentionTime {
         delay_ms > 0 && delay_ms >= self.ms
     }
 
-    /// Whether an outage of `outage_ms`, during which records age, would take up more than 1% of
-    /// the retention time.
+    /// Whether an outage of `outage_ms` is longer than 1% of the retention time. Records keep
+    /// ageing during an outage, so callers make up for such a long one by pausing or raising the
+    /// retention.
     pub fn is_shortened_by(self, outage_ms: i64) -> bool {
         outage_ms > self.ms / 100
     }

@@ -1,7 +1,8 @@
 //! Finalised feature levels (KIP-584), among them the metadata version.
 //!
-//! Invariant: UpdateFeatures finalises a level only if every registered broker supports it, so that
-//! all may use it. The controller also refuses to lower the metadata version.
+//! Invariant: UpdateFeatures finalises a level only if every registered broker supports it, so
+//! every broker may use a finalised level. The controller also refuses to lower the metadata
+//! version.
 
 use super::command::UpdateFeatures;
 use super::delta::Delta;

@@ -1,7 +1,8 @@
 //! The metadata state is stored as key-value records. This is what all of them share: their
 //! version, their hash, and the form of a change.
 //!
-//! Each part of the state encodes its own records with these, and [`super::record`] joins them.
+//! Each part of the state encodes its own records, and [`super::record`] combines the records of
+//! all parts.
 
 /// The version of every record's value.
 pub(super) const VERSION: u8 = 2;

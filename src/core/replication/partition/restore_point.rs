@@ -10,9 +10,9 @@ use purlin_base::types::point::Snapshot;
 use purlin_base::types::{ClusterId, LeaderEpoch};
 use std::sync::{Arc, Weak};
 
-/// While this exists, no round of compaction begins, so compaction cannot remove a record before
-/// the restore point in favour of a later one with the same key. A partition has one pause at a
-/// time.
+/// While this guard exists, no round of compaction begins. Compaction could otherwise remove a
+/// record that the restore point includes, because the same key was written again after that point.
+/// A partition has one pause at a time.
 #[derive(Debug)]
 pub struct CompactionPause {
     /// The pause lasts until this is dropped.

@@ -4,8 +4,9 @@
 use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The log start of the upstream partition that this one copies. It is not stored, so a copy keeps
-/// all its records until its leader has learnt this offset.
+/// The log start of the upstream partition that this one copies. The offset is kept only in memory,
+/// and begins at 0. So retention deletes none of the copy's records until the copy's leader has
+/// learnt the real offset.
 #[derive(Debug, Default)]
 pub struct UpstreamStart(AtomicI64);
 

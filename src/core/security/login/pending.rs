@@ -1,8 +1,8 @@
 //! Bounds the connections that have not authenticated yet.
 //!
-//! At the limit, the oldest connection of the address that has the most is evicted, which means
-//! that it is told to close. Refusing new connections instead would let one idle peer lock everyone
-//! out.
+//! At the limit, the address with the most unauthenticated connections loses its oldest one. That
+//! connection is *evicted*, which means that it is told to close. Refusing new connections instead
+//! would let one idle peer lock everyone out.
 
 use super::throttle::origin;
 use purlin_base::env::sync::Mutex;

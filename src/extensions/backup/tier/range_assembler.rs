@@ -1,6 +1,7 @@
 //! Finds the *blocks* (objects with record batches) that hold a range of one partition's offsets,
-//! for a restore with `--at`. They come from *heads*, which say what a tiered partition had
-//! uploaded at some time, and from *snapshots*, which were uploaded for restore points.
+//! for a restore with `--at`. The blocks are found through heads and snapshots. A *head* says what
+//! a tiered partition had uploaded at some time. A *snapshot* is a copy of a partition's records
+//! that was uploaded for a restore point.
 
 use super::contents::uploaded;
 use super::extent::{Blocks, Extent, Source};
@@ -12,8 +13,8 @@ use purlin_remote::{Home, Objects};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A range of offsets that is being assembled. Each offset comes from the first head or snapshot
-/// that is added and has it.
+/// A range of offsets that is being assembled. If several heads or snapshots have an offset, the
+/// one that was added first supplies it.
 pub(super) struct RangeAssembler<'a> {
     /// The partition's objects in the bucket from which it is restored.
     source: Source<'a>,
@@ -55,8 +56,8 @@ impl<'a> RangeAssembler<'a> {
         self.pieces.insert(index, piece);
     }
 
-    /// Turns a lost object into a warning. It leaves a gap, which another head or snapshot may
-    /// fill.
+    /// Turns a lost object into a warning. The object's offsets remain a gap, which another head or
+    /// snapshot may fill.
     fn warn_if_lost(
         &self,
         result: Result<(), purlin_remote::Error>,

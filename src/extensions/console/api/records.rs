@@ -1,7 +1,8 @@
 //! The web console's record browser, which reads a page of records from one or several partitions.
 //!
-//! A page is read forward from a position or backward from one. Its two cursors give the position
-//! of each partition before and after it, so paging neither skips nor repeats a record.
+//! A page is read forward from a position or backward from one. The response has two cursors, which
+//! give each partition's offset at the page's start and at its end. The next request continues from
+//! one of them, so paging neither skips nor repeats a record.
 
 mod decode;
 mod merge;
@@ -125,7 +126,8 @@ fn respond(
         cursor.extend(runs.iter().map(|run| (run.partition, position(run))));
         format_cursor(&cursor)
     };
-    // A request for the latest records skips those between its cursor and the page's start.
+    // A request for the latest records gets only the newest page. The records between the request's
+    // `since` cursor and that page's start are counted as skipped.
     let skipped = |run: &PartitionRecords| match seek {
         Seek::Latest(since) => since.get(&run.partition).map_or(0, |at| (run.from - at).max(0)),
         _ => 0,

@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) type TopicsByGroup<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// Copies the configs of the groups that read any topic in `copying`, and returns a report item for
-/// each config that is not copied. `preview` is a mirror that does not exist yet. If it is given,
-/// nothing is changed.
+/// each config that is not copied. With `preview`, this is a dry run for that mirror, which does
+/// not exist yet, and nothing is changed.
 pub(crate) async fn copy(
     task: &Task,
     source: &Source,

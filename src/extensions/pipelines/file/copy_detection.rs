@@ -69,9 +69,9 @@ impl FileTimes {
         {
             return true;
         }
-        // The times do not tell, so only a long shared start counts as a copy: new files share just
-        // a short banner or header. If a short file was copied after all, its lines are merely sent
-        // twice.
+        // The timestamps do not decide it. So the file counts as a copy only if it shares a long
+        // prefix with the original, because a new file shares just a short banner or header. If a
+        // short file was copied after all, its lines are merely sent twice.
         shared_bytes >= FINGERPRINT_BYTES as u64
     }
 }

@@ -1,9 +1,9 @@
 //! Writes the dead letters (bad records that go to the dead-letter topic) of a pipeline whose sink
 //! is not a topic.
 //!
-//! Dead letters are committed before the sink commits its offsets. The process remembers them until
-//! then, so only a crash between the two commits repeats them, and a retry after an outage does
-//! not.
+//! Dead letters are committed before the sink commits its offsets. The process remembers the sent
+//! letters until the sink has committed, so a retry after an outage does not send them again. They
+//! are repeated only after a crash between the two commits.
 
 use super::attempt::Attempt;
 use super::reader::{Offsets, Reader};

@@ -16,9 +16,10 @@ use std::collections::BTreeMap;
 /// The ancestors of the source topics, nearest first.
 pub(super) struct Lineage(BTreeMap<String, Vec<Ancestor>>);
 
-/// An ancestor's partition. As the sink reads the restored topic, its offset for the ancestor is
-/// advanced too, up to `end`. If the same backup is restored again, the sink then does not read
-/// those records a second time.
+/// An ancestor's partition. As the sink reads the restored topic, the sink's offset for the
+/// ancestor is advanced too, up to `end`. A second restore of the same backup creates yet another
+/// topic id with the same ancestor. The sink then resumes from the ancestor's offset, and so does
+/// not read those records again.
 pub(super) struct AncestorPartition {
     partition: Partition,
     /// The sink's stored offset for the ancestor's partition.

@@ -11,8 +11,8 @@ use super::rules::{Position, Proposal, Step, StopReason};
 use purlin_pipelines::{Error, Reply};
 use std::time::Duration;
 
-/// How many races one commit may lose to other writers. It retries at once, because a pause would
-/// favour those writers.
+/// How many races one commit may lose to other writers. After a lost race the commit is retried at
+/// once, because a pause would favour those writers.
 const RACES_MAX: u32 = 50;
 
 /// How many times one commit may fail before the pipeline reports an outage.
@@ -46,7 +46,8 @@ pub(crate) trait CommitTarget: Send {
 /// The result of one attempt to commit.
 pub(crate) enum Attempt {
     Committed,
-    /// Another version was committed since the base was read. It may include this commit.
+    /// Another version was committed since the base was read. That version may include this commit,
+    /// for example from an earlier attempt that is in doubt.
     Raced,
     /// The change does not apply to this base. Nothing was sent.
     Inapplicable,
@@ -61,8 +62,8 @@ pub(crate) enum Attempt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done,
-    /// Another writer has changed the files that the commit relies on. It can no longer take
-    /// effect.
+    /// Another writer has changed the files that the commit relies on. The commit can no longer
+    /// take effect.
     Conflict,
 }
 

@@ -22,8 +22,9 @@ impl OtherPipeline {
         !self.is_readable || !self.position.topics().is_empty()
     }
 
-    /// Whether the pipeline may read a topic outside `topics`. It is false, for example, for the
-    /// position that our own pipeline left behind when it was renamed.
+    /// Whether the pipeline may read a topic outside `topics`. A renamed pipeline leaves a position
+    /// under its old name, which looks like another pipeline's. The result is false for that
+    /// position if it names only topics in `topics`.
     pub(super) fn may_read_other_topics(&self, topics: &[String]) -> bool {
         let mut stored_topics = self.position.topics().into_values().flatten();
         !self.is_readable || stored_topics.any(|topic| !topics.contains(&topic))

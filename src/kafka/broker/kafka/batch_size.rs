@@ -2,8 +2,8 @@
 //!
 //! A large batch is in memory once for a producer, once for a consumer, and once for background
 //! work on the log. With replication, a fourth copy is on its way to a follower, and a fifth comes
-//! from a leader. The limits let those copies fit the memory limit of the node's container, which
-//! is a third larger than the budget.
+//! from a leader. The batch limits are chosen so that all those copies fit into the memory of the
+//! node's container. The container's memory limit is a third larger than the budget.
 
 use super::errors::ProduceFailure;
 use super::{Decoder, oversized_batches};
@@ -58,8 +58,8 @@ impl BatchSizeLimits {
             let max = if is_replicated() { self.replicated } else { self.single };
             let bytes_left = max.checked_sub(bytes).ok_or_else(|| too_large(bytes, max))?;
             // A large declared window is not enough to refuse the batch, because a streaming
-            // compressor declares it before it knows how small the input is. So the batch is
-            // decompressed to see whether it really exceeds the remaining memory.
+            // compressor declares its window before it knows the input's size. So the batch is
+            // decompressed to see whether its records really exceed the remaining memory.
             let exceeds_bytes_left =
                 |_| matches!(scan_records(batch, bytes_left, drop), Err(BatchError::TooLarge(_)));
             if window > bytes_left && Box::pin(decoder.run(exceeds_bytes_left, |_| false)).await {

@@ -29,8 +29,9 @@ pub(crate) struct Broker {
     pub(super) auto_creations: Mutex<BTreeSet<TopicName>>,
     /// The settings for authorisation, such as the super users.
     pub(super) policy: Arc<Policy>,
-    /// An append may block, so the runtime's worker first hands its other tasks to another thread.
-    /// This makes such handovers less frequent.
+    /// An append may block, so the async worker hands its other tasks to another thread before it
+    /// appends. This field predicts whether a request will block many times, and then lets one
+    /// handover cover all of the request's appends.
     pub(super) appends: Handover,
     /// The usage that counts against client quotas.
     pub(super) meters: Arc<Meters>,

@@ -28,8 +28,8 @@ impl ResponseBuilders {
         spawn::in_place(work)
     }
 
-    /// Runs the future `work` to its end. Each poll takes a turn, which is given back while it
-    /// waits.
+    /// Runs the future `work` to its end. Each poll takes a turn, and `work` holds no turn while it
+    /// waits between polls.
     pub(super) async fn drive<T>(&self, kind: &str, mut work: BoxFuture<'_, T>) -> T {
         loop {
             let turn = self.turns.take(kind).await;

@@ -52,7 +52,8 @@ pub fn fetch_row(index: i32, epoch: LeaderEpoch, from: Offset, bytes_max: usize)
     }
 }
 
-/// A fetch without a session that includes uncommitted records. A topic's rows must be adjacent.
+/// Builds a `read_uncommitted` fetch that uses no fetch session. The rows of one topic must be
+/// adjacent in `rows`.
 pub fn fetch_request<'a>(
     rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
     max_wait_ms: i32,
@@ -75,8 +76,9 @@ pub fn fetch_request<'a>(
     FetchRequest { max_wait_ms, min_bytes, max_bytes, topics, ..Default::default() }
 }
 
-/// As [`fetch_request`], for a mirror or a backup. Its tag makes Purlin also return the empty
-/// batches that hold the idempotency keys of HTTP producers.
+/// As [`fetch_request`], for a mirror or a backup. The request carries the tagged field
+/// `COPIER_TAG`, which makes Purlin also return the empty batches that hold the idempotency keys of
+/// HTTP producers.
 pub fn copier_fetch_request<'a>(
     rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
     max_wait_ms: i32,

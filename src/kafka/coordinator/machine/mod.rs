@@ -29,9 +29,9 @@ pub trait Machine: Debug + Send + Sized + 'static {
     /// Applies one entry of the log. Unknown record types are skipped; malformed ones are errors.
     fn replay(&mut self, entry: Entry) -> Result<(), ReplayError>;
 
-    /// Gives the machine the earliest that the current time can be, or `None` if the time is
-    /// unknown. It is called before [`Self::loaded`], which uses that time to compute how old the
-    /// stored timestamps are.
+    /// Gives the machine a lower bound on the wall-clock time, or `None` while this node's clock is
+    /// not trusted. It is called before [`Self::loaded`], which computes the age of stored
+    /// timestamps from that bound. So a clock that runs ahead does not expire anything early.
     fn limit_ages(&mut self, _earliest: Option<TimestampMs>) {}
 
     /// Starts serving, after the whole log was replayed.
@@ -98,8 +98,8 @@ pub struct Access {
     /// Whether the request never writes, so that it is served while the partition cannot commit.
     pub is_read: bool,
     /// Whether a response from a coordinator that has been replaced would do harm. If so, the node
-    /// responds only if it is sure that it was not fenced, or if a committed write proves its
-    /// leadership.
+    /// responds only if it knows that it still leads the shard. Either the request's own records
+    /// were committed, or the node is sure that it was not fenced.
     pub must_be_current: bool,
 }
 

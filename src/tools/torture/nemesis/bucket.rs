@@ -84,7 +84,8 @@ impl BucketFaults {
         format!("{who}: {name} in {percent} % of the requests for {objects} objects")
     }
 
-    /// Ends the bucket fault. Requests that hung take effect now, even those of former leaders.
+    /// Ends the bucket fault. The bucket now executes the requests that hung, even if their sender
+    /// no longer leads the partition.
     pub(super) fn heal(&mut self, test_cluster: &TestCluster, recorder: &Recorder) {
         if let Some(bucket) = &test_cluster.bucket {
             bucket.set_rule(|_| Action::Serve);

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 const OPS_SHOWN: usize = 8;
 /// The most injected faults that are named for one finding.
 const FAULTS_NAMED: usize = 4;
-/// The most lists of records, one for each key sent to or read from, that one entry shows.
+/// The most lists of records that one entry shows. An entry has a list for each key that it sent
+/// to, and for each key that it read from.
 const KEYS_SHOWN: usize = 8;
 /// The most records that are highlighted in one list.
 const MARKS_MAX: usize = 4;

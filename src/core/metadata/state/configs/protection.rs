@@ -15,8 +15,9 @@ use purlin_settings::SingleLayer;
 use purlin_settings::broker::RETAINED_DEFAULTS;
 use purlin_settings::topic::DELETION_PROTECTION;
 
-/// Whether these configs protect the topic. During a restore into the topic they do not, because a
-/// restore sets the log start and the retention, and a failed one may need the topic deleted.
+/// Whether these configs protect the topic. The protection is suspended during a restore into the
+/// topic. A restore sets the log start and the retention, and after a failed restore the topic may
+/// have to be deleted.
 fn is_protected(configs: &ConfigMap) -> bool {
     DELETION_PROTECTION.get(&SingleLayer(Some(configs)))
         && configs.get(RESTORE_CONFIG).is_none_or(String::is_empty)
@@ -48,8 +49,8 @@ pub(super) fn check(
             let topic = state.topic_by_name(name.as_str());
             let is_copy = topic.is_some_and(|topic| state.mirrors().is_mirrored(topic.id));
             // Before the feature `ProtectedCopies`, a mirrored topic takes over its source's
-            // configs even if they destroy records. Of those losses, only that of its remote tier
-            // is refused.
+            // configs even if they destroy records. The only destructive change that is refused
+            // then is one that drops the topic's remote tier.
             let follows_source =
                 is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
             let mut losses = destructive_losses((state, current), (state, next)).into_iter();

@@ -33,8 +33,9 @@ pub enum Trust {
     Incomplete,
     /// Recovery discarded a tail, which may have been durable.
     Suspect,
-    /// Every run of the node since the log was in the ISR has stopped cleanly, the log ended where
-    /// the last run left it, and the metadata knows no later run.
+    /// The node has restarted since the replica was in the ISR, but every stop was clean. The log
+    /// ended where the last clean stop left it, and the metadata knows of no later start of the
+    /// node, so the log is not an old copy.
     Stopped,
 }
 
@@ -84,8 +85,9 @@ impl Inspection {
             return None;
         }
         let count = epochs.len();
-        // Epochs from the leaderless one on are dropped as corrupt, because no batch was written in
-        // them, and no checksum covers a batch's epoch.
+        // No batch was written in the leaderless epoch or a later one, so such an epoch is corrupt,
+        // and is dropped. This corruption can go unnoticed until now, because a batch's checksum
+        // does not cover its leader epoch.
         epochs.retain(|(epoch, _)| *epoch < leader_epoch);
         let incomplete = lost_tail || epochs.len() < count || self.lacks_committed;
         Some(LogReport {

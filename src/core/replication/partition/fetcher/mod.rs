@@ -5,8 +5,8 @@
 //! core a task that sends its requests to the leader.
 //!
 //! Invariants:
-//! - A response is applied only for the leader epoch and the log end of its request, or if
-//!   it continues the log exactly.
+//! - A response is applied only if the partition still has the leader epoch and the log end that
+//!   the request named, or if the response begins exactly at the log's end.
 //! - After a fetch whose result is unknown, a new session begins and lists every partition with its
 //!   position, so none is ever skipped (KIP-227).
 //! - Request sizes, buffered bytes and waits are bounded.

@@ -26,9 +26,10 @@ pub(super) fn head(format: Format) -> Response {
     respond(StatusCode::OK, format.media_type(), "")
 }
 
-/// Builds a JSON array of `next`, whatever its size, and of the further records that the reader has
-/// without waiting, up to `bytes_max` of keys and values. An error after the first record only ends
-/// the array, so the next request meets it again.
+/// Builds a JSON array of records. The first is `next`, which is included whatever its size.
+/// Further records follow while the reader has them without waiting, up to `bytes_max` of keys and
+/// values. If a further record causes an error, the array ends before that record, and the next
+/// request gets the error.
 pub(super) async fn list(
     reader: &mut Reader,
     mut next: Option<ConsumerRecord>,

@@ -6,9 +6,10 @@
 //! for a record in Archiving thus lies at or above the mark. The dead-letter partition's leader
 //! searches from there, and appends only the missing letters.
 //!
-//! To change the destination, the mark is stored as *sealed*, which stops all calls to write
-//! letters that are still on their way. A last search then finds every letter that the old
-//! destination will ever have.
+//! To change the destination, the mark is stored as *sealed*. The dead-letter partition's leader
+//! asks the store for confirmation before each append, so from then on it refuses even the calls
+//! that are already in flight. A last search therefore finds every letter that the old destination
+//! will ever have.
 
 use super::runs::Durability;
 use purlin_base::types::{Offset, PartitionIndex, TopicId};

@@ -1,5 +1,5 @@
-//! Limits a consumer group's subscription by regular expression to the topics that one of the
-//! subscribing members may describe, as Kafka does. A `Viewer` holds that member's rights.
+//! Applies ACLs to a consumer group's regex subscriptions. As in Kafka, a regex matches only the
+//! topics that one of the subscribing members may describe. A `Viewer` holds that member's rights.
 //!
 //! Viewers are not stored. After a failover, the next heartbeats supply them again.
 

@@ -20,8 +20,9 @@ pub(super) async fn response(
     admin: &Admin,
     request: &StopCheckRequest,
 ) -> Result<StopCheckResponse, Error> {
-    // This request is sent only for its error. With Apache Kafka, or for a user without rights, the
-    // check then fails instead of reporting that the quorum is unknown.
+    // The result of this request is not used. The request fails against Apache Kafka, and for a
+    // user without rights, so that the check ends with that error. Otherwise the check would report
+    // that the quorum is unknown.
     admin.rebalancer().status().await?;
     let mut running = admin.describe_cluster().await?.brokers;
     running.retain(|broker| !broker.fenced);

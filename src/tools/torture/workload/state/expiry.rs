@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// A setting of the node that a backup is restored into, so that it applies retention within [`WATCH`].
+/// This setting makes the node that a backup is restored into apply retention within [`WATCH`].
 pub(super) const NODE_SETTING: &str = "log.retention.check.interval.ms=100";
 
 /// The shortest time between a backup and its restore. If that time wrongly counted, records would

@@ -193,7 +193,8 @@ impl Scan {
     }
 }
 
-/// Parses a record. One that no client wrote in this form gets the id 0, which no write has.
+/// Parses a record. A client puts the write id into the first header, and also into the value
+/// unless the record is a tombstone. Any other record gets the id 0, which no write has.
 fn row(offset: i64, record: &Record) -> Row {
     let number = |bytes: Option<&[u8]>| str::from_utf8(bytes?).ok()?.parse::<u64>().ok();
     let id = record.headers.first().and_then(|header| number(header.value.as_deref()));
