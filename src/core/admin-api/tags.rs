@@ -13,10 +13,11 @@ pub const RESTORE_TAG: u32 = 10_001;
 /// ListOffsets: requests each partition's compaction horizon, and carries it in the response. That
 /// is the offset below which compaction may have removed tombstones and transaction markers.
 pub const HORIZON_TAG: u32 = 10_002;
-/// Produce, beside [`RESTORE_TAG`] and without records: an `Attachment`, which asks the leader to
-/// continue from another cluster's objects in the bucket.
+/// Produce, beside [`RESTORE_TAG`] and without records: an `Attachment`. It asks the leader to take
+/// another cluster's objects in the bucket as the older part of the partition's log.
 pub const ATTACH_TAG: u32 = 10_003;
-/// Metadata: a node without a quorum echoes this tag, empty, if the request has it.
+/// Metadata: asks whether the node has lost the metadata quorum. If so, its response has the tag
+/// too, with an empty value.
 pub const NO_QUORUM_TAG: u32 = 10_004;
 /// Fetch: marks the sender as a mirror or a backup, which copies the log. The response then also
 /// includes the empty batches that hold the idempotency keys of HTTP producers.
@@ -79,5 +80,6 @@ pub const RESTORE_POINT_TAG: u32 = 10_502;
 /// DescribeCluster: `purlin mirror`. A stored offset: marks it as copied by a mirror.
 pub const MIRROR_TAG: u32 = 10_600;
 /// A group of OffsetFetch: requests a `lag::Detail`, which each partition of the response carries.
-/// A stored offset: how many offsets were deleted before the group had committed them.
+/// A stored offset: how many offsets were deleted from the log before the group's committed offset
+/// had passed them.
 pub const POSITION_TAG: u32 = 10_700;

@@ -2,10 +2,10 @@
 //! that the build is slow. A *planted bug*, or mutant, is a deliberate defect that can be switched
 //! on to check that the tests detect it.
 //!
-//! Of the workspace's crates, only this crate has debug assertions in the dev profile. Debug
-//! assertions also switch on the standard library's checks of unsafe code, which slow down both the
-//! compiler and the program. The other crates therefore ask this module, and not
-//! `cfg(debug_assertions)`.
+//! Of the workspace's crates, only this crate has debug assertions in the dev profile. The others
+//! go without, because debug assertions also switch on the standard library's checks of unsafe
+//! code, which slow down both the compiler and the program. They must therefore test
+//! `IS_DEVELOPMENT_BUILD` instead of `cfg(debug_assertions)`.
 
 /// Whether this is a development build, as `cargo run` and `cargo test` make.
 pub const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions);

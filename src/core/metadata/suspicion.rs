@@ -1,8 +1,9 @@
 //! Remembers the nodes whose connections have just broken. They are *suspected* of having died.
 //!
 //! Every node sees a killed process's connections close at once, but the controller needs some
-//! milliseconds to fence it and move its partitions. A client that gets the old leader in between
-//! may not ask again for a second, so Metadata requests wait briefly for a suspected node.
+//! milliseconds to fence that node and move its partitions. A client that is told the old leader in
+//! between might not ask again for a second. Metadata requests are therefore held briefly, to give
+//! the controller time to act.
 //!
 //! A suspicion is only a hint, and expires by itself. No safety rule depends on it.
 

@@ -77,8 +77,9 @@ impl Setting {
         self.is_reloadable || self.topic_config().is_some()
     }
 
-    /// Whether another cluster's default for this topic config could delete records that this
-    /// cluster keeps.
+    /// Whether this topic config decides which records are deleted, and carries over to copies of
+    /// the topic. A copy that used its own cluster's default could lose records that the original
+    /// keeps.
     pub fn protects_records(&self) -> bool {
         let mut defaults = self.synonyms.iter().filter_map(|synonym| broker(synonym.name));
         !self.is_local && defaults.any(|setting| setting.safer.is_some())
@@ -92,8 +93,9 @@ impl Setting {
 }
 
 /// Adjusts configs that were merged from topic, broker and cluster values, so that they can all be
-/// set on one topic. It raises the maximum compaction lag to the minimum, because the cleaner obeys
-/// a minimum that exceeds the maximum, but a topic cannot be given such a pair.
+/// set on one topic. The merged `min.compaction.lag.ms` can exceed `max.compaction.lag.ms`, which a
+/// topic's own configs may not. The cleaner obeys the minimum in that case, so the maximum is
+/// raised to match it.
 pub fn reconcile(configs: &mut BTreeMap<String, String>) {
     let source = SingleLayer(Some(configs));
     let maximum = topic::MAX_COMPACTION_LAG_MS;

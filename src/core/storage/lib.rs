@@ -27,9 +27,9 @@
 //!
 //! # Map
 //!
-//! Start with `local`. A folder imports only from those above it, and from `config`, `error`,
-//! `limits` and [`checkpoint`], which has Kafka's small text files. It may still call a method that
-//! a later folder adds to one of its types.
+//! Start with `local`. A folder imports only from the folders above it in the table, and from
+//! `config`, `error`, `limits` and [`checkpoint`], which has Kafka's small text files. A folder
+//! further down may add methods to an imported type, and code in any folder may call those.
 //!
 //! | Folder | Job |
 //! |---|---|
@@ -48,8 +48,9 @@
 //!
 //! # Invariants
 //!
-//! - What `flushed_offset` covers survives a power cut: bytes, file names, epochs. Bytes from the
-//!   recovery point on may be durable only in the node's write-ahead log.
+//! - What `flushed_offset` covers survives a power cut: bytes, file names, epochs. The *recovery
+//!   point* is the offset below which a restart need not verify the log. Flushed bytes from that
+//!   offset on may be durable in the node's write-ahead log, but not yet in their segment.
 //! - Segment files hold whole record batches as they were sent, until compaction rewrites them.
 //!   The leader stamps only the base offset, the leader epoch, the largest timestamp if the
 //!   header's was wrong, and the append time if the topic asks for it.

@@ -16,7 +16,8 @@ fn of_source(snapshot: &Snapshot) -> (KeyBytes, bool) {
 
 /// Whether the cluster's value was set by a user, rather than stored by an upgrade.
 fn is_chosen(configs: &Described) -> bool {
-    // `kept::listed` names the settings whose earlier defaults an upgrade has stored.
+    // When a default changes, an upgrade can store the old default as a config, so that the cluster
+    // behaves as before. `kept::listed` names those configs.
     configs.own.contains_key(SETTING) && !kept::listed(configs).iter().any(|name| name == SETTING)
 }
 
@@ -29,9 +30,10 @@ pub(super) async fn plan(
     warnings: &mut Vec<String>,
 ) -> Result<Option<Change>, Error> {
     let (wanted, was_set) = of_source(snapshot);
-    // If no config in the snapshot set the value, `wanted` may be wrong: an older release did not
-    // record it, even when it backed up a newer cluster. A restore into that same cluster therefore
-    // leaves the setting alone.
+    // If no config in the snapshot set the value, `wanted` may be wrong. Older releases of the
+    // backup tool do not save the key encoding, so their snapshots read as `Native` even if the
+    // cluster used `Confluent`. A restore into that same cluster therefore leaves the setting
+    // alone.
     if wanted == KeyBytes::Unknown || (!was_set && snapshot.cluster == target_cluster) {
         return Ok(None);
     }

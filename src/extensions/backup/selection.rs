@@ -30,8 +30,8 @@ impl TopicFilter {
 
     /// Reduces a snapshot, which is one backup, to the selected topics, with their group offsets
     /// and the schemas. Fails if a pattern matches no topic. With a selection, users, ACLs, quotas
-    /// and the cluster's configs are left out, because the target cluster may have dropped them on
-    /// purpose.
+    /// and the cluster's configs are left out, so that restoring a few topics does not bring back
+    /// any that were deleted from the target cluster on purpose.
     pub(super) async fn narrow(&self, store: &Store, snapshot: &mut Snapshot) -> Result<(), Error> {
         if let Some(pattern) = self.unmatched(snapshot) {
             let cause =

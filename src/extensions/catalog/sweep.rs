@@ -4,8 +4,8 @@
 //! A *snapshot* has the records that were uploaded for a restore point. A *part* is a separate
 //! object with a kept point or a large field of the catalog. The *keeper* is the node that writes
 //! the catalog, and the *grace period* is how long deleted data stays in the bucket. An *orphan* is
-//! a snapshot that only a listing of the bucket finds. The ids of snapshots and parts have the type
-//! `ClusterId`, although they name no cluster.
+//! a snapshot that the sweeper has never seen referenced, and so can find only by listing the
+//! bucket. The ids of snapshots and parts have the type `ClusterId`, although they name no cluster.
 
 use super::service::{CatalogService, current_image};
 use crate::limits::CATALOG_STALE_MS;
@@ -39,8 +39,8 @@ pub(super) struct Sweeper {
     referenced: BTreeSet<ClusterId>,
     /// For each unused id, when it was found unused, and the longest wait in ms before its
     /// deletion. The wait protects a restore or a copy of the bucket that is still reading it. An
-    /// id that only a listing has found waits for the whole grace period, because a lost catalog
-    /// may reference it.
+    /// orphan waits for the whole grace period, because it may belong to a version of the catalog
+    /// that has been lost.
     unused: BTreeMap<ClusterId, (Instant, u64)>,
     /// Whether a failed point or an earlier keeper may have left snapshots that only a listing
     /// finds.
@@ -120,8 +120,8 @@ impl Sweeper {
             }
         });
         let read = concurrently(reads).await.map_err(|error| error.to_string())?;
-        // If a point is unreadable, unused ids wait for the whole grace period. The point may be
-        // intact and reference them, and only its download may have failed.
+        // If a kept point is unreadable, the ids that now look unused wait for the whole grace
+        // period. Perhaps only the download failed, and the stored point still references them.
         let all_readable = read.iter().all(|(_, snapshots)| snapshots.is_some());
         self.snapshots_by_point.extend(
             read.into_iter().map(|(part, snapshots)| (part, snapshots.unwrap_or_default())),

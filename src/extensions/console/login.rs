@@ -119,16 +119,18 @@ fn protocol(endpoint: &Endpoint) -> Option<Protocol> {
     Protocol::ALL.into_iter().find(|protocol| *protocol as i16 == endpoint.security_protocol)
 }
 
-/// The listener whose view of the cluster the console shows. A caller with a login gets a listener
-/// without SASL only if none has SASL, as during a migration; [`Permissions`] still apply then.
+/// The listener whose view of the cluster the console shows. A caller who has logged in gets a SASL
+/// listener. If the node has none, as during a migration to logins, another listener is used, and
+/// the console's own [`Permissions`] checks still apply.
 pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
     let preferred: &[Protocol] = if has_login {
         &[Protocol::SaslSsl, Protocol::SaslPlaintext, Protocol::Plaintext, Protocol::Ssl]
     } else {
         &[Protocol::Plaintext, Protocol::Ssl]
     };
-    // Listeners that advertise a loopback address are chosen last. Such a listener may be meant for
-    // the host of a container, and the other nodes cannot be reached at that address.
+    // Listeners that advertise a loopback address are chosen last. In a container, such a listener
+    // may be meant for clients on the host machine. The console would not reach the other nodes at
+    // the loopback addresses that they advertise.
     let is_loopback = |endpoint: &&Endpoint| {
         endpoint.host == "localhost"
             || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -87,7 +87,8 @@ pub async fn verify(
     Some((TierStatus::Damaged, Some(cause)))
 }
 
-/// The blocks of the current manifest, which an upload may replace and delete while it is read.
+/// Returns the blocks of the current manifest. An upload may replace and delete that manifest
+/// during the read, in which case the read starts again from the new pointer.
 async fn blocks(
     objects: Objects<'_>,
     current: &(dyn Fn() -> Option<Pointer> + Sync),

@@ -1,8 +1,9 @@
 //! Moves a data directory to a new cluster generation, in one atomic step. A generation is the new
 //! identity and metadata that `node recover` gives a cluster.
 //!
-//! The new files are staged as `NAME.next`, with `meta.properties` last. Without that file the
-//! others are ignored; with it, [`finish`] moves everything in place, also after a crash.
+//! The new files are staged as `NAME.next`. Writing `meta.properties.next`, the last of them,
+//! commits the switch. Until it exists, the other staged files are ignored. Once it exists,
+//! [`finish`] moves everything into place, even after a crash.
 
 use super::{JOINING_FILE, Joining, META_PROPERTIES, METADATA_DIR, address};
 use purlin_base::env::disk::Disk;
@@ -67,7 +68,8 @@ pub(crate) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
         disk.rename(&root.join(METADATA_DIR), &root.join(PREVIOUS))?;
         disk.sync_dir(root)?;
     }
-    // The `address` and `barred` files are removed, because they describe the previous cluster.
+    // This removes the node's last registered address, and any ban on starting this directory. Both
+    // apply only to the previous cluster.
     address::forget(disk, root)?;
     for name in [METADATA_DIR, JOINING_FILE, META_PROPERTIES] {
         if disk.exists(&staged(root, name))? {

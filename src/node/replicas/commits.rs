@@ -1,6 +1,9 @@
-//! Records in the metadata how far this node's leaders commit records of older leader epochs
-//! (decision 010). A leader withholds such a commit, that is, does not advance its high watermark
-//! over those records, until the metadata has recorded it.
+//! Proposes a `Commit` to the cluster metadata when a leader on this node is ready to commit
+//! records of an older leader epoch (decision 010).
+//!
+//! That entry replaces Raft's no-op entry: it tells later elections that the newer epoch committed
+//! those records. Until the metadata has the entry, the leader *withholds* the commit, which means
+//! that its high watermark stays below those records.
 
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -37,8 +40,8 @@ impl PendingCommits {
     }
 }
 
-/// Returns the metadata commands that record the commits which leaders wait for, and which `image`
-/// does not have yet.
+/// Returns the metadata commands that store the withheld commits of `partitions`. Commits that
+/// `image` already has are left out.
 pub(crate) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<AdvanceBounds> {
     let advance = |partition: Arc<Partition>| {
         let commit = partition.commits().withheld_commit()?;

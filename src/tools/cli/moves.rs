@@ -51,8 +51,9 @@ pub(super) struct CopyProgress {
 type Sizes = BTreeMap<NodeId, BTreeMap<TopicPartition, ReplicaUsage>>;
 
 impl CopyProgress {
-    /// Measures one move. Returns `None` unless every new replica's node, and a node with an old
-    /// replica, have reported their sizes.
+    /// Measures one move. `adding` lists the nodes that get a new replica. Returns `None` unless
+    /// all of them have reported their sizes, and so has at least one node with an existing
+    /// replica.
     fn of(topic_partition: &TopicPartition, adding: &[NodeId], sizes: &Sizes) -> Option<Self> {
         let bytes = |usage: &ReplicaUsage| u64::try_from(usage.bytes).unwrap_or(0);
         let sources = sizes.iter().filter(|(node, _)| !adding.contains(node));

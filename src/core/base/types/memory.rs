@@ -1,8 +1,8 @@
 //! A node's memory budget, and its division among the pools.
 //!
 //! The shares add up to 63/64. The rest is for replication, the quorum, partitions and connections.
-//! That sum leaves out `HTTP_BODIES` and `HTTP_RESPONSES`. A node that opens the HTTP port adds
-//! these two pools, so every share shrinks a little.
+//! That sum leaves out `HTTP_BODIES` and `HTTP_RESPONSES`. A node that opens the HTTP port makes
+//! room for these two pools by dividing its budget into 70 parts instead of 64.
 
 /// The smallest budget.
 pub const BYTES_MIN: u64 = 128 * MIB;

@@ -78,8 +78,8 @@ impl Pauses {
     }
 
     /// Adds a pause for partitions that end at `ends`. Time that is covered already is left out, so
-    /// the call can be repeated. The ends of earlier pauses are lowered to `ends`, because new
-    /// records will get the higher offsets.
+    /// the call can be repeated. An earlier pause that reaches beyond `ends` is cut back to `ends`,
+    /// so that it does not cover the new records that will be written there.
     pub fn push(&mut self, time: Range<TimestampMs>, ends: Vec<Offset>) {
         for (end, limit) in self.0.iter_mut().flat_map(|pause| pause.ends.iter_mut().zip(&ends)) {
             *end = (*end).min(*limit);
@@ -127,8 +127,8 @@ pub struct PartitionPauses(Vec<(Range<TimestampMs>, Offset)>);
 impl PartitionPauses {
     /// The time from which retention counts for a segment that begins at `first` and whose latest
     /// timestamp is `newest`. Each pause that covers `first` moves that time later by its length,
-    /// but not beyond the pause's end. So a segment with records from after a pause is not kept
-    /// longer for it.
+    /// but not beyond the pause's end. A pause therefore has no effect on a segment whose latest
+    /// timestamp is after the pause's end.
     pub fn aged_from(&self, first: Offset, newest: TimestampMs) -> TimestampMs {
         self.0.iter().filter(|(_, end)| first < *end).fold(newest, |time, (pause, _)| {
             let later = TimestampMs(time.0.saturating_add(pause.end.since(pause.start).0));

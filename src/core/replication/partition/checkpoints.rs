@@ -57,8 +57,9 @@ impl Checkpoints<'_> {
         Some(Checkpoint { flushed, high_watermark, log_start, compacted })
     }
 
-    /// Notes that the checkpoint files now record only `flushed`, which is less than
-    /// [`Self::checkpoint`] returned. No other checkpoint may have begun since.
+    /// Notes that the node wrote the recovery point `flushed` to its checkpoint files, instead of
+    /// the higher one that [`Self::checkpoint`] returned. No other checkpoint may have begun since
+    /// that call.
     pub fn checkpointed_at(&self, flushed: Offset) {
         self.0.lock().stored_recovery_point.note_checkpoint(flushed);
     }

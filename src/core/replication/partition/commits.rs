@@ -1,9 +1,10 @@
-//! The advances of the high watermark that the cluster metadata has to record as a `Commit`,
-//! because no log would show them in a later election.
+//! Finds the advances of the high watermark that the cluster metadata has to store as a `Commit`.
+//! An election compares the leader epochs in the replicas' logs, and these advances leave no trace
+//! there.
 //!
 //! There are two such cases. First, a leader commits records of an older leader epoch. Unlike a
 //! Raft leader, it appends no no-op entry, so no log shows that its own epoch committed them.
-//! Second, a leader deletes every committed record.
+//! Second, a leader deletes every committed record, so that its log no longer shows their epoch.
 
 use super::{Inner, Partition};
 use purlin_base::types::Offset;
@@ -23,7 +24,7 @@ impl Partition {
 
 impl Commits<'_> {
     /// Sets the facts that decide how far this replica's log can be trusted in an election. Must be
-    /// called before [`Partition::assign`]. `records_commits` says that the node proposes each
+    /// called before [`Partition::assign`]. `records_commits` is true if the node proposes each
     /// [`Self::withheld_commit`] to the metadata. `missed_election` says that a leader was elected
     /// at the risk of losing records while this replica was absent.
     pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {

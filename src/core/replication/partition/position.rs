@@ -18,7 +18,8 @@ pub struct FetchPosition {
     pub flushed: Offset,
     /// Its log start offset.
     pub log_start: Offset,
-    /// The high watermark that it knows; [`Offset::NONE`] to make an idle leader respond.
+    /// The high watermark that the follower knows. It sends [`Offset::NONE`] instead to get a
+    /// response even if the leader has nothing new.
     pub high_watermark: Offset,
 }
 

@@ -1,9 +1,9 @@
 //! Retained replicas: those that stay among the eligible leader replicas (the ELR, KIP-966) after a
 //! controlled shutdown, although the ISR has its minimum size.
 //!
-//! While nothing is written they have every record, so they can lead after a stop of the whole
-//! cluster. A leader that must commit without them first has the controller release them, which
-//! removes them from the ELR.
+//! As long as nothing is written, a retained replica has every record, so it can lead after a stop
+//! of the whole cluster. Before a leader commits a record that such a replica lacks, it asks the
+//! controller to *release* the retained replicas, which removes them from the ELR.
 //!
 //! Invariant: the high watermark passes no record that a member of the ELR lacks.
 
@@ -44,9 +44,10 @@ pub(super) fn release_if_blocking(
     if behind().next().is_none() || Mutant::RetainedNeverReleased.is_active() {
         return;
     }
-    // The release is delayed if the ISR is a minority of the replicas, because the shutdowns may be
-    // about to end the metadata quorum too. Writes would then stop anyway, and the released
-    // replicas could not elect one of themselves when they return without this leader.
+    // The release is delayed if the ISR is a minority of the replicas. So many nodes are then
+    // shutting down that the metadata quorum may be lost next, which stops writes anyway. A release
+    // would gain nothing, and if the released replicas returned without this leader, none of them
+    // would be eligible to lead.
     let is_minority = 2 * leader.isr().len() < leader.replica_count()
         && !Mutant::RetainedReleasedEarly.is_active();
     let since_ms = leader.isr.retained_since_ms.or(tick_ms);

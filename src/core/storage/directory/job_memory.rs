@@ -22,7 +22,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Queueing {
     Wait,
-    /// The job does not wait, because it already holds batches and could be waiting for itself.
+    /// The job fails at once. It already holds batches, so the memory that it would wait for could
+    /// be its own.
     Never,
 }
 
@@ -30,7 +31,8 @@ pub enum Queueing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryExhausted;
 
-/// The budget that a node's logs share. A batch that exceeds it is loaded alone.
+/// The budget that a node's logs share. A batch that is larger than the budget reserves all of it,
+/// so no other large batch is loaded at the same time.
 #[derive(Debug, Clone)]
 pub struct JobMemory(Budget);
 

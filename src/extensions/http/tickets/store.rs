@@ -1,6 +1,6 @@
-//! The unused tickets that one node has issued. A ticket is a login for one HTTP read, which fits
-//! in a URL. Its *grant* is the serialized description of the caller's login and of the read that
-//! the ticket allows.
+//! The unused tickets that one node has issued. A ticket is a credential that fits in a URL and
+//! allows one HTTP read. Its *grant* is the serialized description of the caller's login and of the
+//! read that the ticket allows.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);
 
-/// The memory for the tickets of all users. One user may have half of what the others leave.
+/// The memory for the tickets of all users. One user's tickets may take up to half of the part that
+/// other users' tickets do not occupy.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The approximate memory that a ticket takes beside its grant.

@@ -1,5 +1,6 @@
-//! Makes a pipeline's sink refuse a deletion that could remove a newer row, which came through
-//! another partition under another spelling of the same key. The module does no I/O.
+//! Makes a pipeline's sink refuse a deletion that could remove a newer row. That can happen if one
+//! key has two texts (*spellings*), whose records are in different partitions and so have no order.
+//! The module does no I/O.
 //!
 //! The `numeric` keys 1.0 and 1.00 are equal, but their texts hash to different partitions. A
 //! column with a fixed scale stores both alike, so a stored row does not show which spelling wrote
@@ -34,7 +35,8 @@ struct Number {
 }
 
 impl Scales {
-    /// `columns` has the name and the scale of each key column that normalises numbers.
+    /// Reads the spelling of the numbers in the record's key. `columns` has the name and the scale
+    /// of each key column that stores all numbers at one fixed scale.
     pub fn of<'a>(record: &Record, columns: impl Iterator<Item = (&'a str, i32)>) -> Self {
         let mut columns = columns.peekable();
         let may_be_overtaken = record.has_other_partitions && columns.peek().is_some();
@@ -51,8 +53,8 @@ impl Scales {
             };
             let (whole, fraction) = text.split_once('.').unwrap_or((&*text, ""));
             let mut digits = whole.trim_start_matches('-').bytes().chain(fraction.bytes());
-            // The marks' keys include the column's scale. When the user changes that scale together
-            // with the source's, the old marks thus no longer apply.
+            // The marks' keys include the scale of the sink's column. If the user changes the scale
+            // in both the source and the sink, the sink thus starts with new marks.
             let column = crc32c::crc32c(name.as_bytes());
             digits.all(|byte| byte.is_ascii_digit()).then(|| Number {
                 column: name.to_owned(),

@@ -63,7 +63,8 @@ impl<'a> StandIns<'a> {
         list.map_or(Self::Unknown, Self::Listed)
     }
 
-    /// Returns the stand-ins of an event that Debezium has flattened.
+    /// Returns the stand-ins of an event that Debezium has flattened, that is, reduced to its row.
+    /// Unlike a plain row, such an event counts as `Unlisted` if it has no list in a header.
     pub fn of_flattened(record: &'a Record) -> Self {
         match Self::of_row(record) {
             Self::Unknown => Self::Unlisted,

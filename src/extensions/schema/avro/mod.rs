@@ -1,8 +1,9 @@
 //! Avro schemas and data.
 //!
-//! This module follows Avro's Java library in the text that the registry stores, in defaults and in
-//! compatibility. The crate `apache-avro` is not used, because it differs in all three, and does
-//! not limit how many values one payload decodes to.
+//! This module matches Avro's Java library in three things: the schema text that the registry
+//! stores, the handling of field defaults, and the compatibility rules. The crate `apache-avro` is
+//! not used, because it differs in all three, and does not limit how many values one payload
+//! decodes to.
 
 mod decode;
 mod encode;

@@ -58,8 +58,9 @@ impl RiskTracker {
         self.longest_delay = self.longest_delay.max(anomalies.longest_delay);
     }
 
-    /// Takes the running `total` of records that expired under this leader, and returns the count
-    /// over all leaders, which the caller stores in the share coordinator.
+    /// Updates the count of unfinished records that were deleted. `total` is how many this leader
+    /// has lost so far. The result also includes the losses of earlier leaders, and the caller
+    /// stores it in the share coordinator.
     pub(super) fn record_expired(&mut self, total: u64, now: TimestampMs) -> ExpiredCount {
         let new = total - std::mem::replace(&mut self.expired_counted, total);
         if new > 0 {

@@ -25,7 +25,7 @@ pub struct Pools {
     pub(super) request_admission: RequestAdmission,
     /// The memory for responses on their way out.
     pub(super) responses: Responses,
-    /// Limits the threads that build responses which grow with the stored state.
+    /// Limits the threads that build potentially large responses, such as a list of all groups.
     pub(super) builders: ResponseBuilders,
     /// The most topics, partitions and other small items that one request may name.
     pub(super) items_max: usize,
@@ -84,8 +84,9 @@ impl Pools {
         self.evictions.load(Ordering::Relaxed)
     }
 
-    /// Resolves once requests wait for memory that nobody gives back. With `is_oversize`, a stalled
-    /// wait for the single permit of oversized requests counts too.
+    /// Resolves once requests have waited for memory for `FRAME_STEP_MS_MAX` and none of them has
+    /// got any. Oversized requests also queue for a single permit. With `is_oversize`, a stall of
+    /// that queue counts too.
     pub(super) async fn wait_for_request_stall(&self, is_oversize: bool) {
         self.request_admission.wait_for_stall(&self.requests, is_oversize).await;
     }

@@ -6,8 +6,9 @@ pub const ID_BYTES_MAX: usize = 1024;
 /// The most partitions in one transaction. Each state record lists all of them.
 pub(crate) const PARTITIONS_MAX: usize = 10_000;
 
-/// Estimated memory of one coordinator shard at which new transactional ids are rejected: about
-/// 200,000 idle ids. Existing ids may add partitions up to twice this.
+/// A shard, the coordinator of one partition of the transaction log, rejects new transactional ids
+/// once its estimated memory reaches this size (about 200,000 idle ids). Existing ids may add
+/// partitions to their transactions until the shard uses twice as much.
 pub(crate) const SHARD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Milliseconds that a marker waits for replication before it is written again.

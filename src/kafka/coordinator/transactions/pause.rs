@@ -1,10 +1,12 @@
 //! Holds back transaction commits while a restore point (a consistent backup of the cluster) reads
 //! its offsets (decision 082).
 //!
-//! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards had a
-//! commit marker in only some of its partitions at any time since the pause returned, unless it
-//! writes to a topic that the restore point leaves out (a `lagging` topic). A *shard* is the
-//! coordinator of one partition of the transaction log.
+//! A *shard* is the coordinator of one partition of the transaction log. A *lagging* topic is one
+//! that the restore point leaves out. A transaction is *half committed* while only some of its
+//! partitions have its commit marker.
+//!
+//! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards has been
+//! half committed since `pause` returned. Transactions that write to a lagging topic are exempt.
 
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
 use crate::runtime::Runtime;

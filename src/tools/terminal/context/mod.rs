@@ -133,9 +133,9 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
     args.output.done(&row(store, name, is_current), &text)
 }
 
-/// Fails if an environment variable would put a login or client settings that may belong to another
-/// cluster into the new context `name`, whose brokers are at `address`. Otherwise it warns of each
-/// variable that the context takes settings from.
+/// Checks the environment variables from which the new context `name` would take a login or client
+/// settings. Fails if one of them may be meant for another cluster than the one at `address`, and
+/// otherwise warns of each.
 fn check_variables(name: &str, address: &str, unmerged: &UnmergedSettings) -> Result<(), Failure> {
     let is_other = |list: &str| !select::overlap(list, address);
     let shell_is_other = std::env::var("PURLIN_BOOTSTRAP").ok().map(|list| is_other(&list));

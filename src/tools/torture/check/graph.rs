@@ -33,8 +33,9 @@ impl Graph {
     }
 }
 
-/// Returns one short cycle from each strongly connected component. Nodes from `count` on stand for
-/// points in time, not for operations.
+/// Returns one short cycle from each strongly connected component. The nodes below `count` are the
+/// operations. Any further nodes are points in time, through which the caller links an operation to
+/// those that began after it had ended.
 pub(super) fn short_cycles(graph: &Graph, count: usize) -> Vec<Vec<usize>> {
     let components = cyclic_components(graph);
     components.iter().map(|component| cycle_of(graph, component, count)).collect()

@@ -37,9 +37,9 @@ impl IsolatedMinority {
         let (first, _) = testbed.targets(FaultKind::PartitionOne).await;
         let mut nodes: Vec<usize> = first.into_iter().take(1).collect();
         majority.retain(|node| !nodes.contains(node));
-        // The rest of the minority is drawn from the learners, unless all nodes vote. The quorum
-        // may have only three voters, and a minority of the nodes that included two of them would
-        // then keep it.
+        // The rest of the minority is drawn from the Raft learners, unless all nodes are voters.
+        // The isolated side must lose the metadata quorum, but in a cluster with only three voters,
+        // a minority of the nodes could include two of them and so keep the quorum.
         let voters = testbed.voters().await;
         let mut learners = majority.clone();
         learners.retain(|node| !voters.is_empty() && !voters.contains(node));

@@ -32,7 +32,8 @@ impl Health {
         Self { world, tools, name, last_findings: BTreeSet::new() }
     }
 
-    /// Returns how many voters may fail, or why the cluster is not healthy.
+    /// Runs the command and adds its new findings to the history. Returns how many voters may fail
+    /// before the metadata quorum is lost, or why the cluster is not healthy.
     pub(super) async fn query(&mut self) -> Result<u64, String> {
         let words = ["cluster", "health", "-o", "json"];
         let command_output = self.tools.run_on_cluster(self.name, &words, None).await;

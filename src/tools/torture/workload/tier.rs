@@ -32,8 +32,8 @@ pub(crate) struct Tiering {
     sweep_interval_ms: u64,
     /// How long the objects of deleted data stay in the bucket.
     grace_ms: u64,
-    /// Whether the workload `state` enables tiering on its topic with unlimited retention only
-    /// after that topic has records.
+    /// The workload named `state` has a topic with unlimited retention. If this is set, it enables
+    /// tiering on that topic only after the topic has records.
     pub(super) is_enabled_late: bool,
 }
 

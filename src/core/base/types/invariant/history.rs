@@ -27,8 +27,8 @@ impl EpochLeaders {
 pub struct ProducerLog(BTreeMap<ProducerId, i64>);
 
 impl ProducerLog {
-    /// Notes the next batch of a producer. `number` counts what the producer sent, from any start,
-    /// and never wraps.
+    /// Notes the next batch of a producer. `number` is the batch's position in the producer's send
+    /// order. It may start at any value and, unlike Kafka's sequence numbers, never wraps.
     ///
     /// # Errors
     /// The violation, when the batch is there already, or a later one precedes it.

@@ -18,8 +18,8 @@ pub struct Rebalancing {
     /// Whether a node's joining the cluster starts a rebalance by default. See
     /// [`super::super::migration`].
     pub(in crate::state) auto_by_default: bool,
-    /// The nodes over which the replicas were last balanced. Any other usable node calls for a
-    /// rebalance.
+    /// The nodes over which the replicas were last balanced. A usable node that is not in this set
+    /// is new, so a rebalance is needed to give it replicas.
     pub(super) nodes: BTreeSet<NodeId>,
     pub(super) run: Run,
 }
@@ -84,7 +84,7 @@ pub struct Disk {
     pub log_bytes: u64,
     /// The usage above which the disk becomes `crowded`.
     pub(super) threshold_percent: u64,
-    /// Whether replicas are moved away while `crowded` is set.
+    /// Whether self-healing moves replicas off this disk while `crowded` is set.
     pub(super) sheds: bool,
     /// Whether the usage has passed the threshold, and has not fallen to
     /// [`Self::low_watermark_bytes`] since.

@@ -30,7 +30,8 @@ pub(super) async fn bad_records(
     }
     keys::compare(client, decoder, &mut changes, sample).await?;
     for (index, table) in decoder.tables.iter().enumerate() {
-        // `admit` tracks the table's truncations in `marks`, and says whether a change is applied.
+        // `state::admit` decides whether the sink would apply a change, given the table's earlier
+        // truncations, which it tracks in `marks`.
         let mut marks = Truncations::default();
         let mut admitted = Vec::new();
         for change in changes.iter().filter(|change| change.table == index) {

@@ -1,8 +1,8 @@
 //! Lets the PostgreSQL sink compare the records' Kafka keys with the primary keys of their rows. A
 //! tombstone has only the Kafka key, so it deletes the right row only if the two agree.
 //!
-//! Equal keys may have different text (*spellings*), as `01` and `1` do. So the server compares
-//! those whose text differs.
+//! Equal keys may have different text (*spellings*), as `01` and `1` do. Only PostgreSQL can tell
+//! whether two spellings are equal in the column's type, so the sink sends it such keys to compare.
 
 use super::changes::{Action, Cell, Change, Decoder};
 use super::is_data_error;
@@ -78,10 +78,11 @@ pub(super) async fn compare<'a>(
     Ok(())
 }
 
-/// Joins two lists of rows on the server. For each row of the first list (`a`), returns its
-/// change's index with that of the first row of the second (`b`) that meets the SQL `condition`.
-/// The condition can use the columns `key` and `place`, the row's ordinal. The result is empty if a
-/// key is invalid for its column's type, because its tombstone is then a bad record anyway.
+/// Joins the two lists in `sides`, which the SQL `condition` calls `a` and `b`, on the server. Each
+/// row of `a` is paired with the earliest matching row of `b`, and the pairs are returned as
+/// indexes of changes. The condition can use the columns `key` and `place`, the row's ordinal. A
+/// key that is invalid for its column's type makes the result empty instead of an error, because a
+/// tombstone with that key is rejected as a bad record anyway.
 async fn join(
     client: &Client,
     table: &Table,

@@ -22,8 +22,8 @@ pub(super) struct PartitionWriters {
     partition: u32,
     /// The transaction that made the partition's first published change.
     first: u32,
-    /// The oldest transactions that have changed the table and committed after the first, oldest
-    /// first.
+    /// The transactions that have changed the table and committed after `first`, sorted by id. Only
+    /// those with the oldest ids are kept.
     later: Vec<u32>,
     /// The digest of the row of the first change, if that was an insert.
     first_row: Option<Digest>,
@@ -58,8 +58,9 @@ impl PartitionWriters {
         self.later.first().copied().filter(|xid| precedes(*xid, self.first)).unwrap_or(self.first)
     }
 
-    /// Returns a transaction that must have begun after the first writer had ended, because no
-    /// server runs `PARTITION_WRITERS_MAX` transactions at once.
+    /// Returns a transaction that began after the transaction `first` had ended, or `None` if
+    /// `later` is too short to tell. It is the `PARTITION_WRITERS_MAX`th of `later`, on the
+    /// assumption that fewer transactions than that write to the table at once.
     pub(super) fn successor(&self) -> Option<u32> {
         self.later.get(PARTITION_WRITERS_MAX - 1).copied()
     }

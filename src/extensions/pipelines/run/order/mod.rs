@@ -11,14 +11,15 @@
 //! partition 1           | a4 a5     a4 waits for the recorded ends, and then for a3
 //! ```
 //!
-//! The topic is read in *windows*, by limits on the sink's reader:
+//! The topic is read in *windows*. A window is a range of offsets in each partition, and the sink's
+//! reader is stopped at the end of each range.
 //! - No window crosses the ends that the cluster has recorded for an addition of partitions
 //!   (`partition_additions`).
-//! - While keys are found outside the partitions that they hash to, and for a while after an
-//!   addition, each window is scanned first (`scan`). Records of moved keys then wait for earlier
-//!   ones (`moves`, `gates`).
-//! - Otherwise the window has no end, and the first displaced record closes it before it is
-//!   applied.
+//! - While displaced records keep appearing, and for a while after partitions are added, each
+//!   window's keys are scanned before its records are delivered (`scan`). A record then waits for
+//!   the earlier records of its key in other partitions (`moves`, `gates`).
+//! - Otherwise the window has no end. The first displaced record closes the window, and is not
+//!   applied until it has been scanned and read again.
 //!
 //! Nothing is stored. Everything follows from the log and the sink's offsets, so restarts change
 //! nothing, and instances that share a topic wait for each other's stored offsets.

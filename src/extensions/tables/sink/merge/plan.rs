@@ -13,12 +13,12 @@ const MIB: u64 = 1 << 20;
 const CLASSES: [u64; 3] = [MIB, 10 * MIB, 64 * MIB];
 /// A class is merged once it has this many files.
 const FILES_MIN: usize = 10;
-/// The most input files of one merge. A commit also takes no further merge once it has this many
-/// inputs, or [`FILE_BYTES`] bytes of them.
+/// The most input files of one merge. `plan` also stops adding merges to a commit once their inputs
+/// together reach this number of files, or [`FILE_BYTES`] bytes.
 const FILES_MAX: usize = 100;
 
-/// A data file that may be merged or rewritten. If the table has deleted some of its rows, this
-/// sink must be able to tell which.
+/// A data file that may be merged or rewritten. A file with deleted rows is a candidate only if
+/// this sink can tell which rows those are.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate {
     /// The same number for files that may be merged with each other. `None` for another writer's

@@ -1,8 +1,9 @@
 //! An in-memory index from the hash of each key to its rows in an Iceberg table's files. Upserts
 //! use it to find the rows that they replace.
 //!
-//! The index follows the table's list of files, whichever writer has changed that list. An entry
-//! whose row is deleted, or whose file is gone, stays until enough of them make a sweep worthwhile.
+//! The index follows the table's list of files, whichever writer has changed that list. An entry is
+//! *dead* if its row is deleted or its file is gone. Lookups skip dead entries, and `follow`
+//! removes them once they exceed an eighth of the live rows.
 
 use crate::files::{Key, NameMapping};
 use crate::iceberg::{LiveFile, Table};
@@ -199,8 +200,8 @@ async fn with_deletes(
         }
         old => {
             let deleted = deleted_rows(store, item).await?;
-            // If a rollback has brought deleted rows back, they may have no entries, so the old
-            // number is dropped.
+            // A rollback of the table can bring deleted rows back, and the index may have no
+            // entries for them. The old number is then dropped, so that the file is scanned again.
             let old = old.filter(|(_, old)| {
                 old.deleted.iter().all(|position| deleted.binary_search(position).is_ok())
             });

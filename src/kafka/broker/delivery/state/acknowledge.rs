@@ -1,5 +1,6 @@
-//! Applies a share group member's acknowledgements to a share-partition's state. Either all that
-//! one request has for the partition apply, or none. The *store* is the share coordinator.
+//! Applies a share group member's acknowledgements to a share-partition's state. A request's
+//! acknowledgements for one partition are applied all together, or not at all. The *store* is the
+//! share coordinator.
 //!
 //! A *run* is a range of consecutive records with the same state. An `Owner` is the holder of a
 //! lock, which reserves acquired records for one member for a limited time.
@@ -63,10 +64,10 @@ impl SharePartition {
                 AckKind::Renew => {
                     let until_ms = now_ms.saturating_add(policy.lock_ms);
                     run.state = State::Acquired(Lock { until_ms, ..lock });
-                    // A new leader restarts a stored lock when it loads it. If it had done so
-                    // before this renewal, the lock would end earlier than the member expects. So
-                    // the response waits for a write to the store, which fails if a new leader has
-                    // taken over.
+                    // A new leader restarts the timeout of each lock that it loads from the store.
+                    // If another node has taken over already, it knows nothing of this renewal, so
+                    // its lock would expire earlier than the member expects. So the response waits
+                    // for a write to the store, which fails in that case.
                     needs_write |= run.stores_lock();
                     return;
                 }

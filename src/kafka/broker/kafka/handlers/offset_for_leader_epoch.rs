@@ -80,9 +80,9 @@ async fn look_up(
         requested.leader_epoch,
     ) {
         // This topic is a mirror, and inherited the epoch from the upstream topic that it copies.
-        // The epoch has no fixed end until the cut-over, when mirroring stops. So the request is
-        // refused if the client knows a newer leader epoch than this node, whose answer may then be
-        // out of date.
+        // `end` is `i64::MAX` until the cut-over, when mirroring stops and the epoch gets a fixed
+        // end. If the client knows a newer leader epoch than this node does, this node may have
+        // missed the cut-over, so it refuses the request.
         let is_behind = image
             .partition(partition.topic_partition())
             .is_some_and(|state| state.leader_epoch < requested.current_leader_epoch);
@@ -103,8 +103,8 @@ async fn look_up(
         return Ok(end.map_err(|error| errors::partition_code(&error))?.unwrap_or(still_open));
     }
     if broker.context.metadata.may_be_fenced() {
-        // Another node may lead by now and have more records, which the client would take for
-        // truncated.
+        // Another node may lead by now and have more records. From this node's lower end offset, a
+        // client that has read those records would conclude that they were truncated.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let local = partition

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
-/// The most group members that are tracked. A member that has left stays until its group is found
-/// empty.
+/// The most group members that are tracked. A member that has left its group is still tracked until
+/// that group is found empty.
 const MEMBERS_MAX: usize = 10_000;
 
 /// A member of one of the application's groups.
@@ -176,7 +176,8 @@ impl FaultTracker {
         self.0.borrow().lost_responses.keys().cloned().collect()
     }
 
-    /// Waits for a group outside `known` that has, or had, a member with an assignment.
+    /// Waits until the first node fault has been announced and a tracked member belongs to a group
+    /// outside `known`. Returns that group.
     pub(super) async fn wait_for_new_group(&self, known: &BTreeSet<String>) -> String {
         let mut new_group = None;
         self.wait_until(|counts| {

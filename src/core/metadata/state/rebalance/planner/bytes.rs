@@ -71,8 +71,10 @@ impl WorkingLayout<'_> {
     fn best_exchange(&self, heavy: NodeId, light: NodeId) -> Option<Exchange> {
         let gap = self.weight(heavy) - self.weight(light);
         let size = |item: usize| self.items[item].bytes;
-        // Two replicas may be exchanged if they are in the same group. Each is in its topic's
-        // group, and also in the group `None` if moving it keeps its topic evenly spread.
+        // An exchange must keep each topic evenly spread over the nodes. So two replicas may be
+        // exchanged only if they share a group. The group `Some(topic)` has the replicas of one
+        // topic, whose exchange changes no count. The group `None` has the replicas, of any topic,
+        // whose move alone keeps their topic evenly spread.
         let groups = |item: usize, from, to| {
             let topic = self.items[item].topic;
             [Some(topic)]

@@ -4,8 +4,8 @@
 //! An appended batch stays in memory in two places: in the *write stage* until it is written to its
 //! segment file, and in the *tail cache*, which serves recent batches to readers.
 //!
-//! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the
-//! rest of the buffer too.
+//! Invariant: a stored part keeps the whole buffer in memory, so the rest of the buffer also counts
+//! against the tail cache's memory budget.
 
 use bytes::{Buf as _, Bytes};
 use purlin_base::protocol::messages::produce::TopicProduceData;
@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 /// A smaller batch is copied out of its request, which costs less than sharing it.
 const PRODUCE_PART_BYTES_MIN: usize = 8 * 1024;
-/// A batch is also copied if its request is this many times larger, because it would keep the whole
-/// request in memory while it is in the write stage.
+/// A batch is also copied if its request is over this many times its size. As a part, the batch
+/// would keep the whole request in memory for as long as the write stage holds the batch.
 const PRODUCE_PARTS_MAX: usize = 50;
 /// In a request larger than this, only a batch that makes up at least half of it becomes a part.
 /// This bounds the memory that a smaller part can keep alive.
@@ -32,7 +32,8 @@ pub(super) struct Parts {
     part_bytes_min: usize,
     /// The bytes of the buffer that belong to no stored part. The tail cache is charged for them.
     unstored_bytes: usize,
-    /// Any partition that has stored a part, through which the tail cache is charged on drop.
+    /// One of the partitions that have stored a part. `Drop` uses its log to reach the tail cache's
+    /// budget, which all logs share, and adds `unstored_bytes` to it.
     holder: Option<Arc<Partition>>,
 }
 
