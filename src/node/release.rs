@@ -8,5 +8,6 @@ pub(crate) fn commit() -> Option<&'static str> {
     Some(env!("BUILD_COMMIT")).filter(|commit| !commit.is_empty())
 }
 
-/// The only older release that can run the previous metadata version.
+/// The one older release that can run in a cluster with this build, at the previous metadata
+/// version.
 pub(crate) const PREVIOUS_RELEASE: &str = "0.1.4";

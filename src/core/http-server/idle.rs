@@ -1,7 +1,7 @@
-//! Tracks how long a connection has been idle. Only responses and the start of a protected request
-//! count as activity. Otherwise a client could hold a connection by sending slowly. A request is
-//! *protected* if its connection must not be closed to make room for a new one, which
-//! `Handler::protects_requests` decides.
+//! Tracks how long a connection has been idle. A request is *protected* if its connection must not
+//! be closed to make room for a new connection, which `Handler::protects_requests` decides. Only
+//! responses and the start of a protected request count as activity. If received bytes counted too,
+//! a client could hold a connection by sending slowly.
 
 use super::half_close::HalfClose;
 use super::responses::ChargedPool;
@@ -21,7 +21,8 @@ pub(super) struct Activity {
     last_active: Mutex<Instant>,
     /// Counts the protected requests in progress: each holds a clone until its response ends.
     requests: Arc<()>,
-    /// Decides whether hyper may see yet that the client has closed its sending side.
+    /// Hides from hyper that the client has closed its sending side, if the request should still be
+    /// served. hyper would otherwise drop the request.
     half_close: HalfClose,
     /// The latest response's memory pool, if the response holds memory that others may need.
     charged: Mutex<Option<ChargedPool>>,

@@ -1,9 +1,10 @@
 //! Carries calls between the nodes of a cluster.
 //!
-//! A node has one TCP port for them. Every connection begins with a [`handshake`], which states its
-//! class, both nodes, the cluster and the protocol version. It then carries the calls of one tarpc
-//! service, so that replication never delays a heartbeat. Other crates call through a [`Pool`], and
-//! respond through the handlers that they give to a [`Server`].
+//! A node has one TCP port for them. Every connection begins with a [`handshake`], which states the
+//! connection's class (see below), both nodes, the cluster and the protocol version. Each class has
+//! its own connections and its own tarpc service, so that replication never delays a heartbeat.
+//! Other crates call through a [`Pool`], and respond through the handlers that they give to a
+//! [`Server`].
 //!
 //! ```text
 //! RaftPeer    ── Class::Raft ────▶ RaftHandler      the metadata quorum
@@ -15,7 +16,8 @@
 //! - No call is made or served until both sides have shown that they are of one cluster, and are
 //!   the nodes that the other expects. The exception is a process without a node id, which may only
 //!   call `identify` and `admit`.
-//! - On a secure node the proof is mutual TLS, and a hello must match the caller's certificate.
+//! - On a secure node the proof is mutual TLS, and the identity that a caller states in the
+//!   handshake must match its certificate.
 //! - A failed call says whether it was certainly not carried out. If the deadline passes after the
 //!   call was sent, the outcome is unknown.
 //! - Every payload begins with a version byte, so that nodes of different versions understand or

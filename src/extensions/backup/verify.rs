@@ -9,7 +9,8 @@ use purlin_settings::topic::CLEANUP_POLICY;
 use std::collections::HashSet;
 use std::path::PathBuf;
 
-/// Reads the snapshot's chunks, except those in `verified`, and adds them there.
+/// Reads the snapshot's chunks, and adds their paths to `verified`. Snapshots share chunks, so a
+/// chunk that is already in `verified` is skipped.
 pub(super) async fn verify_snapshot(
     store: &Store,
     snapshot: &Snapshot,
@@ -37,8 +38,9 @@ pub(super) async fn verify_snapshot(
     concurrently(jobs).await.map(drop)
 }
 
-/// Warns of compacted topics that may lack keys, because the snapshot did not catch up with
-/// compaction that ran while it was taken. This affects backups of release 1691147.
+/// Warns of compacted topics that may lack keys. While a snapshot is taken, compaction can remove a
+/// record in favour of a newer one beyond the snapshot's end offset. A snapshot has *caught up* if
+/// it read on and saved those newer records, which the release at commit 1691147 did not do.
 pub(super) fn warn_unless_caught_up(snapshot: &Snapshot, meter: &Meter<'_>) {
     let is_at_risk = |topic: &&Topic| {
         let has_gaps = |partition: &Partition| {

@@ -44,7 +44,8 @@ pub(super) fn describe(
         }
     }
     // A receipt records a deletion, and whether the deleted records were uploaded first. The
-    // catalog gets only those of deleted topics. In other topics, the offsets show what is missing.
+    // catalog gets only the receipts of deleted topics. For a topic that still exists, the offsets
+    // show which records are missing.
     let deleted =
         image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
     for (id, receipt) in deleted {
@@ -76,8 +77,10 @@ fn topics(
     let no_statics = StaticConfigs::default();
     let restored_defaults =
         retention(&ConfigLayers { broker: None, statics: &no_statics, ..node_layers });
-    // As in a backup, values that only the nodes' settings supply are saved with each topic. A
-    // topic whose records are in the bucket always has its retention settings saved.
+    // A restore does not bring back the nodes' own settings, so it would give a topic
+    // `restored_defaults`. Where the value in force differs from that default, it is saved as a
+    // config of each topic. A topic whose records are in the bucket has its `retention.*` values
+    // saved even if they do not differ.
     let mut in_force = image.in_force(None, node, statics, retention);
     in_force.retain(|key, value| {
         key.starts_with("retention.")
@@ -115,7 +118,8 @@ fn topics(
 fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &StaticConfigs) {
     let state = image.state();
     let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
-    // The kept settings are those whose values an upgrade has stored, and no user has chosen.
+    // `kept` names the cluster configs that an upgrade has stored and that no user has set since.
+    // Unlike other cluster configs, they yield to a node's own setting.
     catalog.kept = KEPT_SETTINGS.get(&SingleLayer(Some(&values)));
     if !values.is_empty() {
         let descriptions = image.config_layers(None, node, statics).describe_broker();

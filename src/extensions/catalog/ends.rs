@@ -1,6 +1,6 @@
-//! Tells a node that wants to delete records whether the bucket has them yet. The answer is the end
-//! offsets of the stored *restore point*, the last state of the cluster that was saved there. A new
-//! point is taken if the stored one falls short.
+//! Tells a node that wants to delete records whether the bucket has them yet. A *restore point* is
+//! a state of the cluster that is saved in the bucket, and the answer is the end offsets of the
+//! latest one. If that point ends before the records to be deleted, a new point is taken first.
 
 use purlin_backup::tier::point::Point;
 use purlin_base::env::sync::Mutex;
@@ -8,8 +8,8 @@ use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The pause after a restore point that a deletion has requested. It limits their rate, because
-/// every point pauses commits and uploads every partition.
+/// The pause after a restore point that a deletion has requested. It limits the rate of such
+/// points, because every point pauses commits and uploads every partition.
 const POINT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Partitions, each with an offset that the point should reach.
@@ -32,8 +32,9 @@ impl StoredPoint {
         }
     }
 
-    /// Forgets the point when this node stops being the one that writes restore points. If it
-    /// writes them again later, the cluster may use another prefix in the bucket.
+    /// Forgets the point when this node stops writing the cluster's restore points. By the time the
+    /// node writes them again, the cluster may use another prefix in the bucket, which lacks this
+    /// point.
     pub(super) fn clear(&self) {
         *self.point.lock() = None;
     }

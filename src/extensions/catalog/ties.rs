@@ -1,9 +1,10 @@
 //! Reads *ties* from the partitions (*shards*) of `__transaction_state`. A tie lists the topics and
 //! the partitions of `__consumer_offsets` that one transaction committed to.
 //!
-//! A *restore point* saves the offsets of all topics and groups in the bucket. If it has to keep
-//! one topic at an earlier state (*hold it back*), it does the same with everything tied to it. The
-//! shards are replicated, so they can be read even after the loss of that topic's node.
+//! A *restore point* saves the offsets of all topics and groups in the bucket. A point may have to
+//! keep a topic at an earlier state (*hold it back*), for example because the topic's node is lost.
+//! The point then also holds back everything tied to that topic, so that it saves no transaction in
+//! part. The shards are replicated, so the ties can be read even after such a loss.
 
 use super::service::CatalogService;
 use purlin_backup::tier::lag::Tie;

@@ -1,7 +1,8 @@
 //! Decides which web pages may use the HTTP port, and sets the CORS headers.
 //!
-//! A browser adds its stored login to any page's requests, and may reach a port that needs no
-//! login. So the port checks which page sent a request.
+//! Any web page can make its visitor's browser send requests to the port. The browser adds the
+//! credentials that it has stored, and it may also reach a private port that needs no login. So the
+//! port checks which page sent a request.
 
 use crate::{Error, Response, no_content};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};

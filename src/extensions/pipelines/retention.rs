@@ -1,8 +1,9 @@
 //! How long topics keep their records, and what follows for the topics that a pipeline writes.
 //!
 //! A copied record keeps its timestamp, and retention counts from there. So a new topic takes the
-//! retention of its sources, and a pipeline stops at a record that an existing topic would delete
-//! at once although its source keeps it.
+//! retention of its sources, and an existing topic may have a retention that is too short. If that
+//! topic would delete a record at once while the source still keeps it, the pipeline stops at that
+//! record.
 
 use super::error::Error;
 use super::origin::Origin;
@@ -85,9 +86,9 @@ impl Sources {
         let mut topic = topics::plain(&sink.topic, sink.partitions);
         topic.configs.extend(self.pauses().map(|pauses| (PAUSES_CONFIG.to_owned(), pauses)));
         if self.retentions().count() < self.topics.len() {
-            // The configs of some source are unreadable, and it may keep records longer than the
-            // others. Copying their retention could then be too short, so `retention.ms` is set
-            // only if it exceeds Kafka's default.
+            // One source's configs are unreadable, and that source may keep records longer than the
+            // others. The retention of the readable sources could then be too short, so
+            // `retention.ms` is set only if it exceeds Kafka's default.
             topic.configs.extend(self.extended_retention());
             return topic;
         }
@@ -104,8 +105,8 @@ impl Sources {
         topic
     }
 
-    /// Returns the pauses of the source that has the most. They are made to cover all offsets,
-    /// because copied records get new offsets.
+    /// Returns the retention pauses of the source that has the most pauses, as a config value. Each
+    /// pause is widened to cover all offsets, because copied records get new offsets.
     fn pauses(&self) -> Option<String> {
         let all = self.topics.iter().map(|source| &source.pauses);
         let most = all.max_by_key(|pauses| pauses.count())?;

@@ -5,11 +5,12 @@
 //! ```
 //!
 //! The node that receives a request authorises and audits it. The leader of `__purlin_schemas`
-//! handles it, so every node gives the same response. Only `validation` keeps a cache.
+//! handles the request, so every node gives the same response. Only `validation` keeps a cache.
 //!
 //! [`start`] is the entry point.
 //!
-//! Invariant: parsing and comparing run on the blocking pool, a few at a time, without a lock.
+//! Invariant: schemas are parsed and compared on the blocking pool, a few at a time, and no lock is
+//! held meanwhile.
 
 mod access;
 mod body;
@@ -152,8 +153,9 @@ impl Registry {
         let call = Call::api(caller, request);
         let result = self.forwarder.on_leader(call, route.call_kind(), deadline).await;
         let result = result.and_then(ForwardResponse::into_body);
-        // The outcome is recorded for the health check, except for a timeout of a user to whom ACLs
-        // apply. Such a user's costly requests can time out on a registry that works.
+        // The outcome is recorded for the health check, unless the request timed out and its user
+        // is restricted by ACLs. Otherwise an unprivileged user could make a working registry look
+        // unhealthy by sending costly requests.
         if !(self.policy.restricts(&session.principal)
             && result.as_ref().is_err_and(|error| error.code == code::TIMEOUT))
         {

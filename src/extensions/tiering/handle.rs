@@ -1,7 +1,8 @@
 //! What the tiering task of a led partition shares with the rest of the node.
 //!
 //! The task uploads *blocks* of records to the bucket, and then writes a *head*, the object from
-//! which a restore finds them. Its periodic *sweep* deletes unused objects, and finds lost ones.
+//! which a restore finds them. The task's periodic *sweep* deletes unused objects, and detects
+//! blocks that are missing from the bucket.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::tier::TierConfig;
@@ -81,8 +82,8 @@ impl Handle {
         }
     }
 
-    /// Returns whether everything below `end` is uploaded, and asks for that otherwise. An error is
-    /// the problem that holds up the task.
+    /// Returns whether all records below `end` are uploaded. If they are not, it asks the task to
+    /// upload them. An error is the problem that holds up the task.
     pub(super) fn flush_upto(&self, end: Offset) -> Result<bool, String> {
         let TaskReport { uploaded, problem, .. } = self.report();
         if uploaded >= end {

@@ -26,7 +26,7 @@ pub(crate) enum AppendResponse {
     Success,
     /// The member has the entries up to this one.
     PartialSuccess(Option<LogId>),
-    /// The member lacks the previous entry.
+    /// The member's log lacks the entry `prev_log_id`.
     Conflict,
     /// The member rejects the sender as leader, because it has this higher vote.
     HigherVote(Vote),
@@ -101,8 +101,8 @@ pub(crate) struct History {
     pub(crate) last: Option<LogId>,
     /// The id of the last entry that the member has applied.
     pub(crate) applied: Option<LogId>,
-    /// The id of this member's entry at the index that the asking member has last applied, unless
-    /// it is purged.
+    /// The asking member names the index that it has last applied. This is the id of the responding
+    /// member's entry at that index, or `None` if it has no such entry, as after a purge.
     pub(crate) counterpart: Option<LogId>,
     /// The broker epoch of each registered node. An epoch is the log index of the registration, so
     /// it can reveal a fork even after that entry is purged.

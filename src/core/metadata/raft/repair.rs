@@ -129,7 +129,7 @@ fn replay(
         return Err(Error::Corrupt("the entries that created the cluster are lost".to_owned()));
     }
     // The recovered state is placed one index past the old log, in a new term, so that learners
-    // replace their own state with its snapshot.
+    // install a snapshot of the recovered state in place of their own.
     salvage.vote = Vote::new(salvage.vote.leader_id.term + 1, raft_id(owner.node_id));
     applied.last = Some(LogId::new(salvage.vote.leader_id, end));
     let topics = applied.state.topics().count();

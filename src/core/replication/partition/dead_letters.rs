@@ -1,7 +1,8 @@
 //! The offset from which share groups still need a partition's dead letters.
 //!
 //! Dead letters are the records that a share group has given up on and written to a dead-letter
-//! topic. Retention and compaction keep them from this offset on.
+//! topic. The writer of a dead letter may search that topic for it, to avoid writing it twice.
+//! Retention and compaction therefore keep the letters from this offset on.
 
 use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};

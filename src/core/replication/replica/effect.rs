@@ -33,11 +33,12 @@ pub enum Effect {
     AppendFetched,
     /// Tell the leader at once how much is on disk here.
     ReportFlushed(FlushReport),
-    /// As [`Effect::ReportFlushed`], but send the offsets in a fetch. The leader has not yet found
-    /// that the logs agree, and it checks only fetches for divergence.
+    /// As [`Effect::ReportFlushed`], but send the offsets in a fetch. The leader has not yet
+    /// confirmed that this log matches its own, and it checks for divergence only when it gets a
+    /// fetch.
     FetchAgain(FlushReport),
-    /// Truncate the local log and its epochs to `to` (at the log's end, only the epochs), then
-    /// report [`super::Input::Truncated`].
+    /// Truncate the local log and its list of leader epochs to `to`, then report
+    /// [`super::Input::Truncated`]. If `to` is the log's end, only the list of epochs can change.
     Truncate {
         /// Where the log is to end.
         to: Offset,

@@ -17,8 +17,8 @@ pub struct ClusterProvisioning {
     pub topics: Vec<TopicToCreate>,
     /// The id that a new node takes if it is free.
     pub preferred_id: Option<NodeId>,
-    /// Whether the node is the first voter of `controller.quorum.voters` in sorted order, which
-    /// creates the cluster. `None` if the list of voters names no other node.
+    /// Whether the node comes first when `controller.quorum.voters` is sorted. The first voter is
+    /// the one that creates the cluster. `None` if the list of voters names no other node.
     pub is_first_voter: Option<bool>,
     /// The name of the variable or file that asks for TLS or logins between the nodes, if any does.
     pub secured_by: Option<String>,

@@ -35,8 +35,8 @@ pub enum VisibleBatches {
     None { last: Bytes, next: Offset },
 }
 
-/// Removes the empty batches that `audience` does not need. It copies bytes only if such a batch
-/// lies between two others.
+/// Removes the empty batches that `audience` does not need. It copies bytes only if a removed batch
+/// lies between two batches that are kept.
 pub fn without_empty_batches(batches: &Bytes, audience: ReaderKind) -> VisibleBatches {
     let mut runs: Vec<Range<usize>> = Vec::new();
     let mut last = 0..0;

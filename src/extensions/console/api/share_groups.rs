@@ -6,7 +6,7 @@
 //!
 //! A *queue* is one partition as a share group consumes it. Among its figures, `backing_off` counts
 //! the records that wait for a retry, `behind_key` those that wait for an earlier record of their
-//! key, and `expired` those that were deleted unfinished.
+//! key, and `expired` those that were deleted from the log before the group had finished them.
 
 use super::call::{Call, to_json};
 use super::groups;
@@ -80,7 +80,8 @@ fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFig
     })
 }
 
-/// The nodes that did not respond: these `coordinators`, and the leaders whose figures are missing.
+/// Merges the nodes that did not respond. `coordinators` failed to list their groups, and `queues`
+/// names the leaders that failed to report their figures.
 fn missing_nodes(coordinators: Vec<NodeId>, queues: &ClusterQueues) -> BTreeSet<NodeId> {
     coordinators.into_iter().chain(queues.unreachable.iter().copied()).collect_tree()
 }

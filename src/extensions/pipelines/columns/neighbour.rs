@@ -1,5 +1,6 @@
-//! The record header by which a truncate event of the PostgreSQL source names another table that
-//! shares its topic. A sink can thus learn of tables whose records have all expired.
+//! A record header on the PostgreSQL source's truncate events. If several tables share a topic, the
+//! header names one of the other tables, the *neighbour*. A sink can thus learn of tables whose
+//! records have all expired from the topic.
 //!
 //! Each table names the next one in alphabetical order, and the last names the first. So a sink can
 //! find all tables from any truncation, while the header's size does not depend on their number.

@@ -10,8 +10,8 @@ use std::time::Instant;
 /// again and again takes only a small share of the time.
 const PAUSE_FACTOR: u32 = 10;
 
-/// After a file has changed, compares the part that was read already with the checksum that is
-/// stored in the source's read position.
+/// Detects changes to the part of a file that was read already. The source's read position stores a
+/// checksum of that part, and the detector recomputes the checksum after the file has changed.
 pub(super) struct RewriteDetector {
     is_suspected: bool,
     /// The earliest time for the next comparison.
@@ -34,8 +34,8 @@ impl RewriteDetector {
     }
 
     /// Whether the content before the position has changed. Returns false without reading unless a
-    /// change is suspected and a comparison is due. A position that an earlier release (up to
-    /// commit 497593f) stored without a checksum gets one here.
+    /// change is suspected and a comparison is due. Earlier releases (up to commit 497593f) stored
+    /// no checksum. If `position` has none, this adds it and reports no change.
     pub(super) fn find(&mut self, file: &File, position: &mut Position) -> io::Result<bool> {
         let began = Instant::now();
         let end = position.mark.offset;

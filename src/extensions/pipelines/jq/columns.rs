@@ -1,9 +1,9 @@
 //! Stops a pipeline whose jq transform names a column that its PostgreSQL source table no longer
 //! has.
 //!
-//! jq reads a missing member as null, and no sink can tell that from a real null. Events from
-//! before and after a rename may alternate across partitions, so a filter that names both the old
-//! and the new column is accepted.
+//! jq reads a missing member as null, and no sink can tell that from a real null. A filter may
+//! still name a renamed column if it names the new column too. It needs both names, because events
+//! from before and after the rename can arrive interleaved from different partitions.
 
 use crate::columns::Alteration;
 use crate::error::Error;

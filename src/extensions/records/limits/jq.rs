@@ -9,7 +9,7 @@ pub(crate) const MEMORY_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Bytes of the largest record that a filter sees. A larger one counts as failed.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes of queued records at which the filter's queue is full, and they are evaluated.
+/// Records are queued and then filtered together. The queue is full when it holds this many bytes.
 pub const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Characters of a filter's error that are reported.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parquet::basic::Repetition;
 use parquet::schema::types::Type as Node;
 
-/// The cells of one value in one leaf, of which there is at least one.
+/// The cells that one value has in one leaf. `cells` is never empty.
 #[derive(Clone, Copy)]
 struct LeafCells<'a> {
     /// How the leaf's values are stored in the file.

@@ -1,5 +1,5 @@
-//! A change of a table's files, and whether it still applies after another writer's commit. This
-//! module does no I/O.
+//! Describes a change of an Iceberg table's files, and decides whether the change is still valid
+//! after another writer's commit. This module does no I/O.
 
 use super::contents::SnapshotContents;
 use crate::commit::Bug;
@@ -19,7 +19,7 @@ pub(crate) struct Change {
     pub(crate) removed: Vec<String>,
     /// The new schema, if the change evolves the table's. The commit chooses its id.
     pub(crate) schema: Option<Schema>,
-    /// The pipeline's offsets that the commit moves.
+    /// The updates of the pipeline's read offsets, which the commit stores together with the files.
     pub(crate) advances: Vec<Advance>,
     /// The sink's new state, which is stored with the offsets. `None` keeps the old state.
     pub(crate) state: Option<Value>,
@@ -36,13 +36,14 @@ impl Change {
         self.removed.iter().map(String::as_str).collect_tree()
     }
 
-    /// The added files that are valid only with the files that the change was planned for: delete
-    /// files, and the output of a rewrite.
+    /// The added delete files, and the output of a rewrite. Both are derived from the table's files
+    /// as they were when the change was planned, and are valid only together with those files.
     pub(super) fn derived(&self) -> impl Iterator<Item = &DataFile> {
         self.added.iter().filter(|file| self.is_rewrite || file.content != Content::Data)
     }
 
-    /// Whether a change that was made for the files `planned` is right for the files `now`.
+    /// Whether the change can still be committed. `planned` has the table's files when the change
+    /// was planned, and `now` has its current files.
     pub(super) fn applies(&self, planned: &SnapshotContents, now: &SnapshotContents) -> bool {
         let is_exclusive =
             self.exclusive || self.added.iter().any(|file| file.content != Content::Data);
@@ -56,8 +57,8 @@ impl Change {
         }
         let removed: Vec<_> = now.files().filter(|file| paths.remove(&*file.path)).collect();
         // A removed file is affected if another writer has added or removed deletes for it. The
-        // test runs in both directions, because a rollback can also bring back a data file to which
-        // a delete file that this change removes applies.
+        // test also runs in the other direction, for a delete file that this change removes. A
+        // rollback may have brought back a data file that still needs that delete file.
         let is_affected = removed.iter().any(|file| {
             changed.iter().any(|other| other.may_apply_to(file) || file.may_apply_to(other))
         });

@@ -1,11 +1,13 @@
 //! Many converted table rows in one buffer, so that a row needs no allocation. Consecutive rows of
-//! one table partition form a run, for which the open file is looked up only once.
+//! one table partition form a *run*. They go to the same data file, so the writer looks that file
+//! up once per run.
 
 use super::Row;
 use crate::types::Partition;
 use std::ops::Range;
 
-/// A `Run` of rows ends at this size, because the limits of a file are checked only between runs.
+/// A `Run` of rows ends at this size, because the writer checks whether a data file is full only
+/// between runs.
 const RUN_BYTES: usize = 64 << 10;
 
 /// Rows of one table schema, in order. `cells` has their encoded values.

@@ -24,7 +24,8 @@ pub(super) struct InventoryEntry {
 }
 
 impl InventoryEntry {
-    /// Whether the sink can tell exactly which of its rows are left.
+    /// Whether the sink can tell exactly which of the file's rows are not deleted. That requires
+    /// Parquet files and no equality deletes.
     pub(super) fn is_readable(&self) -> bool {
         self.file.is_parquet
             && !self.has_equality_deletes

@@ -36,7 +36,8 @@ pub struct Hooks {
     pub delivery: Option<Arc<crate::delivery::Delivery>>,
     /// Serves the requests that concern tiered storage, such as a restore from it.
     pub tiering: Option<Arc<dyn TieredStorage>>,
-    /// Uploads records to the object store before they are deleted, so that this can be undone.
+    /// Uploads records to the object store before they are deleted, so that the deletion can be
+    /// undone.
     pub saver: Option<Arc<dyn Saver>>,
     /// Observes requests and drops responses, under `purlin dev --chaos` only.
     pub tap: Option<Arc<dyn super::Tap>>,
@@ -96,9 +97,9 @@ impl ClientSockets {
         Arc::strong_count(&self.producers) > 1
     }
 
-    /// Closes a connection if `evict` is true in this call, and was true in the previous call while
-    /// that connection was already open. So a transient reason to evict closes nothing, and short
-    /// requests such as health checks still finish.
+    /// Closes the connections that have been open during two consecutive calls with `evict` set. So
+    /// a transient reason to evict closes nothing, and short requests such as health checks still
+    /// finish.
     pub fn sweep(&self, evict: bool) {
         for client in self.clients.lock().iter_mut() {
             if std::mem::replace(&mut client.marked, evict)

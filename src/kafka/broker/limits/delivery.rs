@@ -11,8 +11,8 @@ pub(crate) const ACTIVE_RECORDS_MAX: i64 = 16_000;
 /// The most records whose keys and delivery times one scan of the log extracts.
 pub(crate) const SCAN_RECORDS_MAX: usize = 32_768;
 
-/// The most records without a delivery delay that a leader reads past while it looks ahead for
-/// delayed ones, before any fetch asks for them.
+/// A leader reads ahead of the fetches to find records that have a delivery delay. This is the most
+/// records without a delay that it reads ahead between two fetches.
 pub(crate) const AHEAD_RECORDS_MAX: usize = 2_000;
 
 /// Deliverable records that are more than this many offsets apart are read from the log separately.
@@ -42,7 +42,8 @@ pub(crate) const CHECK_MS: u64 = 5_000;
 /// How often the metrics of share-partitions are brought up to date.
 pub(crate) const REFRESH_MS: u64 = 1_000;
 
-/// How often a leader looks for share-partitions that no client asks for.
+/// How often a node loads the share-partitions that it leads but that no client has asked for, so
+/// that their dead letters are still written.
 pub(crate) const DISCOVERY_MS: u64 = 5_000;
 
 /// Pause after a failed call to the store, or a read that found nothing.

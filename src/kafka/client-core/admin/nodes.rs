@@ -69,8 +69,8 @@ impl<'a> Nodes<'a> {
         self,
         query: &(impl serde::Serialize + Sync),
     ) -> Result<Option<Vec<u8>>, Error> {
-        // The refresh moves the client from a node without a quorum to the majority, if there is
-        // one.
+        // The client may be connected to a node that has lost the quorum. The refresh makes it ask
+        // a node of the majority instead, if there is a majority.
         self.cluster.refresh(Some(&[])).await?;
         let request = command(STOP_TAG, query);
         let response = self.cluster.ask_any(&request).await?;

@@ -28,8 +28,9 @@ impl Assignee {
             .map(|membership| (Str::from(membership.member.as_str()), membership.epoch))
     }
 
-    /// The topic name, topic id and index of each assigned partition, with the offset at which this
-    /// member was to start reading when it got the partition.
+    /// The topic name, topic id and index of each assigned partition, with its start offset. That
+    /// offset is looked up when the member gets the partition, and does not follow the caller's
+    /// fetches.
     pub fn partitions(&self) -> Vec<(Arc<str>, TopicId, i32, Offset)> {
         let held = self.0.held.iter().filter_map(|(id, topic)| {
             let partition = id.partition.0;
@@ -53,7 +54,8 @@ impl Assignee {
                     continue;
                 }
                 // `start_lookup` finds the offsets at which new partitions start. Its result is not
-                // applied while a heartbeat is in flight.
+                // applied while a heartbeat is in flight, because the coordinator may give away any
+                // partition that the heartbeat does not list.
                 let may_begin = !member.shared.lock().member.has_heartbeat_in_flight();
                 tokio::select! {
                     biased;

@@ -1,6 +1,7 @@
-//! Classifies the errors of reading, for consumers and the HTTP port. Pure.
+//! Classifies the errors of reading, for consumers and the HTTP port. This module does no I/O.
 //!
-//! A mirror retries after every error, and a backup follows `Error::is_retriable`.
+//! Two other readers do not use this classification: a mirror retries after every error, and a
+//! backup retries if `Error::is_retriable` says so.
 
 use crate::Error;
 use purlin_base::protocol::ErrorCode;

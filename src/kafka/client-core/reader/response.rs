@@ -11,10 +11,10 @@ use purlin_base::types::{Offset, TopicId};
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// Sends a fetch, and waits for its response unless the cluster replaces the broker meanwhile.
-/// `topics` lists the request's topics for [`Cluster::unless_gone`]. `naming` says whether the
-/// request identifies topics by name or by id, but a broker that is too old for ids always gets
-/// names.
+/// Sends a fetch, and waits for its response unless the metadata shows meanwhile that the broker
+/// was replaced. `topics` lists the request's topics: [`Cluster::unless_gone`] also gives up on a
+/// broker that leads none of their partitions. `naming` says whether the request identifies topics
+/// by name or by id, but a broker that is too old for ids always gets names.
 pub async fn send<'a>(
     cluster: &Cluster,
     connection: &Connection,
@@ -84,8 +84,8 @@ impl Response {
     }
 
     /// Pairs each row with the caller's key for it, in the order of the response. `requested` has
-    /// each partition's topic name, topic id, index and key. Rows of other partitions are dropped,
-    /// and a partition that is listed twice gets its last key.
+    /// each partition's topic name, topic id, index and key. Rows of other partitions are dropped.
+    /// If `requested` lists a partition twice, the second key is used.
     pub fn into_partitions<'a, K: Copy>(
         self,
         requested: impl IntoIterator<Item = (&'a str, TopicId, i32, K)>,

@@ -82,12 +82,13 @@ pub trait Topics {
         false
     }
     /// The offset at which the mirroring of a partition ended, after which the two clusters hold
-    /// different records. Returns `None` unless a committed offset with this leader epoch may refer
-    /// to the source's log.
+    /// different records. The leader epoch is that of a committed offset. The result is `None`
+    /// unless that offset may have been read from the source's log.
     fn fork(&self, _: TopicId, _: PartitionIndex, _: LeaderEpoch) -> Option<Offset> {
         None
     }
-    /// The leader epochs below this one are those of deleted topics of the same name.
+    /// The lowest leader epoch that belongs to this topic. Lower epochs belong to deleted topics of
+    /// the same name.
     fn first_epoch(&self, _: TopicId) -> LeaderEpoch {
         LeaderEpoch::ZERO
     }

@@ -18,7 +18,8 @@ pub(super) struct Connections {
     newest: NewestConnection,
     /// Guards against requests on a connection that the producer abandoned before a failover.
     failover: RetryChallenge,
-    /// Guards against an InitProducerId on a connection that is older than that of the last one.
+    /// Guards against an InitProducerId whose connection is older than the connection of the
+    /// previous InitProducerId.
     init: RetryChallenge,
 }
 
@@ -29,8 +30,8 @@ impl Connections {
         Self { failover: RetryChallenge::before(moment), ..Self::default() }
     }
 
-    /// Resets the state for a new epoch, which fences all earlier requests. `init` stays, because
-    /// an InitProducerId may name no epoch.
+    /// Resets the state for a new epoch, which fences all earlier requests. `init` is kept, because
+    /// a late InitProducerId may carry no epoch, and is then not fenced.
     pub(super) fn begin_epoch(&mut self) {
         *self = Self { init: self.init, ..Self::default() };
     }
@@ -55,7 +56,8 @@ impl Connections {
         let (producer, changes_state, position) = match operation {
             // InitProducerId is challenged only if no coordinator has acted on its connection yet
             // (`confirmed == opened`), and it names no previous producer id (`held`). A connection
-            // that was used before belongs to a pool of producers, as in Flink.
+            // that was used before is exempt, because clients such as Flink pool their producers
+            // and so initialise an id on an old connection that is still live.
             Operation::Init { held: None, .. } if confirmed == opened => {
                 return self.init.check(opened, opened, 0);
             }

@@ -1,4 +1,4 @@
-//! The flags of `purlin mirror failover` that say whether the source is fenced. The source is the
+//! The flags of `purlin mirror failover` that choose whether to fence the source. The source is the
 //! cluster that the mirror copies from, and fencing makes it refuse writes to the topics that were
 //! failed over.
 

@@ -38,8 +38,8 @@ fn gaps(list: &Readiness) -> impl Iterator<Item = &Item> {
     })
 }
 
-/// Reads the readiness list. If `waits` is set, it polls for a limited time while the first gap is
-/// only behind.
+/// Reads the readiness list. If `waits` is set and the list's first gap is "behind", this polls for
+/// a limited time, so that the mirror can copy that item.
 async fn poll_readiness(
     mirror: &Mirror<'_>,
     scope: &Scope,
@@ -75,8 +75,8 @@ async fn compare(
     let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
     let mut description = mirror.describe().await?;
     let id = purlin_base::env::rng::positive_i32();
-    // An older cluster has no readiness list. With `--topic` or `--waive`, the newer request is
-    // sent anyway, and that cluster refuses it.
+    // An older cluster has no readiness list. `--topic` and `--waive` need one, so with those flags
+    // `VerifyRecords` is sent anyway, and such a cluster refuses it.
     let has_list =
         description.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
     description.topics.retain(|row| {
@@ -113,8 +113,8 @@ async fn compare(
         records.differences.extend(left_out);
         return Ok((records, Readiness::default()));
     }
-    // The mirror syncs again, because it copies group offsets only as far as it has copied the
-    // records, so they can be complete only now.
+    // The mirror copies a group's offsets only as far as it has copied the records. The first sync
+    // may therefore have left offsets behind, so it is repeated after the comparison.
     mirror.query::<Vec<String>>(|| Command::Sync).await?;
     let list = poll_readiness(mirror, &scope, records.differences.is_empty(), line).await?;
     let known = description

@@ -1,5 +1,5 @@
-//! Turns keys and values into JSON before `purlin consume` filters and prints them. `--decode` does
-//! so by their registered schemas, and `--key-format` and `--value-format` for binary numbers.
+//! Turns keys and values into JSON before `purlin consume` filters and prints them. `--decode` uses
+//! their registered schemas. `--key-format` and `--value-format` decode binary numbers.
 
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::Schemas;
@@ -66,8 +66,8 @@ impl Decoding {
         Ok((schemas, numbers))
     }
 
-    /// Reports how many records could not be decoded, if more than the first, which `apply`
-    /// reported.
+    /// Reports how many records could not be decoded. A single failure needs no summary, because
+    /// `apply` has reported the first one.
     pub(super) fn finish(&self) {
         if self.failed > 1 {
             warn(&format!("{} could not be decoded", counted(self.failed, "record")));

@@ -127,8 +127,9 @@ fn check_false_alarms(
 ) {
     for alarm in samples.split(|(_, sample)| !sample.unwritable.contains(&key.0)) {
         let [(from, _), .., (to, last)] = alarm else { continue };
-        // Only acknowledgements well inside the series of reports count. Earlier ones may be of
-        // writes from before the first report, and later ones may follow a recovery.
+        // An acknowledgement counts only if it is well inside the series of reports. One near the
+        // start may be for a write from before the first report. One near the end may follow a
+        // recovery that the last report had not noticed yet.
         let span = time(from) + CLIENT_LAG
             ..time(to).saturating_sub(Duration::from_millis(last.took_ms) + REPORT_LAG);
         if let Some(ack) = acks.iter().find(|ack| span.contains(&time(ack))) {

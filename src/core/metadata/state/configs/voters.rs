@@ -1,8 +1,8 @@
 //! How many members of the metadata quorum shall vote.
 //!
 //! The number is stored as a cluster config that is hidden from clients. Because it is hidden, a
-//! request that replaces all configs keeps it, and a backup does not carry it into a cluster of
-//! another size.
+//! request that replaces all configs leaves the number in place, and a backup does not carry the
+//! number into a cluster of another size.
 //!
 //! Invariant: no node's own setting lowers the number of voters. A `Mutant` is a deliberate bug
 //! that only a test can switch on.

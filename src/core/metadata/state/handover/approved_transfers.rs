@@ -2,8 +2,8 @@
 //!
 //! A *transfer* passes a partition from its leader to a successor. The controller *approves* it
 //! once the successor has the leader's whole log. Every Raft entry that can change a leader carries
-//! [`ApprovedTransfers`]. They are checked when the entry is applied, so the rule also holds if the
-//! state has changed since the controller approved them.
+//! [`ApprovedTransfers`]. The approvals are checked when the entry is applied, so the invariant
+//! below holds even if the state has changed since the controller gave them.
 //!
 //! Invariant: such an entry takes a partition from an active leader with working storage only if
 //! its approved transfers name that leader epoch and that successor.

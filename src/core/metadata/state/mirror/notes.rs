@@ -25,11 +25,12 @@ pub enum NoteKind {
     Gaps,
     /// The gaps at the time of a failover.
     FailoverGaps,
-    /// The users and ACLs that both clusters have had. All mirrors of a source share these notes,
-    /// which outlive them.
+    /// The users and ACLs that both clusters have had. They let a mirror tell an entry that the
+    /// source has revoked from one that only this cluster ever had. All mirrors of a source share
+    /// these notes, and deleting a mirror keeps them.
     SharedRights,
     /// The schema subjects whose versions all came from the source. The mirror may replace only
-    /// those.
+    /// these subjects.
     CopiedSubjects,
     /// The keys of the memberships (of users in access groups) that the mirror has added, and may
     /// therefore remove.

@@ -1,13 +1,14 @@
 //! Which peers have stopped by plan, and which have failed (decision 022).
 //!
-//! Replicas that stopped cleanly can later elect a leader among themselves, so a leader that they
-//! have left behind must not acknowledge records that they lack. Such an election would lose those
-//! records. If they failed instead, the leader may go on acknowledging, as `acks=1` allows. The
-//! metadata tells the two apart only if a controller confirmed the stop, and only until the peer
-//! registers again.
+//! Replicas that stopped cleanly can later elect a leader among themselves, and that election would
+//! lose the records that they lack. The leader that is still running must therefore not acknowledge
+//! such records. If the replicas failed instead, the leader may go on acknowledging, as `acks=1`
+//! allows. Each node tracks the difference itself, because the metadata shows a clean stop only if
+//! a controller confirmed it, and only until the peer registers again.
 //!
-//! Invariant: a peer counts as failed only if this node knew it to be running, and was running
-//! itself when that peer was fenced without announcing its stop.
+//! Invariant: a peer counts as failed only if this node saw the failure. That is, this node was
+//! running and knew the peer to be running, and the peer was then fenced without having announced a
+//! stop.
 
 use super::super::model::{Broker, State, Topic};
 use purlin_base::types::mutant::Mutant;
@@ -54,8 +55,8 @@ impl Departures {
         }
     }
 
-    /// The peers that have not failed, which this node saves when it stops cleanly, and passes to
-    /// [`Self::resume`] at its next start.
+    /// The peers that have not failed. This node saves the list when it stops cleanly, and passes
+    /// it to [`Self::resume`] at its next start.
     pub fn not_failed(&self) -> Vec<NodeId> {
         self.0.iter().filter(|(_, peer)| **peer != PeerStatus::Failed).map(|(id, _)| *id).collect()
     }

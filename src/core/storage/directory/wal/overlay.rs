@@ -20,9 +20,10 @@ pub(crate) struct Overlay {
     entries: Vec<StoredEntry>,
 }
 
-/// Returns an overlay for the segment that replay would change in the partition log in `dir`, if
-/// there is one. `log_entries` are the write-ahead log's entries for that partition. It also
-/// updates `durable`, the log's recorded flushed offset, as replay would.
+/// Returns an overlay for the segment that replay would change, or `None` if it would change none.
+/// `dir` holds the partition's log. `log_entries` are the write-ahead log's entries for that
+/// partition. `durable` has the log's recorded flushed offset, which this function raises as replay
+/// would.
 pub(crate) fn overlaid(
     disk: &Arc<dyn Disk>,
     dir: &Path,

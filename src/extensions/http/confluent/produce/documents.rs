@@ -18,8 +18,9 @@ pub(super) struct Scanner {
 pub(super) struct NotAnObject;
 
 impl Scanner {
-    /// The length of the first object of `bytes`, with the white space before it. After `None`,
-    /// call again with the same bytes and more.
+    /// The length of the first object of `bytes`, with the white space before it. `None` means that
+    /// the object is incomplete. The next call must then pass the same bytes, followed by those
+    /// that have arrived since.
     pub(super) fn first_object_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, NotAnObject> {
         while let Some(byte) = bytes.get(self.scanned) {
             match byte {

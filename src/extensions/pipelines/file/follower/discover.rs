@@ -2,8 +2,9 @@
 //! its stored read position.
 //!
 //! A *tail* is the reader of one followed file. `absent_positions` has the stored positions whose
-//! files have not been found yet. A position's `mark` has its offset, and recognises the content
-//! that was read. A file is *rotated* once log rotation has moved it aside.
+//! files have not been found yet. A position's `mark` has the byte offset, and can test whether a
+//! file still holds the content that was read. A file is *rotated* once log rotation has moved it
+//! aside.
 
 use super::{Follower, LISTINGS_MAX};
 use crate::error::Error;
@@ -128,7 +129,8 @@ impl Follower {
         Ok(scan)
     }
 
-    /// Opens a listed file unless it is open. Returns whether its directory may be changing.
+    /// Opens a listed file unless it is open. Returns whether the listing should be repeated,
+    /// because the file is new or has vanished since it was listed.
     fn open_listed(
         &self,
         entry: &Entry,

@@ -2,13 +2,13 @@
 //!
 //! - A field that its schema declares numeric is an exact number, although JSON shows it as a
 //!   string.
-//! - Other text becomes a number when it is ordered against one or used in arithmetic with one. If
-//!   the text is not a number, the record fails.
+//! - Other text becomes a number when it is compared with a number by order (as with `<`), or used
+//!   in arithmetic with a number. If the text is not a number, the record fails.
 //!
-//! A field of the first kind is a *declared* number. It is held as a byte string of jaq, the jq
-//! implementation. Parsing JSON never yields that type, so it can be told from text, yet it
-//! compares equal to the same text. Programs are rewritten, so that their operators are those of
-//! the module `rules`.
+//! A field of the first kind is a *declared* number. It is held in the byte string type of jaq, the
+//! jq implementation. Parsing JSON never yields a byte string, so the type marks the value as a
+//! declared number. A byte string still compares equal to a text string with the same characters.
+//! Programs are rewritten, so that their operators are those of the module `rules`.
 
 mod fields;
 mod functions;

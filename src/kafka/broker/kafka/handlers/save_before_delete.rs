@@ -1,5 +1,6 @@
-//! What DeleteTopics and DeleteRecords wait for: the current metadata, and the upload of the
-//! records that they remove to the *bucket*, the object store from which a deletion can be undone.
+//! DeleteTopics and DeleteRecords wait for two things before they delete: the current metadata, and
+//! the upload of the affected records to the *bucket*. The bucket is the object store from which a
+//! deletion can be undone.
 
 use crate::kafka::broker::Broker;
 use crate::kafka::errors;
@@ -13,8 +14,8 @@ use purlin_metadata::state::receipts::Receipts;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest wait for the upload. A deletion must not depend on the bucket, because it may be
-/// what frees a full disk.
+/// The longest wait for the upload. A deletion must not depend on the bucket, because the deletion
+/// may be needed to free a full disk.
 const WAIT_MS_MAX: u64 = 10_000;
 
 /// The longest wait for current metadata. Without a controller the deletion fails anyway.
@@ -26,7 +27,8 @@ pub(super) async fn image_for_deletion(broker: &Broker) -> Arc<Image> {
     broker.context.metadata.current_image(CATCH_UP_MAX).await
 }
 
-/// What a request would remove that did not reach the bucket.
+/// The outcome of the upload: which of the records that a request would delete are not in the
+/// bucket.
 #[derive(Default)]
 pub(super) struct UnsavedRecords {
     /// For each topic, the report of its upload, which says what the bucket lacks.

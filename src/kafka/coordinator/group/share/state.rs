@@ -29,8 +29,8 @@ pub(in crate::group) struct ShareGroup {
     pub(super) bytes: usize,
     /// When the targets were computed. Not stored.
     pub(super) assigned_at_ms: Option<i64>,
-    /// How many admin requests are changing the group's offsets, during which no member may join,
-    /// and when the last of them times out. Not stored.
+    /// The number of admin requests that are changing the group's offsets, and the time at which
+    /// the last of them times out. No member may join while such a request runs. Not stored.
     pub(super) holds: Option<(usize, i64)>,
 }
 
@@ -44,8 +44,9 @@ pub(super) struct Member {
     /// The assignment that the member was last sent.
     pub(super) assigned: Assignment,
     pub(super) target: Assignment,
-    /// When the member was last sent its assignment, which is also when the share state of its
-    /// topics is initialised. Not stored.
+    /// When the member was last sent its assignment. If this is `None`, the next heartbeat sends
+    /// the assignment. Each sending also initialises the share state of the member's topics. Not
+    /// stored.
     pub(super) sent_at_ms: Option<i64>,
 }
 

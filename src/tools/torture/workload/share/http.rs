@@ -1,6 +1,7 @@
 //! Workers of the torture workload `share` that consume a share group over HTTP. They acknowledge
-//! at any node, repeat acknowledgements, stall and disconnect. A job is a record of the queue, and
-//! its receipt is the token that the node returns with it and that an acknowledgement must present.
+//! at any node, repeat acknowledgements, stall and disconnect. A job is a record of the queue. The
+//! node returns each job with a token, its receipt, which the worker presents to acknowledge the
+//! job.
 
 use super::QueueWorkload;
 use crate::check::share::events::{Ack, Event, Job, RecordPosition, Session};

@@ -4,13 +4,13 @@
 //! partition. So a stalled follower has to send the client away.
 //!
 //! Invariants:
-//! - A leader offers a follower, and that follower keeps its consumers, by one rule:
-//!   [`is_eligible`].
+//! - One rule, [`is_eligible`], decides both whether a leader sends consumers to a follower and
+//!   whether that follower keeps them.
 //! - A follower sends a consumer back by naming the leader as the preferred replica. No error code
-//!   does that for every client: franz-go stays after all but OFFSET_OUT_OF_RANGE, on which KafkaJS
-//!   resets its offset.
-//! - A consumer that has returned to the leader stays for a while, because the leader may not know
-//!   why the follower sent it back.
+//!   does that for every client: franz-go leaves a follower only on OFFSET_OUT_OF_RANGE, but that
+//!   error makes KafkaJS reset its offset.
+//! - A consumer that has returned to the leader is not redirected again for a while, because the
+//!   leader may not know yet why the follower sent the consumer back.
 
 use crate::kafka::view::View;
 use purlin_base::types::{LeaderEpoch, NodeId};
