@@ -1,6 +1,7 @@
 //! How far consumer groups and share groups have read. The group coordinators send these positions
-//! in pages, for the catalog in the object store from which a cluster can be restored. Pages travel
-//! between nodes, so the order of their fields is part of the wire format.
+//! in pages. They are saved in the catalog, the description of the cluster in the object store, so
+//! that a restore can bring them back. Pages travel between nodes, so the order of their fields is
+//! part of the wire format.
 
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};

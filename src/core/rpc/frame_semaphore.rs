@@ -4,7 +4,8 @@
 //! A frame is one message on a connection between nodes. It is *huge* if it exceeds the memory
 //! budget that the connections share. A *lease* reserves bytes of that budget until it is dropped.
 //!
-//! Invariant: a frame waits for less time than its sender allows a write to stall.
+//! Invariant: a frame's wait for its lease is shorter than the sender's timeout for a stalled
+//! write, so the wait alone does not make the sender give up on the connection.
 
 use super::frame::Frame;
 use crate::limits::RPC_WRITE_STALL_MS_MAX;

@@ -1,11 +1,11 @@
 //! Decides whether compaction has made a backup's copy of a partition inconsistent while the log
 //! was being read.
 //!
-//! A gap in the offsets is harmless only if the copy also gets what caused it:
-//! - The newer record of a key may lie beyond the copy's end. The copier therefore reads on to a
-//!   high watermark that is newer than its last gap.
-//! - The gap may have held the tombstone or abort marker of a record that is saved already.
-//!   [`Gaps`] decides whether that can be excluded.
+//! Compaction leaves gaps in the offsets, and a gap can make the copy wrong in two ways:
+//! - The record that superseded a removed one may lie beyond the copy's end, so that the copy has
+//!   neither. The copier therefore reads on to a high watermark from after it met its last gap.
+//! - The gap may have held the tombstone or abort marker of a record that is saved already, so that
+//!   a restore would bring that record back. [`Gaps`] decides whether this can be ruled out.
 
 use purlin_base::types::Offset;
 
@@ -52,13 +52,14 @@ impl Gaps {
     pub(super) fn are_harmless(&self, delete_retention_ms: i64, horizon: Option<Offset>) -> bool {
         let is_above_horizon = horizon.map(|horizon| horizon <= self.first);
         match self.origin {
-            // Both tests are needed: the horizon misses removals from before an upgrade, and the
-            // age misses those that a wrong clock has caused.
+            // Both tests are needed. The horizon does not cover tombstones that were removed before
+            // an upgrade, and the age test does not notice tombstones that a wrong clock made
+            // expire early.
             BatchOrigin::EarlierCopy => {
                 self.age_ms < delete_retention_ms && is_above_horizon != Some(false)
             }
-            // Only half of `delete.retention.ms` is relied on. It counts from the start of a
-            // compaction round, so the other half allows for the duration of that round.
+            // Only half of `delete.retention.ms` is relied on. That retention counts from the start
+            // of a compaction round, so the other half allows for the duration of that round.
             BatchOrigin::SameLeader => {
                 self.age_ms < delete_retention_ms / 2 || is_above_horizon == Some(true)
             }

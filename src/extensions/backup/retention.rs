@@ -24,8 +24,9 @@ use purlin_client_core::bulk::{Configs, Resource};
 use purlin_settings::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, RETENTION_MS};
 use std::ops::Range;
 
-/// The source's defaults for the topic configs that can make a topic lose records, by the names of
-/// those topic configs. Defaults from the nodes' own settings are saved with each topic instead.
+/// Returns the source cluster's default for each topic config that can make a topic lose records.
+/// The keys are the names of the topic configs. A default that came from a node's own settings is
+/// not included, because the backup saves it with each topic.
 pub(super) fn source_defaults(snapshot: &Snapshot) -> Configs {
     let cluster = snapshot.configs.iter().find(|saved| saved.resource == Resource::Cluster);
     let value = |(config, default): (&str, Option<&str>)| {
@@ -37,8 +38,9 @@ pub(super) fn source_defaults(snapshot: &Snapshot) -> Configs {
     losses::CONFIGS.into_iter().filter_map(value).collect_tree()
 }
 
-/// The source's defaults that a topic with the configs `topic_configs` needs, because those of the
-/// target would destroy some of its records.
+/// Returns the `source` defaults that must be set explicitly on a topic with `topic_configs`. A
+/// default is needed if the `target` default for that config would destroy some of the topic's
+/// records.
 fn needed_defaults(topic_configs: &Configs, source: &Configs, target: &Configs) -> Configs {
     let in_source = |config: &str| topic_configs.get(config).or(source.get(config)).cloned();
     let is_needed = |config: &String| {
@@ -66,9 +68,10 @@ impl Topic {
         pauses
     }
 
-    /// Adds a pause for `time`, during which this mirrored topic could not follow its source. The
-    /// usual lag of a mirror adds none, so that Purlin releases that do not know pauses can still
-    /// restore the backup of a healthy standby cluster.
+    /// Adds a pause for `time`, during which this mirrored topic could not follow its source. No
+    /// pause is added if `time` is at most 1% of the retention time, as the usual lag of a mirror
+    /// is. The backup of a healthy standby cluster thus has no pauses, and releases that do not
+    /// know pauses can still restore it.
     pub(super) fn pause_retention_for_outage(&mut self, time: Range<TimestampMs>) {
         let retention = RetentionTime::of(self.retention_ms, true);
         if retention.is_some_and(|kept| kept.is_shortened_by(time.end.since(time.start).0)) {
@@ -110,9 +113,9 @@ impl RestoreJob<'_> {
         Ok(configs.collect())
     }
 
-    /// Refuses a target that cannot store pauses, if records would therefore lose more than half of
-    /// the time that they have left to live. Warns of partitions that had already expired when they
-    /// were saved.
+    /// Refuses the restore if the target cannot store pauses, and some records would lose more than
+    /// half of their remaining retention time without one. Warns of partitions that had already
+    /// expired when they were saved.
     pub(super) async fn check_retention(&self, origin: &impl Origin) -> Result<(), Error> {
         if self.options.topic_configs.iter().any(|(key, _)| key == RETENTION_MS.name) {
             return Ok(());

@@ -71,7 +71,8 @@ impl<'a> Source<'a> {
         Self { session, topic, index, validated: None, misses: 0 }
     }
 
-    /// Checks `tail` against each new leader (KIP-320), then fetches from `offset`, if given.
+    /// Fetches from `offset`, if one is given. After each leader change, it first checks that the
+    /// new leader's log still has the saved batches up to `tail` (KIP-320).
     pub(super) async fn fetch(
         &mut self,
         tail: Option<Tail>,

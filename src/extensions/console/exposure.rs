@@ -1,7 +1,8 @@
 //! Decides whether a web console request comes from this machine. On an admin port without logins,
 //! only such requests may see record contents by default.
 //!
-//! Earlier releases served only metrics on that port, so it is often open to a whole network.
+//! The reason is that the admin port is often open to a whole network, because earlier releases
+//! served only metrics on it.
 
 use axum::http::{HeaderMap, header};
 use purlin_http_server::hosts::host_name;

@@ -26,7 +26,7 @@ struct BadRun {
 
 impl BadRun {
     /// Adds a bad record. If the filter has dropped a record since the last bad one, the filter
-    /// evidently works, so the records that failed in it earlier no longer count.
+    /// evidently works, so the records that failed in the filter earlier no longer count.
     fn extended_by(self, bad: &Record) -> Self {
         let Self { records, refused } = self;
         match bad.fault_stage {
@@ -70,8 +70,8 @@ impl BadRuns {
         run.extended_by(record).records > max
     }
 
-    /// Finds the first run that `records` would make longer than `max`. Returns the index of its
-    /// first record among them.
+    /// Finds the first run that `records` would make longer than `max`. Returns the index in
+    /// `records` of that run's first record.
     pub(super) fn first_excess(&self, records: &[Record], max: u64) -> Option<usize> {
         records.iter().find(|record| record.fault.is_some())?;
         let mut runs = self.clone();

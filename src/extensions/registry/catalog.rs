@@ -1,6 +1,8 @@
-//! Requests that the node itself makes to the schema registry: for mirrors, which replicate another
-//! cluster, and to save the schemas in the catalog, which is the description of the cluster in the
-//! tiered storage bucket. These requests are not authorised, audited or counted in metrics.
+//! Requests that the node itself makes to the schema registry. They skip authorisation, the audit
+//! log and the metrics.
+//!
+//! Mirrors, which replicate another cluster, make such requests. The node also exports the schemas
+//! to save them in the catalog, the description of the cluster in the tiered storage bucket.
 
 use super::Registry;
 use super::access::Caller;

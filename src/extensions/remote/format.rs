@@ -2,10 +2,10 @@
 //! (docs/contributing/FORMAT.md#the-remote-tier). The order of the structs' fields is part of the
 //! stored format.
 //!
-//! A *block* is a run of record batches in an object. A partition's *manifest* lists its blocks,
-//! the older ones through *index pages*, and each new manifest has a higher *generation*. A *head*
-//! is an object that points to a committed manifest, and a *retired* head points to the last
-//! manifest before records were dropped.
+//! A *block* is a run of record batches in an object. A partition's *manifest* lists its newer
+//! blocks directly, and refers to *index pages* that list the older blocks. Each new manifest has a
+//! higher *generation*. A *head* is an object that points to a committed manifest, and a *retired*
+//! head points to the last manifest before records were dropped.
 
 use bytes::Bytes;
 use purlin_base::binary::{self, VARINT};

@@ -2,7 +2,8 @@
 //! pod that has a new volume and an outdated Kubernetes Secret.
 //!
 //! Sharing the password grants nothing new, because every node of the cluster can already change
-//! it. The node that asks stores a password only if it still works.
+//! that password. The asking node stores a password that it receives only if the password is still
+//! valid.
 
 use purlin_base::types::NodeId;
 use purlin_metadata::Image;

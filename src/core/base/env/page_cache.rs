@@ -7,12 +7,13 @@ use std::io;
 use std::num::NonZeroU64;
 use std::path::Path;
 
-/// Waits until all that any program has written is on the disk. It stays in the page cache.
+/// Waits until all that any program has written is on the disk. The written pages stay cached.
 pub fn write_back() {
     rustix::fs::sync();
 }
 
-/// Evicts every regular file below a directory. It takes no more rights than reading them does.
+/// Evicts the cached pages of every regular file below a directory. This needs only the permission
+/// to read the files.
 ///
 /// # Errors
 /// When a file or directory cannot be read, or the system is not Linux. A file that is removed

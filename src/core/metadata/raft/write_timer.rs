@@ -8,8 +8,8 @@ use std::time::Duration;
 /// On a disk that is always slow, a write is overdue after this multiple of the previous write's
 /// duration.
 const OVERDUE_WRITES: u32 = 8;
-/// The longest duration that is recorded for a write, which bounds how far timeouts grow on a slow
-/// disk.
+/// The longest duration that is recorded for a write. Election timeouts and the limit for an
+/// overdue write grow with the recorded duration, so this cap bounds them on a slow disk.
 const WRITE_TIME_MS_MAX: u64 = 1_000;
 
 /// Times the current and the previous write; openraft makes one at a time. Clones share the times.

@@ -3,10 +3,10 @@
 //! A *claim* is a number that a cluster writes to the bucket to mark itself as the writer. A
 //! *history* is the sequence of metadata changes that this cluster has committed.
 //!
-//! The bucket can be ahead of metadata that was rolled back. To detect that, claims and restore
-//! points are recorded here before they are written to the bucket. One that only the bucket has was
-//! not written by this history. The state is stored, so the order of fields and variants must not
-//! change.
+//! If the metadata is rolled back, the bucket can hold writes that the metadata no longer knows. To
+//! detect that, claims and restore points are recorded here before they are written to the bucket.
+//! A claim or point that is in the bucket but not recorded here therefore comes from another
+//! history. The state is stored, so the order of fields and variants must not change.
 
 mod change;
 
@@ -36,7 +36,7 @@ pub struct BucketState {
     /// The id of the latest restore point, a saved state to restore the cluster from, that this
     /// history may have written.
     point: u64,
-    /// The nodes that cannot use the bucket, although another could.
+    /// The nodes that cannot use the bucket, although another node can.
     cut_off: BTreeSet<NodeId>,
 }
 

@@ -31,9 +31,9 @@ const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 pub struct GuessLimiter {
     /// The failures of each address, as a *backlog*: the time until all of them are forgotten.
     addresses: Throttle,
-    /// The longest delay of a refusal, as a multiple of `INTERVAL`, the time in which one failure
-    /// is forgotten. An address is also allowed this many failures beyond `LOGIN_FAILURES_BURST`,
-    /// the number that are refused without a delay.
+    /// How many failures with a delayed refusal an address is allowed, after the first
+    /// `LOGIN_FAILURES_BURST`, which are refused at once. Each of them adds one `INTERVAL` (the
+    /// time in which one failure is forgotten) to the delay, so this also limits the delay.
     delayed_max: u32,
     /// Hashes an address and a user name to a key of `names`.
     hasher: RandomState,
@@ -65,8 +65,9 @@ impl GuessLimiter {
         let last = self.names.lock().last.get(&self.key(address, user)).copied();
         let allowed = LOGIN_FAILURES_BURST + self.delayed_max;
         let allowed = match last.filter(|last| last.expires_at > Instant::now()) {
-            // The limit is skipped after a successful login. The next failure ends that, so a
-            // guesser gains only one attempt for each login of the real user.
+            // The limit is skipped after a successful login. The user's next failure at this
+            // address ends the exemption, so a guesser gains only one attempt for each login of the
+            // real user.
             Some(LastLogin { succeeded: true, .. }) => return true,
             Some(_) => allowed,
             None => allowed + LOGIN_FAILURES_RESERVED,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The most addresses whose failed logins are tracked separately.
 const LOGIN_ADDRESSES_MAX: usize = 16_384;
 
-/// The time in which one failure of an address is forgotten.
+/// An address's failures are forgotten at the rate of one per this interval, as in a leaky bucket.
 pub(super) const INTERVAL: Duration = Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS);
 
 /// A rate limiter for each address. Once the table is full, further addresses share one limiter,

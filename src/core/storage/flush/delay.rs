@@ -1,8 +1,9 @@
 //! How long a leader's flush waits for another one to share its sync (decision 044).
 //!
-//! A commit also waits for the followers, which need a round trip more than the leader, so a short
-//! delay is free. The delay is adjusted after each sync. It shrinks if no other flush came to share
-//! the sync and the leader finished after its followers. Otherwise it grows.
+//! A record is committed only once the followers have flushed it too, which takes a network round
+//! trip longer than the leader's flush. A short delay at the leader therefore adds no latency. The
+//! delay is adjusted after each sync. It shrinks if no other flush came to share the sync and the
+//! leader finished after its followers. Otherwise it grows.
 
 use crate::limits::wal::FLUSH_DELAY_MICROS;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -17,8 +18,8 @@ const FLUSH_DELAY_DECREASE_MICROS: u64 = 120;
 #[derive(Debug, Default)]
 pub(crate) struct FlushDelay {
     micros: AtomicU64,
-    /// Whether the delay ran out. This flag and the next two describe the flushes of the current
-    /// sync.
+    /// Whether the delay ran out before a flush that cannot wait started the sync. This flag and
+    /// the next two describe the flushes of the current sync.
     has_timed_out: AtomicBool,
     /// Whether one of the flushes was a leader's.
     has_leader: AtomicBool,

@@ -22,8 +22,9 @@ pub(super) enum GoneCause {
 
 impl GoneCause {
     /// Returns why a position is gone, if the metadata shows that it is. `topic` has the topic's id
-    /// and each partition's leader epoch, or is `None` if the topic does not exist. It must be as
-    /// new as the metadata quorum's state.
+    /// and each partition's leader epoch, or is `None` if the topic does not exist. `topic` must be
+    /// up to date with the metadata quorum, because outdated metadata would make a valid cursor
+    /// look gone.
     pub(super) fn by_metadata(
         read_position: &ReadPosition,
         topic: Option<&(TopicId, Vec<LeaderEpoch>)>,

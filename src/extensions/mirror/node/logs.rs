@@ -39,8 +39,9 @@ pub(crate) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     Ok(Rewriter::continuing(end, open).keeping_keys(true))
 }
 
-/// Waits until this node leads each partition, or knows that it will not. The metadata names a
-/// leader before that node has opened the log, or even heard of the topic. May wait for the disk.
+/// Waits until this node leads each partition, or knows that it is not the leader. The wait is
+/// needed because another node may already see this node as the leader before this node has opened
+/// the log, or has even heard of the topic. May wait for the disk.
 pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId]) {
     let leader = |PartitionId { topic_id: id, partition: index }: PartitionId| {
         Some(node.image().topic_by_id(id)?.partition(index)?.leader)

@@ -19,10 +19,11 @@ use tokio::time::{Instant, sleep};
 /// How often a waiting reader checks whether the rate allows it to go on.
 const POLL: Duration = Duration::from_millis(20);
 
-/// This node's share of the rate, which is divided equally among the leaders of the partitions that
-/// are still being copied. When no partition is copied any more, the rate is divided among the
-/// leaders of all the mirror's partitions, because comparisons still read from the source. `task`
-/// is this node's handle on one mirror, and `image` is a snapshot of the cluster's metadata.
+/// This node's share of `--max-rate`. The rate is divided equally among the nodes that lead a
+/// partition which is still being copied. When no partition is copied any more, the rate is divided
+/// among the leaders of all the mirror's partitions, because comparisons still read from the
+/// source. `task` is this node's handle on one mirror, and `image` is a snapshot of the cluster's
+/// metadata.
 fn node_rate(task: &Task, image: &Image) -> Option<u64> {
     let total = task.mirror(image).ok()?.settings.max_rate?;
     let topics = || image.state().mirrored(&task.name);
@@ -96,8 +97,8 @@ fn is_stall(idle: Duration, was_throttled: bool) -> bool {
     idle > if was_throttled { THROTTLED_MAX } else { STALL_TIMEOUT }
 }
 
-/// Whether the copy of a partition that this node leads has stalled. A failing copy gets no extra
-/// time for the rate or a quota.
+/// Whether the copy of a partition that this node leads has stalled. A copy that the rate or a
+/// quota has delayed gets the longer timeout `THROTTLED_MAX`, unless it also has an error.
 pub(crate) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
     let is_working = task.with_progress(|mirror_progress| {
         mirror_progress

@@ -1,7 +1,8 @@
-//! Opens new files of a pipeline's file source in the background while the *follower*, which
-//! normally scans for files and reads them, cannot run: during an outage, or under back pressure.
+//! Opens new files of a pipeline's file source in the background. Normally the *follower* scans for
+//! files and reads them, but it cannot run during an outage or under back pressure.
 //!
-//! An open file can be read after it is deleted, so rotation loses nothing meanwhile.
+//! An open file can be read after it is deleted, so no lines are lost if log rotation deletes a
+//! file before the follower runs again.
 
 use super::archive::{self, Archive};
 use super::discovered::Handle;
@@ -21,8 +22,8 @@ pub(super) struct OpenFiles {
     pub(super) followed: BTreeMap<FileId, Handle>,
     /// The files that the background task has opened for the follower's next scan.
     pub(super) waiting: BTreeMap<FileId, Handle>,
-    /// The open gzip files (*archives*), by key. The source commits an archive's key to record that
-    /// it has read the archive, which stays open until then.
+    /// The open gzip files (*archives*), by key. An archive stays open until the source has
+    /// committed its key, which marks the archive as read.
     pub(super) archives: BTreeMap<String, Archive>,
     /// The keys of the archives in the background task's last listing, which need not be opened
     /// again.

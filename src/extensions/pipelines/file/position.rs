@@ -1,8 +1,8 @@
 //! The identity of a file, and how far a pipeline's file source has read it.
 //!
-//! Device and inode are not enough: inodes are reused, and a truncated file keeps its own. A
-//! position also has the file's birth time, and checksums of the first and the last bytes that were
-//! read.
+//! Device and inode are not enough: inodes are reused, and a truncated file keeps its inode. A
+//! position therefore also has the file's birth time, and checksums of the first and the last bytes
+//! that were read.
 
 use super::names::Entry;
 use crate::limits::connect::FINGERPRINT_BYTES;
@@ -69,7 +69,8 @@ impl Mark {
         Ok(Self::default().after(&head, head.len()))
     }
 
-    /// How many bytes each checksum covers. It grows with a short file.
+    /// How many bytes each checksum covers: `FINGERPRINT_BYTES`, or all bytes before the offset if
+    /// there are fewer.
     pub(super) fn window(self) -> usize {
         self.offset.min(FINGERPRINT_BYTES as u64) as usize
     }
@@ -85,7 +86,8 @@ impl Mark {
             .is_ok_and(|head| head.len() < self.window() || crc32c::crc32c(&head) == self.head_crc)
     }
 
-    /// Whether `buffer`, read from [`Self::window`] bytes before the offset, continues this mark.
+    /// Whether the bytes just before the offset are unchanged, according to `tail_crc`. `buffer`
+    /// must start [`Self::window`] bytes before the offset.
     pub(super) fn is_continued_by(self, buffer: &[u8]) -> bool {
         buffer.get(..self.window()).is_some_and(|tail| crc32c::crc32c(tail) == self.tail_crc)
     }
@@ -136,7 +138,8 @@ pub(super) struct Position {
     /// Whether the file was moved away and has been read to its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_closed: bool,
-    /// Another file has replaced this one, and that copy has the lines before the offset.
+    /// Whether a copy of this file has taken over its position. The copy has the lines before the
+    /// offset, so this file's disappearance is no loss unless it has unread bytes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_replaced: bool,
 }

@@ -67,8 +67,8 @@ impl ReadAhead {
     }
 
     /// Returns the next batch, or `None` at the end of the ranges. If a `running` pipeline is
-    /// given, this keeps its reader in the consumer group while it waits, and also returns `None`
-    /// at its shutdown.
+    /// given, the pipeline's own reader stays in its consumer group during the wait, and the result
+    /// is also `None` once the pipeline shuts down.
     pub(super) async fn next(
         &mut self,
         mut running: Option<(&Attempt<'_>, &mut Reader)>,

@@ -43,8 +43,8 @@ pub(super) fn with_defaults(
 ) -> Value {
     // This property makes writers delete the table's old metadata files.
     let mut all = json!({ PRUNE_PROPERTY: "true" });
-    // A catalog has its own default, and Unity Catalog refuses some Parquet properties, so only a
-    // table in a directory gets a codec.
+    // Only a table in a directory gets a codec property. A catalog service applies its own default
+    // codec, and Unity Catalog refuses some Parquet properties.
     if catalog_kind == CatalogKind::Directory {
         all[CODEC_PROPERTY] = "zstd".into();
     }
@@ -52,8 +52,8 @@ pub(super) fn with_defaults(
         catalog_kind,
         CatalogKind::Directory | CatalogKind::Catalog { is_maintained_by_sink: true }
     );
-    // If the user has set the maximum age of snapshots, no limit on their number is added, since it
-    // could expire them earlier.
+    // If the user has set the maximum age of snapshots, no limit on their number is added, since
+    // that limit could expire snapshots before they reach the user's age.
     if has_own_history && !configured.contains_key(AGE_PROPERTY) {
         all[AGE_PROPERTY] = DAY_MS.to_string().into();
         all[COUNT_PROPERTY] = COUNT_AUTO.into();

@@ -13,7 +13,7 @@ use purlin_pipelines::{Error, Reply};
 /// it.
 pub(super) const POSITION_PREFIX: &str = "purlin.pipeline.";
 
-/// The catalog and the store through which a pipeline reaches a table, which may not exist.
+/// The catalog and the store through which a pipeline reaches a table. The table need not exist.
 pub(super) struct TableAccess {
     pub(super) catalog: Box<dyn Catalog>,
     pub(super) store: Store,
@@ -66,10 +66,11 @@ pub(super) struct TableView {
     /// The id and the contents of the snapshot in the last attempt to commit, which may yet turn
     /// out to have succeeded.
     attempted: Option<(i64, SnapshotContents)>,
-    /// Whether the fields above may lag what the catalog has returned. Nothing is committed then.
+    /// Whether the fields above may be outdated, because a reload or a commit has not succeeded.
+    /// `commit` then reports a race without calling the catalog, until the view is reloaded.
     is_stale: bool,
-    /// The id of the last commit for which a warning said that the table was rolled back, so that
-    /// the warning is not repeated.
+    /// The id of this pipeline's last commit that was found to be undone by a rollback of the
+    /// table. It keeps the warning about that rollback from being repeated.
     rolled_back: i64,
 }
 

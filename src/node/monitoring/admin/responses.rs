@@ -48,8 +48,8 @@ impl ResponseLimiter {
     fn turns_of(&self, path: &str) -> Option<&FairSemaphore> {
         match path {
             "/metrics" => Some(&self.scrapes),
-            // Load balancers use `/healthz` as a probe, and its partition scans run one at a time
-            // anyway.
+            // `/healthz` does not wait for a permit, because load balancers use it as a probe. It
+            // needs no limit here, since its scans of the partitions already run one at a time.
             "/healthz" => None,
             _ => Some(&self.reads),
         }

@@ -29,8 +29,8 @@ struct Word {
     text: String,
     /// The quote that is still open at its end.
     quote: Option<char>,
-    /// The length of the prefix of `text` that bash does not replace. It completes only what
-    /// follows `=`, `:` or an open quote.
+    /// The length of the prefix of `text` that bash does not replace. Bash replaces only the part
+    /// of a word after the last `=`, `:` or open quote.
     prefix_len: usize,
 }
 
@@ -172,7 +172,8 @@ impl PartialName {
     }
 
     /// The text that bash has to insert to complete `name`. It is escaped here, because bash does
-    /// not quote completions. `None` if the open quote cannot hold the name.
+    /// not quote completions. Returns `None` if the word has an open quote, and the name has a
+    /// character that is special inside that kind of quote.
     pub(super) fn for_bash(&self, name: &str) -> Option<String> {
         let whole = format!("{}{name}", self.flag);
         let rest = whole.get(self.word.prefix_len..)?;

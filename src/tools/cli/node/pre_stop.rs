@@ -2,7 +2,8 @@
 //! removes its node from the cluster. If a rolling update replaces the pod, the hook delays its
 //! stop until the cluster can spare the node.
 //!
-//! Kubernetes tells a pod that it is to stop, but not why. Only its StatefulSet shows that.
+//! Kubernetes tells a pod that it is to stop, but not why. The hook therefore reads the pod's
+//! StatefulSet to find the reason.
 //!
 //! A pod is *scaled away*, or *surplus*, if its ordinal is beyond the StatefulSet's size.
 
@@ -172,8 +173,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     Ok(())
 }
 
-/// Connects, and retries only for `CONNECT_MAX`. A pod that has never joined has no login, and must
-/// not wait for its whole grace period.
+/// Connects, and retries only for `CONNECT_MAX`. A pod that has never joined the cluster has no
+/// login, so endless retries would delay its stop for the whole grace period.
 async fn connect(cluster: &ClusterArgs) -> Result<Admin, Failure> {
     let started_at = Instant::now();
     loop {

@@ -16,8 +16,9 @@ use tokio::time::sleep;
 const SETTLED_MAX: Duration = Duration::from_secs(60);
 
 impl Operator<'_> {
-    /// Waits until each pair's topic has the expected number of replicas, and reports one that does
-    /// not in time. The cluster has had as few as `fewest` nodes since the factors were last set.
+    /// Waits until each pair's topic has the expected number of replicas, and reports a topic whose
+    /// number is still wrong after `SETTLED_MAX`. `fewest` is the smallest number of nodes that the
+    /// cluster has had since the factors were last set.
     pub(super) async fn expect_factors(&mut self, fewest: usize) -> Result<(), StopReason> {
         // An explicitly chosen factor is lowered when nodes leave, and does not grow again.
         let due = |partition: &PairPartition| match self.world.is_chosen(partition.pair) {

@@ -1,5 +1,5 @@
-//! Migrates a cluster from the old metadata versions, under which this release no longer runs, and
-//! holds all code that depends on those versions (decision 013).
+//! Migrates a cluster from the old metadata versions, under which this release no longer runs. This
+//! module holds all code that depends on those versions (decision 013).
 //!
 //! ```text
 //! versions 1 to 10 ──── Extension::Migrate ────┐
@@ -8,8 +8,9 @@
 //! ```
 //!
 //! `old_rules` and `old_keys` say how the Raft entries of those versions apply, because any log can
-//! still hold some. `defaults` has the defaults that depend on a cluster's age until version 12,
-//! and `preserved_defaults` the configs that keep some of them in force afterwards.
+//! still hold some. Before version 12, some settings' defaults depend on the version at which the
+//! cluster was created, and `defaults` implements that. The upgrade to version 12 stores some of
+//! those old defaults as explicit configs, which `preserved_defaults` chooses.
 //!
 //! Invariant: nothing outside this module compares a version below 11 to decide how an entry
 //! applies.
@@ -41,8 +42,9 @@ pub(crate) fn entry(state: &State) -> Option<Proposal> {
 }
 
 /// Applies `Extension::Migrate`. Unlike UpdateFeatures, it ignores the versions that brokers
-/// support. Their registrations all come from an old release, and a dead broker never renews its
-/// registration, so such a check could block the migration for ever.
+/// support. Every broker's stored registration was written by an old release, and so lists only old
+/// versions. A dead broker never renews its registration, so such a check could block the migration
+/// for ever.
 pub(super) fn apply(state: &mut State, delta: &mut Delta) {
     // The version is checked again, because the proposer may not have applied an earlier entry that
     // finalised version 11. A cluster at 11 is left alone: it can still roll back to the previous

@@ -1,6 +1,7 @@
 //! The order in which the PostgreSQL source *copies* (takes a snapshot of) a table without a key,
-//! so that an interrupted copy can resume. Before the copy resumes, the replication stream
-//! publishes those changes that affect rows which the topic already has.
+//! so that an interrupted copy can resume. Before the copy resumes, the source catches up with the
+//! replication stream. It publishes only the changes to rows that the copy has already passed,
+//! because the rest of the copy includes the other changes.
 //!
 //! Rows are sorted by a digest of all their values, which the source can also compute for a row in
 //! the stream. Equal rows are interchangeable, so a count records how many duplicates of the last
@@ -55,13 +56,15 @@ impl CopyCursor {
         vec![self.digest, self.copies.to_string()]
     }
 
-    /// Records that the table has got a row. Returns whether the stream must publish it.
+    /// Accounts for a row that was inserted into the table. Returns whether the copy has passed the
+    /// row's digest, in which case the stream must publish the insert.
     pub(super) fn insert(&mut self, digest: &str) -> bool {
         self.copies += u64::from(digest == self.digest);
         digest <= self.digest.as_str()
     }
 
-    /// Records that the table has lost a row. Returns whether the topic has had it.
+    /// Accounts for a row that was deleted from the table. Returns whether the topic has the row,
+    /// in which case the stream must publish the delete.
     pub(super) fn delete(&mut self, digest: &str) -> bool {
         let is_counted = digest == self.digest && self.copies > 0;
         self.copies -= u64::from(is_counted);

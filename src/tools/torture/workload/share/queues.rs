@@ -1,5 +1,5 @@
-//! The queues of the torture workload `share`, each a topic with a share group and features that
-//! the seed draws, and the counters that their clients share.
+//! The queues of the torture workload `share`, and the counters that their clients share. Each
+//! queue is a topic with a share group. The run's seed chooses the queue's features at random.
 
 use crate::check::share::events::Queue;
 use purlin_base::env::rng::Seeded;

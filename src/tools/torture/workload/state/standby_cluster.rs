@@ -18,9 +18,9 @@ pub(super) struct Standby {
     settings: Vec<String>,
     /// Each running node's process, and its Kafka and RPC addresses, by node number.
     nodes: BTreeMap<u64, (ChildGuard, [Address; 2])>,
-    /// The standby's copy of the topic with unlimited retention can be protected from deletions on
-    /// the source. This is the time since which all nodes have known of that protection, or `None`
-    /// while the copy is unprotected.
+    /// The time since which all nodes have known that the mirror is protected, or `None` while it
+    /// is not. Protection makes the standby keep the records that the source deletes. It applies to
+    /// the topic with unlimited retention.
     pub(super) protected_since: Option<i64>,
 }
 
