@@ -1,6 +1,6 @@
-//! Records in a backup how the HTTP routes that are compatible with Confluent's REST Proxy turn a
-//! record's key into bytes. The bytes choose the partition, so a restored cluster needs the same
-//! mode for a key to stay in its partition.
+//! The HTTP routes that are compatible with Confluent's REST Proxy have two modes of turning a
+//! record's key into bytes. This module saves the cluster's mode in a backup. The bytes choose the
+//! partition, so a restored cluster needs the same mode for a key to stay in its partition.
 //!
 //! The mode is set by `purlin.http.confluent.bytes.enable`, whose default was not always `true`. So
 //! each snapshot of a backup stores the effective value, even if no config sets it.

@@ -62,7 +62,8 @@ pub struct TierReport {
     pub at_ms: Option<TimestampMs>,
     /// The topics and offsets whose records the bucket lacks.
     pub(super) missing: Vec<Missing>,
-    /// Groups that begin at a log start, because the point has no position for them.
+    /// The groups that will read some partitions again from the log start, because the restore
+    /// point has no offset for them there.
     pub(super) replaying_groups: ReplayingGroups,
     /// The number of offsets that were uploaded after the restore point, and are not restored.
     pub(super) left_out_offsets: i64,

@@ -1,6 +1,7 @@
 //! Decides which topics a restore point leaves out: those with a leaderless partition, and those
-//! whose uploads or snapshots keep failing. Once a transaction's commit is stuck, leaderless topics
-//! that do not use the bucket count too.
+//! whose uploads or snapshots keep failing. A point also waits for transactions to complete their
+//! commits, and any leaderless topic can block a commit. So after a commit has been stuck,
+//! leaderless topics are listed as left out even if they are never saved in the bucket.
 //!
 //! A *restore point* (or just *point*) saves the offsets of all groups and partitions in the
 //! bucket, as of one moment. A topic that is left out *lags*: it keeps its offsets from an earlier
@@ -17,7 +18,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long points fail before they leave out the topic at fault. A failover takes less time.
+/// How long points must keep failing before the topic at fault is left out. It is longer than a
+/// leader failover, so that a failover alone does not mark a topic as failing.
 const FAILURE_GRACE: Duration = Duration::from_secs(20);
 
 /// The recent failures that decide which topics the next restore point leaves out.

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - Only `api::actions` changes the cluster. Looking up a coordinator can create its internal
-//!   topic, so other requests look up only ids from a listing.
+//!   topic, so other requests look up coordinators only for ids that the cluster has listed.
 //! - A node that does not respond leaves a marked gap; it does not fail the response.
 //! - API work runs on threads of its own, and never delays Raft or clients.
 

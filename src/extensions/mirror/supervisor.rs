@@ -1,6 +1,7 @@
 //! Starts a node's part in mirrors, serves its requests, and keeps two kinds of thread running for
-//! each mirror. A copier fetches records for the partitions that the node leads. A director, on the
-//! controller only, copies everything else and carries out cut-overs.
+//! each mirror. A copier fetches records for the partitions that the node leads. A director runs
+//! only on the controller. It copies everything other than records, and carries out cut-overs,
+//! which make the mirrored topics writable.
 
 use super::api::Description;
 use super::control::director;

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::remote_tier::Aborted;
 
-/// If a download ends within a batch, and that fragment is more than the downloaded bytes divided
-/// by this number, the rest of the batch is downloaded too.
+/// A download may end within a batch, and that fragment is normally discarded. If the fragment is
+/// more than `1 / WASTE_DIVISOR` of the download, the rest of the batch is downloaded instead.
 const WASTE_DIVISOR: usize = 8;
 
 /// Downloads about `bytes` of batches from `from` on, and says where the next batch begins. Returns

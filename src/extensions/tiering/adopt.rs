@@ -1,5 +1,5 @@
-//! Continues a tier that the metadata does not describe: after a restore, or after the metadata has
-//! gone back in a forced recovery. The objects stay where they are.
+//! Continues a tier that the metadata does not describe: after a restore, or after a forced
+//! recovery has rolled the metadata back. The objects stay where they are.
 //!
 //! A *tier* is a partition's records in the bucket, which a *manifest* lists. The metadata has a
 //! *pointer* to the manifest, and a *head* repeats that pointer in the bucket. A `Home` names the
@@ -68,8 +68,9 @@ impl Tiering {
     }
 }
 
-/// Fails if adopting the newer `pointer` would lose records. Adoption evicts the local log, so the
-/// bucket must have the objects for the offsets that this copy of the cluster has uploaded.
+/// Fails if replacing the metadata's pointer with the newer `pointer` would lose records. That
+/// replacement evicts the local log. The manifest of `pointer` must therefore have its objects in
+/// the bucket for the offsets that this copy of the cluster has uploaded.
 pub(super) async fn check_replacement(
     tiering: &Tiering,
     store: &Store,

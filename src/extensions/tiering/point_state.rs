@@ -2,7 +2,7 @@
 //!
 //! A *restore point* (or *point*) is a state of the cluster that is saved in the bucket. To take
 //! one, a coordinating node polls the leaders' offsets, and then has them upload the records. A
-//! *snapshot* is an uploaded copy of a partition's records that tiering does not cover.
+//! partition without tiered storage is saved as a *snapshot*, an uploaded copy of its records.
 
 use super::jobs::{Jobs, Outcome};
 use crate::limits::{FLUSH_MS_MAX, POINT_ABANDONED_MS};
@@ -149,8 +149,8 @@ impl RestorePoints {
         self.jobs.running(point)
     }
 
-    /// Keeps a topic's uploads running even after `point` has ended, and returns their outcome.
-    /// Returns `None` while they still run.
+    /// Returns the outcome of a topic's uploads for `point`, or `None` while they still run. The
+    /// call also keeps those uploads running after the point has ended.
     pub fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
         self.jobs.follow(point, topic)
     }

@@ -1,8 +1,8 @@
 //! A node's evidence that the bucket is not ahead of its metadata, and the uses that need it.
 //!
-//! The bucket is *ahead* if another copy of the cluster has written to it. To detect that, a node
-//! commits a random number, the *claim*, to the metadata, writes it to the bucket, and reads it
-//! back before it acts.
+//! A *copy* of the cluster is one of several that run with the same id, as after cloning its disks.
+//! The bucket is *ahead* if another copy has written to it. To detect that, a node commits a random
+//! number, the *claim*, to the metadata, writes it to the bucket, and reads it back before it acts.
 
 use purlin_base::types::TopicId;
 use purlin_metadata::Image;
@@ -25,8 +25,9 @@ pub(crate) struct ClaimProof {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AccessIntent {
     Read,
-    /// Records are waiting for their upload. An old claim is replaced by a new one. A copy of the
-    /// cluster that was made meanwhile knows only the old claim, and so cannot upload first.
+    /// Records are waiting for their upload, and nothing is written yet. The claim is still renewed
+    /// once it is `CLAIM_RENEW_MS` old. A copy of the cluster that was cloned during the wait then
+    /// has an outdated claim, and cannot upload before this node does.
     Wait,
     /// Local copies of uploaded records will be deleted. The claim is always read anew, because a
     /// bucket that is a directory may have been unmounted, so that the last uploads went to the

@@ -199,9 +199,10 @@ impl ManifestDraft<'_> {
         Ok(())
     }
 
-    /// Uploads again the local records that a repair of lost objects has cut off this draft, up to
-    /// the end of the committed manifest. Otherwise the tier would end before the offsets that the
-    /// cluster's restore point (its saved state in the bucket) relies on.
+    /// Uploads local records until this draft ends where the committed manifest does. A repair
+    /// truncates the draft to drop lost objects, and this replaces the dropped records. Otherwise
+    /// the tier would end before the offsets that the cluster's restore point (its saved state in
+    /// the bucket) relies on.
     pub(super) async fn refill(&mut self, local: &LocalLog) -> Result<(), Error> {
         let PartitionTier { partition, epoch, bounds, home, .. } = self.tier;
         let Some(Pointer { end, .. }) =

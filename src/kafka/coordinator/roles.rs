@@ -23,7 +23,8 @@ use tokio::time::{Instant, timeout_at};
 /// later requests.
 const HOLD_MAX: Duration = Duration::from_secs(2);
 
-/// A role may be taken or lost before the node has caught up, so a hold also checks this often.
+/// How often a hold checks its own roles. The node may take or lose one of them before it has
+/// caught up with the metadata for all partitions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The leadership of one partition, as a request names it.

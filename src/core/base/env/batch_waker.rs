@@ -1,8 +1,9 @@
 //! Passes a thread's wake-ups to a tokio runtime as one batch.
 //!
-//! A task that is woken from outside a runtime wakes a worker to look for it, and that worker wakes
-//! a second one to look for more. An I/O event wakes only the worker that waits for I/O. So the
-//! thread leaves its wakers here and writes to a pipe, and a task of the runtime wakes them.
+//! When a thread outside the runtime wakes a task, tokio wakes a worker to run the task, and that
+//! worker wakes a second worker to look for more tasks. An I/O event wakes only the worker that
+//! waits for I/O. So the thread queues its wakers here and writes to a pipe. A task inside the
+//! runtime reads the pipe, and calls the queued wakers.
 //!
 //! Invariant: every waker is woken. Once the runtime's task has ended, the calling thread wakes
 //! them itself.

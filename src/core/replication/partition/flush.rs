@@ -3,10 +3,11 @@
 //! The sync runs without the partition's lock. A failed sync stops the replica, because a later
 //! sync could succeed although data was lost.
 //!
-//! A small flush of a partition that is in sync does not take that lock. Its `FlushJob`, which
-//! describes what to sync, comes from the [inbox](super::inbox), a buffer with its own lock. The
-//! result waits there too, unless it lets the high watermark advance. To *deliver* the inbox is to
-//! apply its contents to the replica, which taking the partition's lock normally does.
+//! A *small* flush is one that the write-ahead log can take. If the partition is in sync, such a
+//! flush avoids the partition's lock. Its `FlushJob`, which describes what to sync, comes from the
+//! [inbox](super::inbox), a buffer with its own lock. The flush's result waits in the inbox too,
+//! unless it lets the high watermark advance. To *deliver* the inbox is to apply its contents to
+//! the replica. Whoever takes the partition's lock normally does that.
 
 use super::inbox::FlushDisposition;
 use super::{Inner, Partition};
@@ -71,8 +72,9 @@ impl FlushTarget for Partition {
     }
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
-        // The durable offset is recorded before the acknowledgement, so that recovery can detect a
-        // loss. The write happens without the lock, because it may wait for the disk.
+        // The flushed offset is written to the file `durable-offsets` before the records are
+        // acknowledged, so that recovery can detect a log that has lost them. The write happens
+        // without the lock, because it may wait for the disk.
         let update =
             || self.lock().log.as_ref()?.durability().prepare_durable_update(result.is_ok());
         if let Some(update) = (!job.is_recorded()).then(update).flatten() {

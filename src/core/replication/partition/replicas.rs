@@ -41,7 +41,7 @@ impl Replicas {
     }
 
     /// Whether another replica has a copy of the log. Returns `None` if there are several replicas
-    /// but at most one is in sync.
+    /// but at most one is in sync, in which case the caller keeps its previous answer.
     pub(super) fn has_peers(&self) -> Option<bool> {
         (self.count == 1 || self.isr.len() > 1).then_some(self.has_multiple())
     }

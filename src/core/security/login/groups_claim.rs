@@ -15,8 +15,8 @@ pub(super) fn read(claims: &Value, path: &str) -> TokenGroups {
     if path.is_empty() {
         return TokenGroups::default();
     }
-    // The token may say that its groups are listed elsewhere: by OpenID Connect's distributed
-    // claims, or by Entra ID's flag for a token that travels in a URL.
+    // The token may say that its groups must be fetched from elsewhere. OpenID Connect says so in
+    // `_claim_names`. Entra ID sets `hasgroups` in a token that has to fit into a URL.
     let is_elsewhere = !claims["_claim_names"][path].is_null()
         || (path == "groups" && (claims["hasgroups"] == true || claims["hasgroups"] == "true"));
     match find(claims, path) {
@@ -49,8 +49,9 @@ fn find<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
 }
 
 /// The group names in a string claim. Some providers join names with commas, and others send a
-/// user's only group as a plain string. So the whole text is a name too, and a distinguished name
-/// of LDAP is not split.
+/// user's only group as a plain string. So both the whole text and each comma-separated part count
+/// as names. A text with `=` is not split, because it is taken for an LDAP distinguished name,
+/// which has commas of its own.
 fn names_in(text: &str) -> impl Iterator<Item = &str> {
     let is_distinguished = text.contains('=');
     let parts = text.split(',').map(str::trim).filter(move |_| !is_distinguished);

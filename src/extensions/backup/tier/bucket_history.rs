@@ -32,7 +32,8 @@ pub(super) struct TopicAtPoint {
     /// When the topic's offsets were read.
     pub(super) moment: CutTime,
     pub(super) topic: PointTopic,
-    /// Whether later restore points may have other records at the same offsets.
+    /// Whether later restore points may have other records at the same offsets, as when they were
+    /// saved by a clone of the cluster that has diverged.
     pub(super) ends_history: bool,
     /// Whether an old release wrote this point. Such a release recorded neither topic deletions nor
     /// the gaps that compaction left in uploads.
@@ -55,8 +56,9 @@ pub(super) struct BucketHistory {
 }
 
 impl BucketHistory {
-    /// Reads the restore points and retired heads. The caller must read the current heads first, so
-    /// that the result has every head that they have replaced.
+    /// Reads the restore points and retired heads. The caller must read the current heads before
+    /// this call. In the opposite order, a head that is retired between the two reads would be in
+    /// neither result.
     pub(super) async fn read(
         tier: &Tier,
         cluster: ClusterId,
@@ -93,7 +95,9 @@ impl BucketHistory {
         Ok(past)
     }
 
-    /// Adds the topics of a restore point, except those that still have the same moment.
+    /// Adds a state for each topic of a restore point. A topic is skipped if its offsets were read
+    /// at the same moment as those of its last state, as when the point has carried them over from
+    /// an earlier point.
     fn add(&mut self, point: &Point, filter: &TopicFilter) {
         for (id, topic) in point.saved_topics().filter(|(_, topic)| filter.includes(&topic.name)) {
             let Some(id) = TopicId::parse(id) else { continue };
@@ -110,8 +114,9 @@ impl BucketHistory {
         }
     }
 
-    /// Adds the snapshots in `catalog.former` that date from before the cluster kept replaced
-    /// restore points. Only the time at which each was replaced is known.
+    /// Adds states from the time before the cluster kept its earlier restore points. Such a state
+    /// survives only as a replaced snapshot in `catalog.former`. The time at which the snapshot was
+    /// taken is unknown, so it is dated just before its replacement.
     fn add_former(&mut self, catalog: &Catalog, filter: &TopicFilter) {
         for former in
             catalog.former.iter().rev().filter(|former| filter.includes(&former.topic.name))

@@ -141,8 +141,10 @@ impl Tier {
         }
     }
 
-    /// Chooses the cluster to restore from. If the restore `copies` records (`--at`) and the target
-    /// has data here, that is the target itself. Otherwise it is the only other cluster.
+    /// Chooses the cluster to restore from. `target` is the id of the cluster to restore into. A
+    /// restore that `copies` records (`--at`) reads the target's own data, if this tier has any.
+    /// Otherwise the tier must hold exactly one cluster other than the target, and that one is
+    /// chosen.
     pub(super) async fn source(&self, target: &str, copies: bool) -> Result<ClusterId, Error> {
         if let Some(target_cluster) =
             self.clusters.iter().find(|cluster| copies && cluster.to_string() == target)

@@ -1,5 +1,6 @@
-//! Measures how much of a topic lies beyond given offsets, for the plan of a failback, which
-//! truncates a mirror's old source and copies the later records back to it.
+//! Measures how much of a topic lies beyond given offsets, for the plan of a failback. A failback
+//! reverses a mirror after a failover: it truncates the old source, and then copies to it the
+//! records that were written since the failover.
 
 use crate::error::{Error, Result, fail};
 use crate::node::calls::{self, Call};

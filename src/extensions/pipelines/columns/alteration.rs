@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 /// The most earlier names and types of a table's columns that a source tells its sinks about.
 const FORMER_COLUMNS_MAX: usize = 64;
 
-/// All changes since the table was first copied, because a sink may skip some of the copies.
+/// The changes to a table's columns. They accumulate from the table's first copy on, because a sink
+/// may skip some copies, and must still learn of every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Alteration {
@@ -80,8 +81,9 @@ impl Alteration {
         header(record).is_some()
     }
 
-    /// The JSON of the alteration in any of a record's headers. Unlike `is_in`, this also finds the
-    /// headers that records outside a copy of the table carry.
+    /// Returns the JSON of a record's alteration. Unlike `is_in`, this also looks in
+    /// `SUPERSEDED_HEADER` and `GONE_HEADER`, which report an alteration on records that are not
+    /// part of a copy of the table.
     pub(crate) fn reported_by(record: &Record) -> Option<&[u8]> {
         let has_alteration =
             |header: &&Header| header.key == SUPERSEDED_HEADER || header.key == GONE_HEADER;

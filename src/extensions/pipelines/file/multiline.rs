@@ -80,8 +80,8 @@ impl Multiline {
         let mut parts = Vec::new();
         for (index, &(tail, is_complete)) in files.iter().enumerate() {
             let Some(buffer) = tail.fetch(2 * (bytes_max + 1))? else { return Ok(None) };
-            // The buffer begins with bytes that were read before, which the position's checksum
-            // covers.
+            // The buffer begins with the last bytes before the read position, which are needed only
+            // for that position's checksum. They are skipped here.
             let new = &buffer[tail.position.mark.window()..];
             let is_last = is_complete && new.len() as u64 == tail.unread_bytes();
             let mut count = 0;

@@ -1,5 +1,5 @@
-//! Copies the offsets of a pipeline's consumer group to the state topic, in which pipelines store
-//! their state, on a cluster that would let those offsets expire.
+//! Keeps a copy of the offsets of a pipeline's consumer group, if the cluster would let them
+//! expire. The copy is in the state topic, in which pipelines store their state.
 //!
 //! Apache Kafka forgets the offsets of a group that has been empty for a week. A pipeline to a
 //! topic or a webhook has no other position, so it would deliver everything again.

@@ -103,8 +103,8 @@ fn is_replaced(id: i32, is_deleted: bool, facts: ReplacementFacts) -> bool {
 }
 
 /// Returns the subjects that are copies: those in `known`, and those for which each version in the
-/// target has the same id at the source. Some equal ids are not enough, because two registries that
-/// the same tool has filled have those too.
+/// target has the same id at the source. All versions must match, because two independent
+/// registries that the same tool has filled can agree on some ids.
 pub(super) fn copies(
     [source, target]: [&BTreeMap<SubjectVersion, Version>; 2],
     known: &BTreeSet<String>,

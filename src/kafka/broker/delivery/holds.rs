@@ -4,13 +4,14 @@
 //!
 //! Until then, the writer of the letter may search the topic for it, to avoid writing it twice.
 //! Each writer keeps a *mark*, the offset at which that search starts, in the *store* (the share
-//! coordinator). A *hold* keeps the records from the lowest mark on from deletion and compaction.
+//! coordinator). A *hold* protects the records at and above the lowest mark against deletion and
+//! compaction.
 //!
 //! A replica notes its high watermark, and then asks every shard of the store for its marks. A
-//! writer stores its mark before it writes a letter, so the response covers every letter below that
-//! watermark. Such a letter is *settled* (free to be deleted) unless a mark is still at or below
-//! its offset. A settled letter stays settled, which makes a late response of the store as safe as
-//! a fresh one.
+//! writer stores its mark before it writes a letter, so the response has the mark of every writer
+//! that may still search for a letter below that watermark. Such a letter is *settled* (free to be
+//! deleted) unless a mark is still at or below its offset. A settled letter stays settled, which
+//! makes a late response of the store as safe as a fresh one.
 
 use super::{Delivery, Error};
 use crate::limits::delivery::RETRY_MS;

@@ -25,7 +25,8 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// Whether a later run has taken the batch over, which says nothing against its records.
+    /// Whether the batch was refused because a later run of the redrive has taken it over. Such a
+    /// refusal does not mean that the records are invalid.
     pub(super) fn is_superseded_by_later_run(&self) -> bool {
         use ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber};
         matches!(self.cause.code(), Some(InvalidProducerEpoch | OutOfOrderSequenceNumber))

@@ -2,8 +2,8 @@
 //!
 //! It works in rounds: one or two faults begin, last for a while and end, and the cluster gets a
 //! short rest. The seed decides which faults occur. Their timing, and which nodes run at that time,
-//! depend on the machine. Each fault has its own random generator, so that a fault that takes
-//! another course does not change the later ones.
+//! depend on the machine. Each fault has its own random generator, so that the random numbers of
+//! later faults do not depend on how many an earlier fault has drawn.
 //!
 //! `Testbed` has the cluster and the operations on it. Each family of faults keeps its own state and
 //! acts on the testbed: `SingleFaults`, and through `Scenarios` also `Victim`, `AbsenceScenarios`,
@@ -113,7 +113,7 @@ impl Nemesis {
             }
             self.testbed.rng = self.generator_for(round, 0);
             let count = if self.testbed.rng.chance(35) { 2 } else { 1 };
-            // The number of a pause is a percentage of the configured interval between faults.
+            // `pause` takes its length as a percentage of the configured interval between faults.
             self.testbed.pause(until, 30).await;
             if let Some(scenario) = self.pick_scenario(&mut undrawn) {
                 self.scenarios.run_scenario(&mut self.testbed, scenario, until, progress).await?;

@@ -1,5 +1,5 @@
-//! Resolves and checks the configs of a consumer, share or streams group. The broker's configs give
-//! their defaults and bounds.
+//! Resolves and checks the configs of a consumer, share or streams group. The defaults and bounds
+//! of a group's configs come from the broker's configs.
 //!
 //! Earlier releases stored these configs unchecked, and a broker's bounds can change. So only new
 //! values are validated, and stored ones are clamped when they are read.

@@ -2,8 +2,9 @@
 //! have in their settings applies.
 //!
 //! Each node publishes its setting as a hidden broker config. A node without the setting publishes
-//! the cluster's URL as inherited, so that tiered topics keep their URL when the nodes that set it
-//! are removed.
+//! the URL that is in force under a second hidden config, as *inherited*. Inherited URLs count only
+//! if no node has the setting. Tiered topics thus keep their URL when the nodes that set it are
+//! removed.
 
 use super::super::model::State;
 use super::effective::StaticConfigs;

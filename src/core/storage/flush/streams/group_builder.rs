@@ -79,7 +79,8 @@ impl<T> GroupBuilder<T> {
         (self.group, self.waiting.drain(..).map(|waiting| waiting.log).collect())
     }
 
-    /// Notes that a sync of `group` has ended, before its log acknowledges any of its `bytes`.
+    /// Notes that one log's sync in `group` has ended, and has flushed `bytes`. It must be called
+    /// before the log acknowledges any of those bytes.
     pub(super) fn finish(&mut self, group: u64, bytes: u64, now: Duration) {
         if group != self.group {
             return;

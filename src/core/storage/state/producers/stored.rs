@@ -75,7 +75,8 @@ impl Producers {
                 batches: row.batches.into_iter().map(batch).collect(),
                 ..Producer::new(row.epoch, now)
             };
-            // Producers that stand for idempotency keys are kept apart from the others.
+            // An HTTP write's idempotency key is stored as a producer. Such rows go to `keys`, and
+            // real producers to `by_id`.
             if !restored.keys.insert_if_key(row.id, &producer) {
                 restored.by_id.get_or_insert(row.id, producer);
             }

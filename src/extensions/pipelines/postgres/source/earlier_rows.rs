@@ -1,6 +1,7 @@
 //! Decides, when a PostgreSQL source starts, what becomes of the rows that sinks already have from
-//! an earlier *capture* of a table: another pipeline that wrote the table's events to the same
-//! topic, or this one writing to another topic. The module does no I/O.
+//! an earlier *capture* of a table. There was such a capture if another pipeline wrote the table's
+//! events to the same topic, or if this pipeline wrote them to another topic. The module does no
+//! I/O.
 
 use super::position::{Position, PublishedTable};
 use crate::captures::CaptureHistory;

@@ -22,8 +22,8 @@ pub(in crate::iceberg) struct Format {
 }
 
 impl Format {
-    /// Builds the format for a partition spec. An old spec may need an old schema, if its source
-    /// column has been dropped.
+    /// Builds the format for a partition spec. If the current schema has dropped a column that the
+    /// spec partitions by, the newest schema that fits the spec is used instead.
     pub(in crate::iceberg) fn of(metadata: &Metadata, spec_id: i32) -> Result<Self, String> {
         let spec =
             PartitionSpec::from_json(&metadata.find("partition-specs", "spec-id", spec_id.into()))?;

@@ -31,8 +31,8 @@ fn topics_of(position: &Position) -> impl Iterator<Item = String> {
 }
 
 /// Whether another pipeline copies the same source table, and has only rows from before the
-/// truncation. Its rows are then deleted too. An example is this pipeline under a former name,
-/// whose position is still stored in the table.
+/// truncation. The truncation then deletes that pipeline's rows too. This happens after a pipeline
+/// is renamed, because the position under its former name stays in the table.
 fn is_superseded_by_truncation(
     other_pipeline: &OtherPipeline,
     own: &State,

@@ -133,8 +133,8 @@ impl TopicOperator {
     }
 
     /// Returns the partition's replicas, and a new set to move it to. If every node already has a
-    /// replica, the new set only drops the victim, which is the node whose storage the run's faults
-    /// may damage. Two sound replicas then remain.
+    /// replica, the new set is the old one without the *victim*, the node whose storage the run's
+    /// faults may damage. Dropping another node could leave only one undamaged replica.
     async fn plan_move(
         &self,
         topic: &Topic,

@@ -114,10 +114,10 @@ impl Slot {
         init(&self.world, &format!("{}-{}", self.number, self.generation), version, timeout).await
     }
 
-    /// Decides whether a commit with an unknown outcome took effect, as an application would: after
-    /// its producer is fenced, by reading the group offset that the transaction included. If
-    /// records and offsets did not commit atomically, the checker then sees a lost write or an
-    /// aborted read.
+    /// Decides whether a commit with an unknown outcome took effect. As an application would, it
+    /// reads the group offset that the transaction included. The transaction's producer must
+    /// already be fenced. If records and offsets did not commit atomically, the checker then sees a
+    /// lost write or an aborted read.
     async fn resolve(&mut self, mut outcome: Outcome) {
         if let Some(count) = outcome.count
             && let Ok(stored) = self.counter.read(&self.world, true).await
